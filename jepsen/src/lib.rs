@@ -1,8 +1,8 @@
-//! Tests a cluster of real processes by fault injection, and checks what it answered.
+//! Jepsen-style chaos tests: injects faults into a cluster of real processes, and checks the cluster's answers.
 //!
-//! A run makes a *history* (every request and its answer, with times of one clock) and a *log* (what the cluster
-//! reports as committed). [`check`] compares both with the consistency contract, by an oracle of its own. Nothing here
-//! links the product: an oracle that shares code with what it checks repeats its mistakes.
+//! A run records a history (every request and its answer, timed by one clock) and a log (the changes that the cluster
+//! reports as committed). [`check`] compares both with the consistency contract, using an oracle (a naive reference
+//! evaluator). This crate does not link the product: an oracle that shared its code would repeat its mistakes.
 
 pub mod check;
 pub mod cluster;

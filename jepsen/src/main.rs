@@ -1,4 +1,5 @@
-//! The command line: run a test, or check again what an earlier run recorded.
+//! The `quorate-jepsen` command line: `run` makes a chaos run, `check` checks a recorded run again, and `mutants` tests
+//! that the harness catches deliberate bugs.
 //!
 //! Exit codes: 0 valid, 1 invalid, 2 unknown, 3 there was no run to check. Of `mutants`: 0 if every bug was caught, else 1.
 

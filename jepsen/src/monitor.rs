@@ -1,5 +1,5 @@
-//! Monitors nodes, edges and connectors during a run: what they have applied, whether they run, and whether any part of
-//! them panicked.
+//! Polls the processes of a chaos run (nodes, edge sidecars and connectors), and records applied indexes, hashes of the
+//! applied state, resource usage, unexpected exits and panics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

@@ -1,5 +1,5 @@
-//! Runs binaries with a deliberate bug, and the one without, by the same plans. A test that does not catch a bug proves
-//! nothing by passing, and one that objects without a bug proves nothing by failing.
+//! The `mutants` command: makes chaos runs with each mutant (a deliberate bug in the binary), and expects the checkers
+//! to catch it. Control runs use the same faults without a bug, and must pass: otherwise a failure would prove nothing.
 
 mod plans;
 

@@ -1,4 +1,6 @@
-//! One run from its beginning to its end: the cluster, the clients, the faults, the quiet after them, and the record.
+//! Drives one chaos run: forms the cluster, runs the workloads and faults, waits for the cluster to settle (`quiet`),
+//! and writes the record for the checkers. The load continues in "overtime" while the run has too few faults or
+//! operations.
 
 use std::fs::File;
 use std::io;
@@ -573,7 +575,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_is_told_from_one_that_ends() {
+    async fn a_panicked_task_is_distinguished_from_a_finished_or_cancelled_one() {
         let mut tasks = JoinSet::new();
         tasks.spawn(async { panic!("oh") });
         assert!(tasks.join_next().await.and_then(panicked).is_some());

@@ -1,5 +1,5 @@
-//! Clean records for tests: what a cluster that keeps every promise could have answered, with as much freedom as the contract
-//! leaves it.
+//! Generates records of valid runs, to test the checkers without a cluster. A simulation produces answers that a
+//! correct cluster could have given, using as much freedom as the consistency contract allows, such as stale reads.
 
 mod backup;
 mod edges_and_sources;

@@ -1,4 +1,5 @@
-//! The failures that a well-formed request may get while nodes and packets go missing. The contract allows no others.
+//! Lists the errors that a well-formed request may get during the faults of a chaos run, and reports any other error as
+//! a violation.
 
 use super::floors::above;
 use super::{Record, Verdict};
@@ -104,7 +105,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn only_what_faults_explain_is_expected() {
+    fn only_errors_that_faults_explain_are_allowed() {
         let questions = || vec![Relationship::of("document:d#view@user:u")];
         let check = |mode| Request::Check { mode, questions: questions() };
         let exact = Mode::Exact(Token { index: 3, from: 1 });

@@ -1,5 +1,6 @@
-//! Checks that an answer is the oracle's, on one state and under the version of the schema that answers there. All its
-//! parts are compared with the same state, so an answer that mixes two states is wrong unless both agree.
+//! Checks one answer of a chaos run against the oracle (the harness's own reference evaluator), on one state and under
+//! the schema version that applies there. All parts of the answer are compared with the same state, so an answer that
+//! mixes two states is wrong unless both agree.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::oracle::{
     ActiveSchemas, DIVIDED, Decision, Rules, State, VERSIONS, decide, members, resources, users, wrong_leaves,
 };
 
-/// What an answer is compared with: a state, and who may be answered by which version of the schema.
+/// What an answer is compared with: a state, and the schema versions that may apply to each query.
 pub(super) struct Truth<'a> {
     pub(super) state: &'a State,
     pub(super) schemas: &'a Schemas<'a>,

@@ -1,6 +1,6 @@
-//! Atomicity without an oracle: things change places, two of them in each write, and every reader must see each thing
-//! in exactly one place. Readers use listings in pages, bulk checks, and lookups and expansions through two exchanged
-//! relations.
+//! Checks that writes are atomic, without the oracle (the reference evaluator). Each write swaps two things, such as
+//! the items of two seats, and every reader must see each thing in exactly one place. Readers use paginated listings,
+//! bulk checks, and lookups and expansions through two swapped relations.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! After an idle time every node serves: it accepts a write, and answers a fully consistent check. An edge answers a
-//! check. While a leader is slow, the other voters go on serving writes and fully consistent reads.
+//! Checks availability in a chaos run. After an idle time, every node must accept a write and answer a fully consistent
+//! check, and every edge (sidecar) must answer a check. While a leader is slow, the other voters must go on serving
+//! writes and fully consistent reads.
 
 use std::collections::BTreeMap;
 

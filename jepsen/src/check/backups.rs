@@ -1,5 +1,5 @@
-//! A backup that reported success can be restored, has the oracle's state at its index, and everything that was answered
-//! before it began.
+//! Checks the backups made during a chaos run. A backup that reported success must be restorable, must equal the
+//! replayed log at the backup's index, and must be no older than any answer given before the backup began.
 
 use super::timeline::Timeline;
 use super::{Property, Record, Verdict};

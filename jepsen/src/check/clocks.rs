@@ -1,6 +1,8 @@
-//! The times that a node may have used when it answered. Nodes use the system's clock or the time in the log, whichever
-//! is later. So a clock that was set ahead affects all nodes afterwards, and one that was set back has an effect only
-//! while it lasts. So has a jump of all clocks during which no node starts: the log does not follow it.
+//! Computes the range of wall-clock times that a node may have used for an answer, given the clock faults of a run.
+//!
+//! Nodes use the system clock or the time in the log, whichever is later. So a clock that was set ahead affects all
+//! nodes afterwards, while a clock that was set back matters only during the fault. A jump of all clocks during which
+//! no node starts also matters only during the fault, because the log's time does not follow the jump.
 
 use super::Record;
 use crate::history::{FaultKind, FaultRecord};
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_ahead_is_felt_later_and_what_was_behind_is_not() {
+    fn a_clock_set_ahead_widens_later_time_ranges_and_one_set_back_does_not() {
         let none: &[usize] = &[];
         let one: &[usize] = &[1];
         let most: &[usize] = &[1, 2];
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_all_clocks_leaves_nothing_behind() {
+    fn a_jump_of_all_clocks_does_not_widen_later_time_ranges() {
         assert_eq!(between(FaultKind::ClockJump, &[1, 2, 3], 3_600, 101, 102), (101, 3_702));
         assert_eq!(between(FaultKind::ClockJump, &[1, 2, 3], 3_600, 114, 115), (114, 115));
     }

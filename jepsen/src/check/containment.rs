@@ -1,4 +1,6 @@
-//! What had to hold during faults: see [`Expectation`](crate::history::Expectation).
+//! Checks that the harm of each fault stayed contained. A fault records conditions that had to hold while it ran, such
+//! as that a copy of a node serves nothing ([`Expectation`](crate::history::Expectation)). A failed condition is a
+//! violation, unless it is one that a concurrent fault or a mix of binary versions excuses.
 
 use super::{Property, Record, Verdict};
 
@@ -31,7 +33,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn another_fault_excuses_only_what_needs_calm() {
+    fn a_concurrent_fault_excuses_only_expectations_marked_alone() {
         let mut record = synthetic_record::clean(1, 1);
         let expectations = [Expectation::always("one", false), Expectation::alone("another", false)];
         record.faults[0].detail = json!({ (FaultRecord::EXPECTATIONS): expectations });

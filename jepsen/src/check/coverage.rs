@@ -1,4 +1,5 @@
-//! Counts what a run has seen, and tells what was seen too rarely.
+//! Counts what a chaos run exercised (writes, checks, effective faults and so on), and reports each count that is below
+//! its threshold. A run with such a shortfall has tested too little to count as valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn only_faults_that_bit_are_counted() {
+    fn coverage_counts_only_faults_that_had_an_effect() {
         let mut record = clean(1, 5);
         record.faults = vec![
             fault(FaultKind::LeaderAlone, &[1], Some(true)),

@@ -1,5 +1,5 @@
-//! Nodes and edges run until they are ended on purpose, and do not panic. Only damage to its disk may end a node, and
-//! only an old image may get it fenced.
+//! Checks that no node or edge (sidecar) panicked or exited unless the harness stopped it. Only a disk fault may end a
+//! node, and only a start from an old copy of its data may get a node fenced (barred from voting and answering).
 
 use super::{Property, Record, Verdict};
 use crate::history::{FaultKind, Incident, IncidentKind};

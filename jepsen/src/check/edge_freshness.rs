@@ -1,5 +1,5 @@
-//! Checks that edges are as fresh as requested, and allow nothing from a state that is older than the ceiling. The replay
-//! checks whether their answers are right at their index.
+//! Checks that the answers of edges (sidecars with a partial replica) are as fresh as requested, and allow nothing from
+//! a state older than the ceiling (the configured maximum staleness). `replay.rs` checks whether the answers are right.
 
 use super::real_time_order::{at_least, older};
 use super::timeline::Timeline;

@@ -1,8 +1,8 @@
-//! The revocation barrier, checked without relying on any index: after a write was answered as enforced, no edge and no
-//! node lets in the user whom it shut out.
+//! Checks revocations without relying on log indexes: once a revoking write is acknowledged as enforced everywhere, no
+//! node and no edge (sidecar) may allow the revoked user.
 //!
-//! Writes that wait for nobody let each user in once; a write that waits for the edges shuts the user out for good. So
-//! does an identity provider that deactivates the user.
+//! The workload grants each user access once, by ordinary writes. Then a write that waits for all edges revokes the
+//! access for good, or an identity provider deactivates the user.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn who_is_let_in_after_a_revocation_that_waited_is_found_and_nobody_else() {
+    fn only_access_after_an_enforced_revocation_is_a_violation() {
         let mut record = synthetic_record::clean(1, 1);
         let found = |record: &Record| (check(record).violations, check(record).opportunities);
         assert_eq!(found(&record), (0, 3));

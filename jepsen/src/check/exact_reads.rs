@@ -1,4 +1,5 @@
-//! Exact snapshots: an answer is of the requested index, and the same for every client at any time. Needs no oracle.
+//! Checks reads at an exact snapshot: each answer must be at the requested log index, and the same for every client at
+//! any time. Answers are compared with each other, not with the reference evaluator.
 
 use std::collections::BTreeMap;
 

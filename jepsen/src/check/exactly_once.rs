@@ -1,7 +1,7 @@
-//! Exactly once: an acknowledged change is in the log once, at the index of its answer; a change that certainly failed
-//! is not in it; and no change is there that nobody asked for.
+//! Checks that writes take effect exactly once: an acknowledged change is in the log once, at the index that its answer
+//! names; a change that definitely failed is not in the log; and the log has no change that no client requested.
 //!
-//! An acknowledged write that changed nothing is not in the log. The replay checks whether it had nothing to change.
+//! An acknowledged write that changed nothing is not in the log. `replay.rs` checks that it had nothing to change.
 
 use super::timeline::changes;
 use super::{Property, Record, Verdict};

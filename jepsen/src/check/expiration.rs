@@ -1,4 +1,5 @@
-//! The cluster removes expired relationships itself: not before their grace period is over, once, and all in the end.
+//! Checks the log entries in which the cluster removes expired relationships: each relationship is removed once, not
+//! before its grace period is over, and by the end of the run.
 
 use super::clocks::Clocks;
 use super::{Property, Record, Verdict};

@@ -1,8 +1,10 @@
-//! Floors that change while questions are under way.
+//! Checks reads that overlap a change of floors. A floor is the minimum consistency level of an object type; a node
+//! "raises" a weaker request to that level.
 //!
-//! A node uses the floors that it has when it takes its answer's state: those in force there, or later ones. So an
-//! answer must be as fresh as one of these demands, and say that it was raised if that one raises it. A read of one
-//! state may be answered only if one of them allows it; a node whose floors are older than the ceiling answers none.
+//! A node uses the floors that it has when it picks the state for an answer: those in force at that state, or later
+//! ones. So an answer must be as fresh as one of these versions of the floors demands, and must report being raised if
+//! that version raises the request. A read of an exact snapshot may be answered only if one of the versions allows it,
+//! and never by a node whose floors are older than the ceiling (the configured maximum staleness).
 
 use super::floors::{above, floors, is_raised, least_by};
 use super::real_time_order::older;

@@ -1,5 +1,7 @@
-//! Floors: an answer about a type with a floor is as fresh as the floor demands, whatever the request asked for, and
-//! says so if the request was raised. A request that cannot be raised is refused.
+//! Checks the floors that stay constant during a run. A floor is the minimum consistency level of an object type.
+//!
+//! An answer about such a type must be as fresh as the floor demands, and must report if the request was "raised"
+//! (upgraded to the floor). A read of an exact snapshot cannot be raised, so the node refuses it instead.
 
 use super::real_time_order::{at_least, older};
 use super::timeline::Timeline;

@@ -1,4 +1,5 @@
-//! Hash chains must be equal at the same index, on two nodes and on one node at two times.
+//! Checks that replicas do not diverge. A node's chain hash covers everything that the node has applied, so all samples
+//! of the hash at one log index must be equal, whether they come from two nodes or from one node at two times.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Lies that are put into a clean record, one at a time. Each one breaks the contract, so the checkers must object to
-//! it: a checker that misses a lie would also miss a bug with the same effect.
+//! Tests the checkers by mutating the record of a valid run. Each mutation (a "lie"), such as an inverted decision or a
+//! lost log entry, breaks the consistency contract, so a checker must report it: a checker that misses a mutation would
+//! also miss a bug with the same effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Idempotency keys: however often a write is sent under one key, wherever and after whatever, it has one effect, every
-//! answer names that effect, and nothing else is done under the key.
+//! Checks idempotency keys. However often a write is retried under one key, at any node and after any outcome, the
+//! write takes effect once, every answer names the same index, and no different write is accepted under that key.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! What takes the place of "indexes never contradict real time" in a run with local reads.
+//! Checks linearizability in a run with local reads (fully consistent reads that a node answers under a read lease,
+//! without asking the leader). The rules below replace the usual rule that indexes never contradict real time.
 //!
 //! A node with a read lease may lack what a weaker read has shown, and a check may name an index that such a node has not
 //! applied yet. The *answers* are linearizable all the same, if:
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_may_go_back_where_no_answer_does() {
+    fn a_local_read_may_have_a_lower_index_if_answers_stay_linearizable() {
         // Whether the write is acknowledged; whether the indexes show a violation, and whether the search does.
         let cases: [(&str, bool, &[Read], [bool; 2]); 10] = [
             ("behind an acknowledged write", true, &[(2, "check", 8)], [true, true]),
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_local_reads_may_answer_is_valid_only_with_them() {
+    fn histories_of_local_reads_are_valid_only_with_local_reads_enabled() {
         let (mut early, mut invalid_without) = (0, 0);
         for seed in 0..40 {
             let mut record = synthetic_record::with_local_reads(seed, 60);
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn no_lie_in_a_record_with_local_reads_passes() {
+    fn checkers_reject_every_mutation_of_a_record_with_local_reads() {
         for seed in 1..4 {
             let record = synthetic_record::with_local_reads(seed, 12);
             for mutant in mutants_of(&record) {

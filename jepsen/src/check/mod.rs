@@ -1,7 +1,8 @@
-//! Checks a recorded run against the consistency contract.
+//! The checkers of the chaos tests, which compare a recorded run with the consistency contract.
 //!
-//! Each checker checks one property and says how many opportunities there were to break it: a property that was never at risk
-//! was not tested. Must not know how a run was made; everything is decided from the record, so that it can be decided again.
+//! Each checker checks one property, and counts the "opportunities" (the times that the property could have been
+//! broken): a property that was never at risk was not tested. Checkers read only the record and do not depend on how a
+//! run was made, so a recorded run can be checked again.
 
 mod allowed_errors;
 mod answers;

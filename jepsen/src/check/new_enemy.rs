@@ -1,5 +1,6 @@
-//! New enemies, found without relying on any index: a user who was let in once and is shut out for good must not be let
-//! in by any later request, however the cluster numbers its states.
+//! Checks for Zanzibar's new-enemy problem, without relying on log indexes: once a user's only grant is revoked for
+//! good, no request that must see the revocation (by real time, zookie or minimum consistency level) may allow the
+//! user.
 
 use std::collections::BTreeMap;
 

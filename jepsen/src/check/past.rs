@@ -1,5 +1,5 @@
-//! Questions about a time: the answer has every write of its object that ended before that time, and none that began after
-//! it. The replay checks whether it is right at its index.
+//! Checks point-in-time reads: the answer must include every write of its object that ended before the requested time,
+//! and no write that began after that time. `replay.rs` checks whether the answer is right at its log index.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn a_time_names_the_writes_before_it_and_no_others() {
+    fn a_point_in_time_read_must_include_exactly_the_earlier_writes() {
         let mut record = synthetic_record::clean(1, 1);
         let operation = |second: u64, request, answer| Operation {
             index: second,

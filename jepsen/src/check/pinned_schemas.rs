@@ -1,5 +1,6 @@
-//! Versions of the schema that requests name: a released version answers every request that names it; any other is
-//! refused. Both change at one index for all nodes, and an acknowledged change applies to all later requests.
+//! Checks requests that pin (name) a schema version. Such a request must be answered while the version is released, and
+//! refused otherwise. A release or retirement takes effect at one log index on all nodes, and once acknowledged it
+//! applies to all later requests.
 
 use std::collections::BTreeMap;
 
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn who_names_a_version_is_answered_while_it_is_released_and_refused_else() {
+    fn a_pinned_request_must_be_answered_exactly_while_its_version_is_released() {
         let name = || "9-a".to_owned();
         // Kept at 9, released from 20 on in the second second, retired from 40 on in the sixth.
         let changes = || {
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_unknown_outcome_explains_what_comes_after_it_and_nothing_before() {
+    fn a_retirement_of_unknown_outcome_excuses_only_later_refusals() {
         let name = || "9-a".to_owned();
         let changes = || {
             vec![
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_that_of_one_schema() {
+    fn one_version_name_for_two_schemas_is_a_violation() {
         let kept = |second, version| changed(second, VersionChange::Keep { version }, Some(second));
         assert_eq!(violations(vec![kept(1, 2), kept(2, 2)]), 0);
         assert_eq!(violations(vec![kept(1, 2), kept(2, 3)]), 1);

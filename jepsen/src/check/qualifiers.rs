@@ -1,5 +1,6 @@
-//! Levels and expirations, checked without relying on any index: the writes of a relationship show which terms it can
-//! have had when a question was asked, and so which answers can have been right.
+//! Checks answers about relationships with qualifiers, which the code also calls "terms": a caveat that demands a
+//! minimum `level`, or an expiration time. The checker does not rely on log indexes: the writes of a relationship show
+//! which qualifiers it can have had at the time of a query, and so which answers can have been right.
 
 use std::collections::{BTreeMap, BTreeSet};
 

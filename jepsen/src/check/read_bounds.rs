@@ -1,6 +1,6 @@
-//! The states that a read may have been answered from: from the oldest that its promise allows to the newest that can
-//! have existed when it ended. An answer with an index is compared with the first of them. An empty answer without one
-//! must be right somewhere between them.
+//! Computes the range of log indexes that a read may have been answered from: from the oldest that its consistency mode
+//! (its "promise") allows, to the newest that can have existed when the read ended. An answer that names an index is
+//! compared with the lower bound. An empty answer without an index must be right somewhere in the range.
 
 use super::Record;
 use super::floors::{above, floors};

@@ -1,6 +1,8 @@
-//! The log's index as a certificate: if indexes never contradict real time, and each answer is right for its index, then the
-//! order of the log is the order in which everything happened. Linear in the history, where a search would be exponential.
-//! [`super::local_reads`] has what differs with local reads.
+//! Checks that the log indexes in answers agree with real time, and with the consistency mode of each read.
+//!
+//! If indexes never contradict real time, and each answer is right for its index, then the log's order is a
+//! linearization. This check is linear in the history, where a search for an order would be exponential.
+//! [`super::local_reads`] has the rules for runs in which nodes answer reads under a lease.
 
 use std::collections::BTreeMap;
 

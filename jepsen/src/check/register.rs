@@ -1,4 +1,5 @@
-//! Registers: turns the history into operations on single values, for the search in [`super::wgl`].
+//! Checks that the registers of a chaos run (single values with read and compare-and-set) are linearizable: turns the
+//! history into calls on each register, for the search in [`super::wgl`].
 
 use std::collections::BTreeMap;
 

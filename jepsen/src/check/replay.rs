@@ -1,7 +1,8 @@
-//! Replays the log with the oracle and asks it every question that was answered, at the index of the answer.
+//! Replays the log in the oracle (the harness's own reference evaluator), and compares every recorded answer with the
+//! oracle's answer at the same log index.
 //!
-//! The state is built from what clients *asked* for, in the order of the log. It is compared with what the log *says*
-//! that each entry changed, so that neither hides a mistake of the other.
+//! The state is built from the clients' requests, in the order of the log. The result is compared with the changes that
+//! the log reports for each entry, so that neither hides a mistake of the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Memory and open files of a node that stays up must level off: a leak grows as long as the process lives.
+//! Checks for leaks: the memory and open files (the "footprint") of a long-running node must level off.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_for_long_is_found_and_what_is_young_proves_nothing() {
+    fn leak_checker_reports_growth_only_in_long_lived_processes() {
         for (kib, files, step, opportunities, violations) in [
             (0, 0, 20_000_000_000, 2, 0),
             (1_000, 1, 20_000_000_000, 2, 0),

@@ -1,4 +1,5 @@
-//! Everything that a run wrote down, in the form that checkers read, and its folder.
+//! The record of a chaos run, which is the input of all checkers: settings, client operations, log, watches and faults.
+//! Also writes the record to the run's directory, and reads it back.
 
 use std::path::{Path, PathBuf};
 

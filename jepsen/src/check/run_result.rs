@@ -1,4 +1,5 @@
-//! All verdicts together.
+//! Runs all checkers on the record of a chaos run, and combines their verdicts into one result: valid, invalid or
+//! unknown.
 
 use std::collections::BTreeMap;
 
@@ -134,7 +135,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn what_keeps_every_promise_is_valid_and_every_property_had_its_chance() {
+    fn clean_records_are_valid_and_exercise_every_property() {
         let mut opportunities: BTreeMap<Property, u64> = BTreeMap::new();
         for seed in 0..60 {
             let run_result = verify(&synthetic_record::clean(seed, 25));
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn no_lie_in_a_clean_record_passes() {
+    fn checkers_reject_every_mutation_of_a_clean_record() {
         let mut told: BTreeMap<String, u64> = BTreeMap::new();
         let mut objected = BTreeSet::new();
         for seed in 0..16 {
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_is_unknown_and_not_valid() {
+    fn a_run_below_its_coverage_thresholds_is_unknown() {
         let mut record = synthetic_record::clean(1, 10);
         record.settings.thresholds.waits = 5;
         let run_result = verify(&record);

@@ -1,8 +1,9 @@
-//! Which version of the schema answers whom, entry by entry.
+//! Tracks, during the replay of the log, which schema version applies to which subjects or resources. A rollout (a
+//! canary release) gives a share of them a second version. A "turn" is a change of the active schema or of a rollout.
 //!
-//! A schema change has no name in the log: an entry is the change acknowledged at its index, or else one with unknown
-//! outcome. Each of these explains one entry, and none that was known before the change was sent. All possible results
-//! are kept, until an acknowledged change decides between them.
+//! The log does not name the request behind a schema change. So an entry is the change acknowledged at its index, or
+//! else a change with unknown outcome. Each unknown change explains one entry, and no entry that was known before the
+//! change was sent. All possible results are kept until an acknowledged change decides between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use super::timeline::{Change, FirstSeen};
 use crate::history::{Answer, Request, VersionChange};
 use crate::oracle::{ActiveSchemas, Rollout, VERSIONS};
 
-/// Which version of the schema may answer whom.
+/// The schema versions that may apply at the current index of the replay.
 pub(super) struct Schemas<'a> {
     /// More than one only if changes have unknown outcomes; none before the first schema, and after a contradiction.
     pub(super) active_schemas: BTreeSet<ActiveSchemas>,
@@ -27,7 +28,7 @@ pub(super) struct Schemas<'a> {
     entered: u64,
 }
 
-/// A change of which version answers whom.
+/// A change of the active schema, or of a rollout.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Turn<'a> {
     /// This version is active for everybody.
@@ -68,7 +69,7 @@ impl<'a> Schemas<'a> {
         self.names.get(name).copied()
     }
 
-    /// Applies an entry of the log that changes which version answers whom.
+    /// Applies an entry of the log that changes the active schema or a rollout.
     pub(super) fn enter(&mut self, index: u64, known: &FirstSeen) -> Result<(), Wrong> {
         self.entered = index;
         if let Some(turn) = self.acknowledged.get(&index).copied() {
@@ -168,7 +169,7 @@ impl Turn<'_> {
     }
 }
 
-/// How a change affects which version answers whom, if it does.
+/// How a request changes the active schema or a rollout, if it does.
 pub(super) fn turn_of<'a>(change: &Change<'a>) -> Option<Turn<'a>> {
     if let Some(version) = change.attempts.iter().find_map(|attempt| attempt.request.schema_version()) {
         return Some(Turn::Schema(version % VERSIONS));
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_become_of_a_change_is_right_until_it_is_known() {
+    fn every_possible_result_of_an_unknown_rollout_change_is_accepted() {
         let step = || turn(5, VersionChange::Step { share: 5_000 }, unknown());
         let back = || turn(6, VersionChange::Back, unknown());
         let begun = || turn(4, start(1_000), at(20));

@@ -1,5 +1,6 @@
-//! Rows of a source: what a row gave and took away never comes back, not for a moment; and at the end the cluster has
-//! exactly what the newest states of all rows give.
+//! Checks the relationships that connectors derive from the rows of a source (an external file, database or identity
+//! provider). A relationship of an outdated row version must never come back, even briefly. At the end, the cluster
+//! must have exactly the relationships of the newest versions of all rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,7 @@ pub(super) fn check(record: &Record) -> Verdict {
     verdict
 }
 
-/// Checks that what only one state of a row gives comes once, and after what earlier states gave.
+/// Checks that a relationship unique to one version of a row is written once, and after those of earlier versions.
 fn came<'a>(verdict: &mut Verdict, entry: &LogEntry, given: &'a Relationship, newest: &mut BTreeMap<&'a str, u64>) {
     let named = given.subject.id.strip_prefix('v').and_then(|version| version.parse::<u64>().ok());
     // A user of an identity provider holds the badge of the same name, in the first state alone.
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_or_is_not_as_the_newest_rows_say_is_found() {
+    fn source_checker_reports_resurrected_relationships_and_a_wrong_final_state() {
         let states = [(1, "v1"), (2, "v2 s1"), (1, "v1"), (3, "s1")];
         type Case<'a> = (&'a str, &'a [&'a [&'a str]], u64);
         let cases: [Case; 6] = [

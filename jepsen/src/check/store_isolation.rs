@@ -1,5 +1,6 @@
-//! Stores: what is written in one store is in no answer of the other, though objects have the same names. They share
-//! the log: no two writes have one index, and a fully consistent read is as new as any earlier answer in either store.
+//! Checks the isolation of two stores (tenants): data written in one store appears in no answer of the other, although
+//! objects have the same names. The stores share one log, so no two writes may have the same index, and a fully
+//! consistent read must be as new as any earlier answer in either store.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -1,7 +1,8 @@
-//! Suspensions, checked without relying on any index: after a suspension was answered as enforced, no node and no edge
-//! lets the user in, in any kind of answer and about any state, until somebody begins to resume the user.
+//! Checks suspensions (blocks that deny one user everything) without relying on log indexes. Once a suspension is
+//! acknowledged as enforced, no node and no edge (sidecar) may allow the user, in any kind of answer and at any
+//! snapshot, until a request to resume the user begins.
 //!
-//! Each user is suspended once, and resumed at most once. The replay checks whether answers are right for their index.
+//! Each user is suspended once, and resumed at most once. `replay.rs` checks whether answers are right at their index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,7 @@ pub(super) fn changes(record: &Record) -> impl Iterator<Item = (&Operation, &str
     })
 }
 
-/// The users of whom it is unknown in which states they are suspended: no watch reports that.
+/// The users for whom the indexes of the suspension are unknown: watches do not report suspensions.
 pub(super) fn doubtful(record: &Record) -> BTreeSet<&str> {
     changes(record).filter(|(change, ..)| matches!(change.outcome, Outcome::Info(_))).map(|(_, user, _)| user).collect()
 }
@@ -90,7 +91,7 @@ mod tests {
     use crate::synthetic_record;
 
     #[test]
-    fn who_is_let_in_by_any_kind_of_answer_is_found() {
+    fn allowing_a_suspended_user_in_any_kind_of_answer_is_a_violation() {
         let record = synthetic_record::clean(1, 1);
         assert_eq!((check(&record).violations, check(&record).opportunities), (0, 3));
         let at = record.operations.iter().position(|operation| user_of(operation).is_some()).unwrap();

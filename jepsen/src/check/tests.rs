@@ -1,4 +1,4 @@
-//! Each checker on its own, on a few operations that break its property and nothing else.
+//! Unit tests of the checkers: each test builds a few operations that break one property and no other.
 
 use super::{
     Property, Record, Validity, Verdict, atomicity, availability, floor_changes, floors, idempotency, qualifiers,
@@ -35,7 +35,7 @@ fn fail(reason: &str) -> Outcome {
 }
 
 #[test]
-fn what_is_done_twice_or_otherwise_under_a_key_is_found() {
+fn idempotency_checker_reports_two_effects_or_other_content_under_one_key() {
     let ok = |index, replayed| Outcome::Ok(Answer::Written { index, replayed, enforced: None });
     let logged = |op: &str, index| LogEntry { index, op: Some(op.to_owned()), updates: vec![], schema: false };
     type Case<'a> = (&'a str, Vec<(&'a str, Outcome)>, Vec<LogEntry>, u64);
@@ -61,7 +61,7 @@ fn what_is_done_twice_or_otherwise_under_a_key_is_found() {
 }
 
 #[test]
-fn what_is_in_two_places_or_in_none_is_found() {
+fn atomicity_checker_reports_a_thing_in_two_places_or_in_none() {
     let link = Relationship::of;
     let set_up = ["team:t#member@user:a", "team:u#member@user:b", "desk:x#team@team:t", "desk:y#team@team:u"];
     let updates = set_up.map(|text| Update::Touch(link(text))).to_vec();
@@ -109,7 +109,7 @@ fn what_is_in_two_places_or_in_none_is_found() {
 }
 
 #[test]
-fn what_is_below_a_floor_or_hides_that_it_was_raised_is_found() {
+fn floor_checker_reports_stale_answers_and_unreported_raises() {
     let floors = [("vault".to_owned(), Floor::Full), ("ledger".to_owned(), Floor::Stale(1_500))].into();
     let set =
         operation(0, Workload::Setup, Request::Floors { floors, replaces: None }, Outcome::Ok(Answer::written(1)));
@@ -147,7 +147,7 @@ fn what_is_below_a_floor_or_hides_that_it_was_raised_is_found() {
 }
 
 #[test]
-fn what_a_floor_demands_that_changed_meanwhile_is_not_forgotten() {
+fn answers_are_checked_against_floors_that_change_during_the_run() {
     let floors = |till: Option<Floor>, turn: &str| -> Floors {
         let lasting = [("vault".to_owned(), Floor::Full), (turn.to_owned(), Floor::Stale(60_000))];
         lasting.into_iter().chain(till.map(|floor| ("till".to_owned(), floor))).collect()
@@ -196,7 +196,7 @@ fn what_a_floor_demands_that_changed_meanwhile_is_not_forgotten() {
     }
 }
 
-/// What the checker without indexes says of an answer to who asks in the third second, after writes in the first ones.
+/// Counts the qualifier checker's violations for a check in the third second, after writes in the first two.
 fn violations_with_qualifiers(
     workload: Workload,
     writes: &[&str],
@@ -218,7 +218,7 @@ fn violations_with_qualifiers(
 }
 
 #[test]
-fn who_is_let_in_below_a_level_or_after_an_end_is_found() {
+fn access_below_a_caveat_level_or_after_expiration_is_a_violation() {
     let yes = (true, false);
     let no = (false, false);
     let open = (false, true);
@@ -261,7 +261,7 @@ fn who_is_let_in_below_a_level_or_after_an_end_is_found() {
 }
 
 #[test]
-fn what_is_removed_too_early_or_twice_or_after_it_was_renewed_is_found() {
+fn removal_too_early_or_twice_or_after_renewal_is_a_violation() {
     let pass = |ends: u64| Relationship::of(&format!("pass:p#holder@user:u[time:{ends}]"));
     let removed = |index, ends| LogEntry { index, op: None, updates: vec![Update::Delete(pass(ends))], schema: false };
     // Issued in the first second until the third, and renewed in the second one until the ninth.
@@ -434,7 +434,7 @@ fn a_search_that_was_given_up_leaves_a_run_unknown() {
 }
 
 #[test]
-fn what_could_not_have_been_broken_is_no_opportunity() {
+fn operations_that_cannot_break_a_property_count_as_no_opportunity() {
     let token = Token { index: 1, from: 0 };
     let floors = [("vault".to_owned(), Floor::Full)].into();
     let set =
@@ -464,7 +464,7 @@ fn what_could_not_have_been_broken_is_no_opportunity() {
 }
 
 #[test]
-fn only_watchers_at_work_are_counted_and_no_watch_may_make_no_sense() {
+fn only_workload_watchers_are_counted_and_unexpected_watch_errors_are_violations() {
     let mut record = synthetic_record::clean(1, 10);
     let entries: usize = record.watches.iter().map(|session| session.entries.len()).sum();
     let mut whole = record.watches[0].clone();
@@ -480,9 +480,9 @@ fn only_watchers_at_work_are_counted_and_no_watch_may_make_no_sense() {
     }
 }
 
-/// What the log shows where the cluster removes what has expired otherwise than it should.
+/// Each case is a log in which the cluster removes an expired relationship, rightly or wrongly.
 #[test]
-fn what_is_removed_too_early_or_instead_of_another_or_untold_or_twice_is_found() {
+fn early_wrong_unlogged_or_repeated_removal_of_expired_relationships_is_a_violation() {
     // A record begins at this time, and something that ended is kept for ten milliseconds.
     const BEGUN_MS: u64 = 1_000_000;
     let pass = |ends: u64| Relationship::of(&format!("pass:p#holder@user:u[time:{}]", BEGUN_MS + ends));

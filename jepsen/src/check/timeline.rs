@@ -1,4 +1,5 @@
-//! What was known at each moment: the highest index of any earlier answer, and the indexes of each write.
+//! Lookup tables that the checkers share: the highest log index that any answer had named before a given time, the time
+//! at which each index was first seen, and the attempts and indexes of each write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The trail of changes: each node's has every entry of the log, once, in order and with all its updates, but for the gaps that
-//! it states; and all nodes have the same lines.
+//! Checks each node's trail (its change log files). A trail must have every entry of the log once, in order and with
+//! all its updates, except in gaps that the trail declares. All nodes must have the same lines.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_there_once_whole_in_order_and_alike() {
+    fn trail_checker_reports_repeated_reordered_partial_or_differing_lines() {
         let harms: [fn(&mut Trail); 5] = [
             |trail| trail.lines.insert(2, trail.lines[2]),
             |trail| trail.lines.swap(2, 3),

@@ -1,5 +1,5 @@
-//! Outcomes without an index: an empty answer, and a refusal because of the state of a rollout. Each must be right in
-//! some state that it can be of.
+//! Collects the outcomes that name no log index: empty answers, and refusals caused by the state of a schema rollout.
+//! `replay.rs` requires each outcome to be right at some index that the request can have been served at.
 
 use super::Record;
 use super::answers::who;

@@ -1,4 +1,5 @@
-//! Properties, and the verdicts on them.
+//! The properties that the chaos tests check, and the verdict on one property: how often it could have been broken
+//! ("opportunities"), how often it was broken, and the first violations as examples.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Watches: what a watcher received between two indexes is exactly the log between them, in order.
+//! Checks watch streams: a watcher must receive exactly the log entries between two indexes, in order.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Searches an order of calls on one value that explains every answer and agrees with real time. This is the search of
-//! Wing and Gong, with Lowe's memory of configurations that were tried.
+//! A linearizability checker for one register: searches for an order of the calls that explains every answer and agrees
+//! with real time. This is the algorithm of Wing and Gong, with Lowe's memoization of tried configurations (WGL).
 
 use std::collections::HashSet;
 
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_are_found_where_there_are_some() {
+    fn search_finds_an_order_exactly_for_linearizable_histories() {
         let never = u64::MAX;
         let cases: [(&str, Vec<Call>, SearchResult); 8] = [
             ("in turn", vec![call(1, 2, set("a")), call(3, 4, is("a"))], SearchResult::Order),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_not_called_wrong() {
+    fn search_gives_up_on_too_many_calls_without_a_violation() {
         let calls: Vec<Call> = (0..257).map(|n| call(n, n, set("a"))).collect();
         assert_eq!(search(&calls), SearchResult::TooMuch);
     }

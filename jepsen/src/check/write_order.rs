@@ -1,8 +1,9 @@
-//! The order of writes as readers see it, checked without relying on any index and without an oracle.
+//! Checks that all readers see writes in one order, without relying on log indexes or the reference evaluator.
 //!
-//! Links are only added to a chain. So all readers must see parts of one sequence: of two readers, one sees all that
-//! the other sees (else there is a long fork), and whoever sees a link sees every link that was acknowledged before
-//! that one was sent (else effects lack their causes). This holds for all modes of reading: each answer is a state.
+//! The workload only adds relationships ("links") to one object (a "chain"). Of two readers, one must see every link
+//! that the other sees; otherwise there is a long fork. A reader that sees a link must see every link acknowledged
+//! before that one was sent; otherwise causality is broken. This holds in all consistency modes, since each answer is
+//! one snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 

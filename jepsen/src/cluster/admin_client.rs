@@ -1,4 +1,5 @@
-//! What only an administrator asks a node for: who leads, and who votes.
+//! The harness's client for administrative calls: node status, leadership transfer, membership, regions with local
+//! reads, floors (minimum consistency levels of object types) and schema versions.
 
 use std::time::Duration;
 

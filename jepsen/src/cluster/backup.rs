@@ -1,4 +1,5 @@
-//! Makes a backup with the command line, restores it as a spare node, and reads all that this node has.
+//! Tests backups during a chaos run: makes a backup with the command line, restores it as a spare node (a process
+//! outside the cluster), and lists that node's relationships. Also runs the "shipper", the continuous backup process.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Which faults this machine allows.
+//! Detects which kinds of fault injection this machine supports: network namespaces, packet delays, fake clocks and
+//! delayed system calls.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

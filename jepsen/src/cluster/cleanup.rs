@@ -1,4 +1,5 @@
-//! Names of everything that a run creates outside of its own folders, and the removal of what killed runs left behind.
+//! Names the system resources of a chaos run (network namespaces, interfaces, directories for disks), and removes the
+//! resources that killed runs left behind.
 //!
 //! Every name begins with the run's process id, so that runs do not collide and leftovers differ from what is in use.
 

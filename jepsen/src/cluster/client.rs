@@ -1,4 +1,4 @@
-//! A client of one node: sends requests over the public protocol, and returns answers in the terms of histories.
+//! The harness's gRPC client for one node: sends requests, and converts the responses to the types of `history`.
 //!
 //! The details of an error tell a failure from an unknown outcome: an error that a node made carries a reason, and one
 //! that a broken connection made does not. Without any connection nothing was sent, and nothing happened.

@@ -1,5 +1,5 @@
-//! A node's wall clock, as libfaketime shows it to the process. Its monotonic clocks and its timers stay right: only
-//! offsets are ever set, never rates, which would stretch sleeps as well.
+//! Fakes a node's wall clock with libfaketime, for clock faults. The node's monotonic clocks and timers stay right:
+//! only offsets are ever set, never rates, which would stretch sleeps as well.
 
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};

@@ -1,4 +1,4 @@
-//! Runs programs of the system, and returns their errors.
+//! Runs system programs such as `ip` and `nft` for the harness, and returns their output or error.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

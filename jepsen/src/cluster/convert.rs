@@ -1,4 +1,4 @@
-//! Conversions between the terms of histories and the messages of the protocol.
+//! Converts between the harness's `history` types and the protobuf messages of the API.
 
 use prost_types::value::Kind;
 use prost_types::{Struct, Timestamp, Value};
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terms_are_read_as_they_were_written() {
+    fn qualifiers_round_trip_through_protobuf() {
         for (level, time) in [(None, None), (Some(3), None), (None, Some(1_767_225_600_123)), (Some(0), Some(999))] {
             let terms = Qualifiers { level, time };
             let sent = api::Relationship {

@@ -1,5 +1,6 @@
-//! The edges and connectors beside a cluster, each on a host of its own. Edges decide from their copy of the data;
-//! connectors bring the rows of a source to the cluster.
+//! Starts and observes the edges and connectors of a chaos run, each on a host of its own. An edge (or enforcement
+//! "point") is a sidecar that answers checks from a partial replica. A connector turns the rows of a source (a file,
+//! database or identity provider) into relationships.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -76,8 +77,8 @@ impl Cluster {
         Ok(words)
     }
 
-    /// Whom an edge or a connector may follow. Every third edge follows the edge before it, all others follow the nodes. With
-    /// moving relays, the second and the third of these three may also follow the first.
+    /// The upstreams of an edge or a connector. Every third edge follows the edge before it, all others follow the
+    /// nodes. With moving relays, the second and the third of these three may also follow the first.
     fn upstreams(&self, number: usize) -> Vec<usize> {
         let edges = self.edges();
         let place = if edges.contains(&number) { (number - edges.start) % 3 } else { 0 };

@@ -1,12 +1,12 @@
-//! Damages files as a bad disk would: some bytes flipped, or the end of a file gone.
+//! Corrupts a node's files as a bad disk would: flips some bytes, or truncates a file.
 //!
-//! [`Corruption`] damages only what a node reads when it starts, and can tell from the traces of a crash; it can be undone.
-//! Three things are left alone:
-//! - The end of the newest log of writes: to a database it looks like a write that a crash cut short, and no checksum tells the
-//!   two apart.
-//! - All of the state's log of writes: its replay ends at the first damage, as after a power cut, and the Raft log brings the
-//!   rest back.
-//! - What is inside a snapshot: nobody reads it before it is sent or installed.
+//! [`Corruption`] damages only data that a node reads at startup and can distinguish from the effects of a crash. The
+//! damage can be undone. Three things are left alone:
+//! - The end of the newest write-ahead log: damage there looks like a write that a crash cut short, and no checksum
+//!   tells the two apart.
+//! - The write-ahead log of the state database: its replay ends at the first damage, as after a power cut, and the Raft
+//!   log brings the rest back.
+//! - The files inside a snapshot: they are not read until the snapshot is sent or installed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn harm_is_done_and_undone() {
+    fn corruption_changes_files_and_undo_restores_them() {
         let folder = std::env::temp_dir().join(format!("quorate-jepsen-rot-{}", std::process::id()));
         fs::create_dir_all(folder.join("log")).expect("a folder");
         for (name, length) in [("log/000004.sst", 9_000), ("log/000005.log", 100_000), ("log/MANIFEST-1", 300)] {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_start_does_not_read_or_forgives_is_left_alone() {
+    fn corruption_skips_snapshot_contents_and_the_write_ahead_log_of_the_state() {
         let folder = std::env::temp_dir().join(format!("quorate-jepsen-unread-{}", std::process::id()));
         let read = [
             "identity",

@@ -1,4 +1,5 @@
-//! Forms a cluster that has a leader, and answers questions about it as a whole.
+//! `Cluster`, the processes under test in a chaos run: starts the nodes, joins them into a cluster, hands out clients,
+//! finds the leader, and waits for all nodes to catch up.
 
 use std::net::TcpListener;
 use std::ops::Range;

@@ -1,8 +1,9 @@
-//! A cluster of real processes that this program controls: their network, their disks, their signals, and a client that
-//! speaks the public protocol.
+//! Runs and controls the real processes of a chaos test: their network, disks, clocks and signals. Also has the
+//! harness's client for the public API.
 //!
-//! With root each node has its own network namespace and file system. Without root, nodes are processes on the loopback
-//! interface, and reports name the faults that are impossible. Must not know which answers are right.
+//! With root, each node has its own network namespace and file system. Without root, nodes are processes on the
+//! loopback interface, and reports name the faults that are impossible. This module does not judge whether answers are
+//! right.
 
 mod admin_client;
 mod backup;

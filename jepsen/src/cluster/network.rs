@@ -1,4 +1,5 @@
-//! The network of the nodes: namespaces, cables, a bridge, and rules that drop packets.
+//! Builds the virtual network of a chaos run: a namespace for each node, a veth pair ("cable") from each to one bridge,
+//! and firewall rules that drop packets.
 //!
 //! The receiver drops packets, by the address of the node that sent them. Rules are set by entering the namespace, not
 //! over the network. Clients, which use the bridge's own address, are never cut off.

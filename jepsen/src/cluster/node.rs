@@ -1,5 +1,5 @@
-//! One process of the binary under test on a host of its own, with its disk and its logs: a node, an edge or a
-//! connector.
+//! Starts, signals and kills one process of the binary under test, and reads its log. Despite the name, a `Node` may
+//! also be an edge (a sidecar) or a connector (a process that imports external data).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};

@@ -1,5 +1,5 @@
-//! Delays packets. The kernel hands the packets between nodes to this program, which returns each one later: after the
-//! travel time, where nodes are far apart, and after a random time while packets are to overtake each other.
+//! Injects network latency. The kernel hands the packets between nodes to the harness, which releases each one later:
+//! after the travel time between two regions, or after a random time during a fault that reorders packets.
 //!
 //! Packets pass even if this program fails: the kernel lets them through when nobody listens, and when the queue is
 //! full. Clients, which use the bridge's own address, are not delayed.

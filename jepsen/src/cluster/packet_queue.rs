@@ -1,4 +1,6 @@
-//! Packets on their way to one node, each with its time of arrival. Must not know where packets come from.
+//! The delay queue for packets to one node: computes when each packet is due, from the latency and bandwidth of its
+//! link ("way"), or from a random delay that reorders ("scatters") packets. The queue does not depend on how packets
+//! are captured; `packet_delay.rs` does that.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_takes_as_long_as_its_way_and_none_is_overtaken_on_it() {
+    fn packets_are_delayed_by_their_link_and_keep_their_order() {
         let mut wires = wires(None);
         let now = Instant::now();
         for (number, sender) in [(1, Some(2)), (2, Some(2)), (3, Some(1)), (4, None), (5, Some(9)), (6, Some(0))] {

@@ -1,4 +1,4 @@
-//! The plan of a cluster, and the configurations of its nodes.
+//! `Plan`, the size and settings of the cluster in a chaos run, and the configuration that it generates for each node.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A PostgreSQL server for the source of a run, from Debian's package. It listens on a Unix socket only, which connectors
-//! reach from their namespaces.
+//! Runs a PostgreSQL server, from Debian's package, as the database that connectors read in a chaos run. The server
+//! listens on a Unix socket only, which connectors reach from their network namespaces.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

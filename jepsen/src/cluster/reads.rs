@@ -1,5 +1,5 @@
-//! Reads of every kind and mode. Answers in parts are read to the end, each page from another node, and all parts must
-//! name one state.
+//! The read calls of the harness's client: checks, listings, lookups and expansions, in every consistency mode. A
+//! paginated answer is read to its end, each page from another node, and all pages must name the same snapshot.
 
 use std::time::{Duration, UNIX_EPOCH};
 

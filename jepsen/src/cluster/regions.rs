@@ -1,5 +1,5 @@
-//! Regions of nodes that are far apart, as points on a line. Packets between regions take as long as their distance,
-//! and may have to pass a narrow link. Packets within a region, and those of clients, are not delayed.
+//! Models the distances between simulated regions, as positions on a line. Packets between regions take as long as the
+//! distance, and may have limited bandwidth. Packets within a region, and those of clients, are not delayed.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_way_takes_as_long_as_its_ends_are_apart() {
+    fn link_latency_is_the_distance_between_regions() {
         let regions = Regions { at_ms: vec![0, 50, 150], link_kib: Some(2), local_reads: Vec::new() };
         let takes = |from, to| regions.way(from, to).takes.as_millis();
         assert_eq!([takes(1, 2), takes(2, 1), takes(2, 3), takes(3, 4), takes(5, 2)], [50, 50, 100, 150, 0]);

@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_takes_up_something_and_one_that_is_gone_nothing() {
+    fn usage_is_reported_for_a_running_process_and_not_for_a_missing_one() {
         let (resident, files) = of(std::process::id()).unwrap();
         assert!(resident > 100 && files > 0);
         assert_eq!(of(u32::MAX), None);

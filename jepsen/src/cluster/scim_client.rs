@@ -1,4 +1,4 @@
-//! Calls a connector as an identity provider does.
+//! Sends SCIM requests to a connector (the process that turns them into relationships), as an identity provider does.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A disk whose flushes are slow, while reads and writes to the kernel's cache are not: `strace` holds them back.
+//! Simulates a slow disk: `strace` delays a process's fsyncs, while reads and writes to the page cache stay fast.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

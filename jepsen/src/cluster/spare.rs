@@ -1,6 +1,7 @@
-//! A process that is no part of the cluster: a copy of a node or an edge, or a node that was restored from a backup.
+//! Runs a "spare": an extra process outside the cluster, started from a copy of the data of a node or an edge
+//! (sidecar), or from a restored backup.
 //!
-//! It runs on the host of a node, with ports of its own. There is one at a time.
+//! A spare runs on the host of a node, with ports of its own. There is one spare at a time.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,5 +1,6 @@
-//! The files of a node's trail of changes. They lie on its disk beside its data, so they share its power cuts and its lack of
-//! room, and outlast an old image of the data or a replacement of the node.
+//! Configures, archives and parses each node's trail (its change log files) in a chaos run. The files are on the node's
+//! disk, next to the data directory. So power cuts and a full disk affect them, but they survive when the data
+//! directory is rolled back to an old copy or the node is replaced.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

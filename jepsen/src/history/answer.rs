@@ -1,4 +1,4 @@
-//! The answers that a client can get.
+//! The answers and failures that a client can get, as the history of a chaos run records them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The promises that a read can ask for, and the floors of types.
+//! Consistency types of a recorded history: the mode that a read asks for (also called its "promise"), and floors (the
+//! minimum consistency levels of object types).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Faults that are injected into a cluster, and their effects.
+//! The kinds of faults that a chaos run injects, and the record of one injected fault and its effect.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! The log and the hash chains that the cluster reports.
+//! Records of what the cluster reports during a chaos run: committed log entries, the entries that each watcher
+//! received, and samples of each node's chain hash (a hash of everything that the node has applied).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Requests and answers: the types that a run writes and that the checkers read.
+//! The data types of a chaos run's history (requests, answers, faults), which a run writes and the checkers read.
 //!
-//! Must not know how requests reach a cluster, nor what is right.
+//! This module does not depend on how requests reach a cluster, and does not judge whether answers are right.
 
 mod answer;
 mod consistency;

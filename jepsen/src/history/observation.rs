@@ -1,5 +1,6 @@
-//! What a fault saw of the processes that it made: copies, old images, nodes restored from a backup. Their answers are
-//! no part of the history, since they are no members of the cluster.
+//! Observations that a fault records about extra processes that it started: copies of a node, nodes started from old
+//! data, and nodes restored from a backup. These processes are not members of the cluster, so their answers are kept
+//! with the fault instead of in the history.
 
 use serde::{Deserialize, Serialize};
 

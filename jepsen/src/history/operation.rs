@@ -1,4 +1,4 @@
-//! Pairs the events of a history into operations.
+//! Pairs each invocation in a history with its completion, into an `Operation`: a request with its outcome.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,6 @@
-//! Unexpected events of a node or an edge: it ended, a part of it panicked, it was fenced, or its data differs from the cluster's.
+//! Records of the health of a node or an edge (sidecar): samples of its memory and open files, and incidents. An
+//! incident is an unexpected exit, a panic, a fenced node (one that neither votes nor answers), or an edge whose data
+//! differs from the cluster's.
 
 use serde::{Deserialize, Serialize};
 

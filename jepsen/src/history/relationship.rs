@@ -1,5 +1,6 @@
-//! Relationships and questions in their usual notation: `document:a#viewer@group:g#member`. A question has the same shape, with
-//! a permission in place of the relation.
+//! Parses and prints the harness's relationships, in the usual notation: `document:a#viewer@group:g#member`. A
+//! "question" (the input of a check) has the same shape, with a permission in place of the relation. Either may have
+//! qualifiers ("terms"): the `level` of the test schema's caveat, and a time for expiration.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! The requests that a client can send.
+//! The requests that a client can send in a chaos run, and the workloads and stores that they belong to. Also `Row`,
+//! one version of a row in the source (the external data that connectors import).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Versions of the schema beside the active one, and the changes that a client can make to them.
+//! The schema version changes that a history records: store a version (`Keep`), let requests name it (`Release`), end
+//! that (`Retire`), and the steps of a rollout, which applies the version to a share of the subjects or resources.
 
 use serde::{Deserialize, Serialize};
 

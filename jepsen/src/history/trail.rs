@@ -1,4 +1,5 @@
-//! A node's trail of changes, in a size that an hour's run can keep for every node.
+//! A compact form of a node's trail (its change log files), with hashes in place of the text, so that an hour's run can
+//! keep the trail of every node.
 
 use std::fmt::Write as _;
 

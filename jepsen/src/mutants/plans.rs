@@ -1,4 +1,5 @@
-//! The deliberate bugs of the binary: the plan that reveals each of them, and the properties that must catch it.
+//! The table of mutants (deliberate bugs in the binary). Each has a plan (the faults and settings of a run that reveals
+//! the bug), and the properties whose checkers must catch it.
 
 use quorate_jepsen::check::Property;
 use quorate_jepsen::history::FaultKind;

@@ -1,4 +1,5 @@
-//! Faults of disks and of their files. Damage that is done here is repaired here.
+//! Injects disk faults: power cuts, frozen, full and slow disks, corrupted files, and forced Raft snapshots and
+//! snapshot installs. Each fault repairs its own damage.
 
 use std::time::{Duration, Instant};
 

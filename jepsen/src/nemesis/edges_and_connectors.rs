@@ -1,4 +1,6 @@
-//! Faults of edges and connectors. What is stopped, cut off or given a wrong time here is restored here.
+//! Injects faults into edges (sidecars with a partial replica) and connectors (processes that import external data):
+//! pauses, kills, partitions and wrong clocks. A relay is an edge that another edge replicates from. Whatever this
+//! module stops, cuts off or gives a wrong time, it also restores.
 
 use std::time::{Duration, Instant};
 

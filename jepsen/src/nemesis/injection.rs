@@ -1,4 +1,5 @@
-//! What became of a fault.
+//! Chooses the target nodes of a scheduled fault, and calls the function that injects the fault. `Injection` is the
+//! result, and `luck` is the random number behind the choices.
 
 use std::time::Duration;
 

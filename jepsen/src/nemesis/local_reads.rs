@@ -1,4 +1,5 @@
-//! Faults of local reads: holders that fall silent, and regions that lose their leases. What is taken here is given back here.
+//! Injects faults into local reads (fully consistent reads that a node answers under a read lease): partitions or
+//! pauses a holder (a node with a lease), or turns local reads off for regions. Each fault restores what it changed.
 
 use std::time::{Duration, Instant};
 

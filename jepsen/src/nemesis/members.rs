@@ -1,5 +1,5 @@
-//! Changes the leader and the voters under load. A vote that is taken here is given back here, and a member that is
-//! removed here is replaced here.
+//! Injects membership changes under load: transfers leadership, demotes a voter and promotes it again, or removes a
+//! member and replaces it.
 
 use std::time::{Duration, Instant};
 

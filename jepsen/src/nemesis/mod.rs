@@ -1,5 +1,7 @@
-//! The faults of a run, and their schedule, which follows from the seed. Its tracks overlap: one for the network, one
-//! for processes and disks, one for what stops no node, one for edges and connectors, and one for long procedures.
+//! The nemesis (Jepsen's word for the fault injector): runs the schedule of faults that follows from the seed.
+//!
+//! The schedule has five concurrent tracks (sequences of faults): network; processes and disks; faults that stop no
+//! node; edges (sidecars) and connectors; and long procedures. "Overtime" extends a run that has exercised too little.
 
 mod disks;
 mod edges_and_connectors;

@@ -1,4 +1,5 @@
-//! Faults of the network. What is cut off here is healed here.
+//! Injects network faults, such as partitions of several shapes. Each fault heals its own cuts. `luck` is the random
+//! number that decides a fault's choices, such as the order of the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_is_heard_by_all_and_halves_hear_themselves() {
+    fn a_bridge_partition_connects_two_halves_only_through_one_node() {
         let cuts = bridge(&[3, 1, 2, 4, 5]);
         assert_eq!(hears(&cuts, 5, 3), [1, 2, 4, 5]);
         assert_eq!(hears(&cuts, 5, 1), [2, 3]);
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_everybody_hears_two() {
+    fn a_ring_partition_leaves_each_node_two_neighbours() {
         let cuts = ring(&[1, 2, 3, 4, 5]);
         for (node, neighbours) in [(1, [2, 5]), (2, [1, 3]), (5, [1, 4])] {
             assert_eq!(hears(&cuts, 5, node), neighbours);
@@ -219,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn half_of_a_partition_is_none() {
+    fn a_partition_is_effective_only_if_it_dropped_packets_and_every_cut_worked() {
         assert_eq!(had_effect(5, &[]), Some(true));
         assert_eq!(had_effect(0, &[]), Some(false));
         assert_eq!(had_effect(5, &["nft: no".to_owned()]), Some(false));
     }
 
     #[test]
-    fn luck_decides_the_order() {
+    fn the_random_number_determines_the_order_of_nodes() {
         assert_eq!(shuffled(5, 7), shuffled(5, 7));
         assert!((0..20).any(|luck| shuffled(5, luck) != shuffled(5, 20)));
     }

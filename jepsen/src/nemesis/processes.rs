@@ -1,4 +1,5 @@
-//! Faults of processes and of their clocks. What is stopped here is started again here.
+//! Injects process and clock faults: kills, pauses, restarts, and wall clocks that jump or drift. Each fault restarts
+//! the processes that it stopped.
 
 use std::time::{Duration, Instant};
 
@@ -225,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_as_old_as_the_look_proves_nothing() {
+    fn the_age_of_a_log_line_is_not_taken_for_a_clock_offset() {
         let window = Duration::from_secs(2);
         assert!(certain(-2.0, window).abs() < NOTICEABLE && certain(-3.0, window).abs() < NOTICEABLE);
         assert!(certain(-3.5, window) <= -NOTICEABLE && certain(90.0, window) >= NOTICEABLE);

@@ -1,8 +1,8 @@
-//! The schedule of faults: their kinds, order, lengths and distances, all from the seed.
+//! Generates the fault schedule of a chaos run from its seed: the kinds, order, durations and spacing of the faults.
 //!
-//! A run is divided into rounds, and a round into slots of the same length, with one fault each. A table says what a
-//! round must have; the seed decides the order, not the amount. After each fault this track leaves the cluster alone
-//! for the rest of the slot.
+//! The schedule has several tracks (sequences of faults that run concurrently). A track is divided into rounds, and a
+//! round into slots of equal length, with one fault each. A table lists the faults of a round; the seed decides their
+//! order, not their number. After each fault, the track is idle for the rest of the slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_the_seed_a_quick_run_has_what_it_must_have() {
+    fn a_quick_schedule_has_the_required_faults_with_any_seed() {
         for seed in 0..200 {
             let steps = of(seed, QUICK);
             for (kind, least) in [
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_has_hundreds_and_faults_leave_time_to_recover() {
+    fn an_hour_long_schedule_has_hundreds_of_faults_with_time_to_recover() {
         let steps = of(3, HOUR);
         assert!(steps.len() >= 400, "{}", steps.len());
         assert_eq!(count(&steps, |step| step.is_last), FaultKind::ALL.len());
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_made_is_left_out() {
+    fn schedule_omits_faults_that_the_machine_or_cluster_size_rules_out() {
         let plain = schedule(7, QUICK, 5, &Capabilities::bare(), &FaultKind::ALL).concat();
         assert!(plain.iter().all(|step| need(step.kind) == Need::Nothing) && !plain.is_empty());
         assert!(
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_demanded_is_planned() {
+    fn schedule_has_at_least_the_faults_that_the_thresholds_demand() {
         for seconds in [QUICK, 2 * QUICK, HOUR] {
             let steps = of(1, seconds);
             let demanded = least(seconds, 5, &Capabilities::firm(), &FaultKind::ALL);
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_run_with_few_kinds_is_full_of_them() {
+    fn a_short_schedule_of_one_fault_kind_repeats_it() {
         for kind in FaultKind::ALL {
             let seconds = if kind.is_long() { 40 } else { 20 };
             assert!(schedule(1, seconds, 5, &Capabilities::firm(), &[kind]).concat().len() >= 2, "{kind:?}");

@@ -1,4 +1,5 @@
-//! A leader that is slow and stays so. The other voters are a healthy quorum: they must take over, and serve.
+//! Injects the slow-leader fault: delays the leader's packets, or pauses the leader again and again. The other voters
+//! are a healthy quorum, so they must take over and serve.
 //!
 //! No other fault runs meanwhile, since it would excuse any failure. `check/availability.rs` checks the service.
 

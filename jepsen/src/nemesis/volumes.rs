@@ -1,5 +1,6 @@
-//! Mishaps with a node's whole volume: it is copied, put back from an image, damaged, backed up. A node whose volume is
-//! harmed here is replaced here.
+//! Injects faults that involve a node's whole data directory: starts a copy of the node, rolls the node back to an
+//! image (an earlier copy), corrupts its tables, or backs it up and restores it. A fault that harms a node's data also
+//! replaces the node.
 
 use std::time::{Duration, Instant};
 

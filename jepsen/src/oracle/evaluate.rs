@@ -1,4 +1,5 @@
-//! Decides permissions by the rules and the relationships.
+//! Evaluates a permission check in the oracle (the harness's reference evaluator), by recursion over the schema's rules
+//! and the relationships.
 
 use std::collections::BTreeSet;
 
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_is_not_given_leaves_an_answer_open_and_time_ends_it() {
+    fn a_missing_level_is_conditional_and_an_expired_relationship_denies() {
         let mut state = State::default();
         let facts = [
             "door:d#guest@user:ann[level:3]",

@@ -1,4 +1,5 @@
-//! Lookups and expansions. A lookup checks every possible part of its answer, one after the other.
+//! Lookups and expansions in the oracle (the harness's reference evaluator). A lookup runs one check for each
+//! candidate.
 
 use std::collections::BTreeSet;
 
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn trees_come_to_users_and_their_leaves_are_relations() {
+    fn expansion_trees_resolve_to_users_and_wrong_leaves_are_reported() {
         let leaf = |relation: &str, users: &[&str]| Tree::Leaf {
             kind: "memo".to_owned(),
             id: "m".to_owned(),

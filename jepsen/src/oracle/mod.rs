@@ -1,6 +1,8 @@
-//! The right answers, by the contract: the test's schema, the state after each entry of a log, and its decisions.
+//! The oracle: a reference evaluator that computes the right answers for the chaos tests. It has the test schema, the
+//! state after each log entry, and the evaluation of permissions.
 //!
-//! Naive on purpose: sets, recursion, no plan and no cache. Must not know outcomes of histories, nor the product.
+//! The oracle is naive on purpose: sets and recursion, no query plan and no cache. It depends neither on the recorded
+//! outcomes nor on the product's code.
 
 mod evaluate;
 mod lookup;

@@ -1,4 +1,5 @@
-//! Which version of the schema answers whom during a rollout.
+//! Computes, independently of the product, which schema version answers a query during a rollout (a canary release to a
+//! share of the subjects or resources). A hash of the version's name and the object decides.
 
 use crate::history::{Relationship, RolloutBy};
 
@@ -73,16 +74,16 @@ mod tests {
         ActiveSchemas { in_force: 0, rollout: Some(rollout) }
     }
 
-    /// Enforcement points and nodes of every version put them there.
+    /// Edges and nodes of every release must compute these same buckets.
     #[test]
-    fn everybody_has_a_place_that_never_changes() {
+    fn rollout_buckets_of_objects_are_stable() {
         let rollout = active_schemas(RolloutBy::Subject, 0).rollout.unwrap();
         let places = [("user", "tom"), ("user", "amy"), ("document", "plan")].map(|(kind, id)| rollout.part(kind, id));
         assert_eq!(places, [2331, 179, 6872]);
     }
 
     #[test]
-    fn a_check_is_answered_by_its_side_and_a_list_by_whom_it_is_asked_for() {
+    fn rollout_routes_checks_by_subject_or_resource_and_lists_by_the_requested_object() {
         let [of_tom, of_amy] = ["tom", "amy"].map(|user| Relationship::of(&format!("document:plan#view@user:{user}")));
         for (by, share, expected) in [
             (RolloutBy::Subject, 179, [0, 0]),

@@ -1,5 +1,5 @@
-//! The schema of the tests, in a few versions that differ in one permission. The text for a cluster is generated from
-//! these rules.
+//! Defines the schema of the chaos tests as rules, in a few versions that differ in one permission. The reference
+//! evaluator uses the rules directly, and the schema text for the cluster is generated from them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_says_what_the_rules_say() {
+    fn schema_text_matches_the_rules() {
         let text = Rules::version(0).text();
         assert!(text.contains("    permission view = ((viewer + editor + parent->view) - banned)\n"), "{text}");
         assert!(text.contains("definition user {\n    attribute clearance: int\n}\n"), "{text}");

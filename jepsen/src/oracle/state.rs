@@ -1,4 +1,5 @@
-//! The relationships after some entries of a log.
+//! The state of the oracle (the harness's reference evaluator): the relationships and suspended users after some log
+//! entries. A relationship's "terms" are its caveat level and expiration time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_something_is_an_effect() {
+    fn effect_of_a_write_omits_updates_that_change_nothing() {
         let mut state = State::default();
         state.apply(&[touch("seat:a#holds@item:x"), touch("seat:b#holds@item:y")]);
         let updates = [touch("seat:a#holds@item:x"), delete("seat:b#holds@item:y"), delete("seat:b#holds@item:z")];
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn other_terms_are_a_change_and_a_deletion_tells_what_went() {
+    fn new_qualifiers_are_a_change_and_a_deletion_reports_the_old_ones() {
         let three = "door:d#guest@user:u[level:3]";
         let four = "door:d#guest@user:u[level:4]";
         let mut state = State::default();

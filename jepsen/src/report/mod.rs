@@ -1,4 +1,4 @@
-//! Reports of a run for people: plots, one page, and the results as data.
+//! Writes the reports of a chaos run: plots, an HTML page, and the results and history as data files.
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};

@@ -1,5 +1,6 @@
-//! The table of deliberate bugs: which of them was caught, by which checkers, how soon. It lies in the store beside the
-//! runs, and the report of a run shows the newest one: a checker that never objects proves nothing.
+//! Reports the results for mutants (deliberate bugs in the binary): which were caught, by which checkers, and how soon.
+//! The table is saved in the "store" (here, the directory with the reports of all runs). Each run's report shows the
+//! newest table, as evidence that the checkers can fail.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_must_be_caught_by_who_is_meant_for_it_and_no_bug_by_nobody() {
+    fn table_passes_only_if_the_intended_checkers_catch_each_bug_and_controls_pass() {
         let meant: &[Property] = &[Property::Answers, Property::Freshness];
         let other: &[Property] = &[Property::Answers];
         for (broken, expected, words) in [

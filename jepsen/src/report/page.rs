@@ -1,4 +1,4 @@
-//! The report as one HTML file that needs no others.
+//! Renders the report of a chaos run as one self-contained HTML file.
 
 use std::fmt::Write as _;
 

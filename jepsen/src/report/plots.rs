@@ -1,4 +1,4 @@
-//! Latency, rate and memory over time, with a coloured band for each fault.
+//! Plots the latency, request rate and memory of a chaos run over time, with a coloured band for each fault.
 
 use std::path::Path;
 use std::sync::Once;

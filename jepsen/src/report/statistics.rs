@@ -1,4 +1,5 @@
-//! Numbers of a run: operations by outcome, faults by kind, elections, snapshots, recovery.
+//! Computes the statistics of a chaos run: operations by outcome, faults by kind, elections, snapshots and recovery.
+//! Also exports the history of each register for Knossos.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What is written for people and for other tools, on a record that was made up.
+//! Tests the HTML report and the export for Knossos, on the record of a simulated run.
 
 use super::{page, statistics};
 use crate::check::{Property, Thresholds, verify};
@@ -30,7 +30,7 @@ fn the_page_has_every_property_with_its_chances_and_its_bound() {
 }
 
 #[test]
-fn registers_are_told_in_the_form_of_a_compare_and_set_register() {
+fn registers_are_exported_as_compare_and_set_histories() {
     let told = statistics::registers(&synthetic_record::clean(4, 40));
     let all: String = told.values().cloned().collect();
     assert!(!told.is_empty());

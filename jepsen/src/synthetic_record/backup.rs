@@ -1,4 +1,5 @@
-//! A fault that restored a backup of the last state, and whose expectation held, for the specimens.
+//! Adds a backup fault to a synthetic record (a simulated valid run that tests the checkers). The restored backup has
+//! the last state, and the fault's expectation holds.
 
 use serde_json::json;
 

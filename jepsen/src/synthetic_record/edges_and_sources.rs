@@ -1,5 +1,6 @@
-//! An edge that is asked before and after a revocation that waited for it, a source whose row changes and is repeated,
-//! and a user who is suspended for a while, for the specimens.
+//! Adds three scenarios to a synthetic record (a simulated valid run that tests the checkers): an edge (sidecar) that
+//! is queried before and after a revocation that waited for it; a row of a connector's source (its external data) that
+//! changes and is then redelivered; and a user who is suspended for a while.
 
 use super::{MS, Simulation, Slot};
 use crate::history::{Answer, LogEntry, Mode, Operation, Outcome, Relationship, Request, Row, Update, Workload};

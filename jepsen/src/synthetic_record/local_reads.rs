@@ -1,5 +1,6 @@
-//! Local reads, for the specimens: two nodes of three answer linearizable reads from any state that contradicts no earlier
-//! answer, and a check shows no more than its decisions.
+//! Simulates local reads (reads under a lease) in a synthetic record, a simulated valid run that tests the checkers.
+//! Two of three nodes answer linearizable reads from any state that contradicts no earlier answer. A check constrains
+//! later reads only by its decisions, not by its index.
 
 use super::{Simulation, Slot};
 use crate::check::Settings;

@@ -1,4 +1,4 @@
-//! Objects and users that are found, trees and bulk checks, for the specimens.
+//! Adds lookups, expansions and bulk checks to a synthetic record (a simulated valid run that tests the checkers).
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Relationships that count from a level on, some that end by themselves, floors that change, and how a run ends, for the
-//! specimens.
+//! Adds to a synthetic record (a simulated valid run that tests the checkers): relationships with a caveat on `level`,
+//! expiring relationships ("passes"), changes of floors (minimum consistency levels), and the last operations of a run.
 
 use rand::RngExt as _;
 

@@ -1,5 +1,6 @@
-//! A version of the schema that is kept, released, rolled out by steps, put into force or taken back, and retired, for the
-//! specimens. Meanwhile others ask, by whichever version answers them or by this one.
+//! Adds the life of a schema version to a synthetic record (a simulated valid run that tests the checkers). The version
+//! is stored, released, rolled out in steps, activated or rolled back, and retired. Meanwhile other clients run
+//! queries, with or without naming the version.
 
 use rand::RngExt as _;
 

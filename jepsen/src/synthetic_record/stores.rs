@@ -1,4 +1,5 @@
-//! A second store, for the specimens: after everything else, somebody is let in in one of the two, and asked about in both.
+//! Adds a second store (tenant) to a synthetic record (a simulated valid run that tests the checkers). At the end of
+//! the run, a user is granted access in one store, and checked in both.
 
 use std::collections::BTreeMap;
 

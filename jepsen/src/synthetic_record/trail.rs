@@ -1,4 +1,4 @@
-//! The trails of nodes that have copied every change.
+//! Adds complete trails (the nodes' change logs) to a synthetic record, a simulated valid run that tests the checkers.
 
 use crate::check::Record;
 use crate::history::{LogEntry, Store, Trail, TrailContent, TrailLine, UpdateSum};

@@ -1,5 +1,5 @@
-//! Exchanges: every write exchanges the places of two things, and every reader must see each thing once. Users sit at
-//! desks through their teams, so that lookups pass two relations that are exchanged independently.
+//! The atomicity workload: every write swaps two things, such as the items of two seats, and every reader must see each
+//! thing once. Users sit at desks through their teams, so lookups cross two relations that are swapped independently.
 
 use rand::RngExt as _;
 

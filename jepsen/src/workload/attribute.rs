@@ -1,6 +1,7 @@
-//! Attributes, undo and the past. A record has a level, and its readers have clearances. A mistaken write raises the level
-//! and exchanges a reader; it is taken back, sometimes after somebody has changed a part of it. After each write, nodes and
-//! edges are asked who may read, and in the end nodes are asked about the times in between.
+//! The workload for attributes, undo and point-in-time reads. A `record` object has a level, and its readers have
+//! clearances. A mistaken write raises the level and swaps a reader; the write is then undone, sometimes after a later
+//! write has changed a part of it. After each write, nodes and edges (sidecars) are asked who may read. At the end,
+//! nodes are asked about the times between the writes.
 
 use std::time::Duration;
 

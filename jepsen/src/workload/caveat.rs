@@ -1,5 +1,6 @@
-//! Doors that open from a level on. The level is raised, then another relationship shuts people out again. Questions
-//! have levels below, between and above, and none, all at once.
+//! The caveat workload. A `door` has a guest relationship whose caveat demands a minimum `level`. The client raises
+//! that minimum, then adds a `barred` relationship. After each write, it checks with levels below, between and above
+//! the minimums, and with no level, mostly in one bulk check.
 
 use rand::RngExt as _;
 

@@ -1,4 +1,6 @@
-//! One client process: sends one request at a time, and records it with its outcome.
+//! The client that workloads use (a "process" in Jepsen's terms): sends one request at a time, and records each with
+//! its outcome. Also `RunContext`, the state that all tasks of a run share, including the "suspects" (checks about
+//! recently granted users, which other clients repeat at the edge sidecars).
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;

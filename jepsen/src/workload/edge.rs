@@ -1,6 +1,6 @@
-//! Edges: a user is let in, in one of several ways, and shut out for good by a write that waits until every edge
-//! and node decides by it. Meanwhile others ask all of them about such users, also those that were paused, cut off or
-//! restarted.
+//! The workload for edges (sidecars with a partial replica). A user is granted access in one of several ways, then
+//! revoked for good by a write that waits until every edge and node enforces it. Meanwhile other clients check such
+//! users at all edges and nodes, including those that were paused, cut off or restarted.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

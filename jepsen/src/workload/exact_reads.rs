@@ -1,4 +1,5 @@
-//! Exact snapshots, read repeatedly on all nodes, and reads with a bound on their age.
+//! The workloads for exact snapshots and bounded staleness: they read the same snapshots repeatedly on all nodes, reuse
+//! cursors and zookies around the time that these expire, and read with limits on age or lag.
 
 use std::time::Duration;
 

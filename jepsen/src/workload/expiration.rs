@@ -1,5 +1,5 @@
-//! Passes that expire, a few in one write. Clients ask about them before and after they expire, and renew some at about
-//! the time when the cluster removes them.
+//! The expiration workload: writes expiring relationships ("passes"), a few in one write. Clients check the passes
+//! before and after they expire, and renew some at about the time when the cluster removes them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Types with floors: a user is let in and shut out, and then asked about with promises that are weaker than the floor.
-//! Meanwhile the floor of one type changes.
+//! The workload for floors (minimum consistency levels of object types): grants and revokes a user's access, then
+//! checks the user with consistency modes weaker than the floor. Meanwhile the floor of one type changes.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Writes under idempotency keys, repeated after any outcome: at once at two nodes, after their effect was undone, and
-//! much later, when other nodes lead and some were restarted. Now and then another write is sent under a key.
+//! The idempotency workload: repeats writes under their idempotency keys, whatever the first outcome was. A write is
+//! repeated at two nodes at once, after its effect was reverted, and much later, when other nodes lead and some were
+//! restarted. Now and then a different write reuses a key.
 
 use rand::RngExt as _;
 

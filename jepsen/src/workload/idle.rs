@@ -1,5 +1,5 @@
-//! After an idle time, a cluster must serve everybody at once: a write and a fully consistent check at each node, and a
-//! check at each edge.
+//! The idle workload: waits for a while, then sends a write and a fully consistent check to each node, and a check to
+//! each edge (sidecar). `check/availability.rs` checks that all are served in time.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The data that the workloads begin with.
+//! Writes the initial data of a chaos run, before the workloads start.
 
 use super::client::{ClientProcess, RunContext, TENANT};
 use super::floor::lasting;

@@ -1,4 +1,5 @@
-//! The log of a run whose cluster keeps only seconds of history, read while it is there.
+//! Captures the log through watches during a run whose cluster keeps only seconds of history, since such a log cannot
+//! be read at the end.
 //!
 //! Every node is watched, so that the leader always is. A watch begins where the capture ends and has no gaps, so whichever
 //! node reports an entry first adds it.

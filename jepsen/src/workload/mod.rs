@@ -1,6 +1,7 @@
-//! The clients of a run. Each workload is a loop that puts one promise at risk, and records requests and answers.
+//! Starts the workloads of a chaos run, and reads the final state on every node (the "audit"). Each workload is a
+//! client loop that stresses one guarantee, and records its requests and answers.
 //!
-//! Must not check anything: a client records odd answers like all others.
+//! Workloads do not judge answers: a client records a wrong answer like any other, for the checkers to find.
 
 mod atomicity;
 mod attribute;

@@ -1,5 +1,5 @@
-//! The new-enemy problem, in its two classic forms. Every chain has its own users and objects, so that a user who was
-//! shut out is never let in again.
+//! The workloads for Zanzibar's new-enemy problem, in its two classic forms. Every "chain" (one pass through a
+//! scenario) has its own users and objects, so that a revoked user is never granted access again.
 
 use rand::RngExt as _;
 

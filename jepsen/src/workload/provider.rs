@@ -1,5 +1,5 @@
-//! An identity provider: it brings a user, whom others then ask the edges about, and deactivates the user for good. Each
-//! request goes to any connector, again and again until one answers.
+//! The workload that plays a SCIM identity provider: creates a user, whom other clients then check at the edges
+//! (sidecars), and deactivates the user for good. Each request is retried at any connector until one answers.
 
 use std::fs::File;
 use std::ops::Range;

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_with_a_gap_is_none_however_often_it_is_asked_for() {
+    fn reading_the_history_keeps_failing_after_an_event_could_not_be_written() {
         let folder = std::env::temp_dir().join(format!("quorate-recorder-gap-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let recorder = Recorder::begin(&folder).unwrap();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_noted_is_read_back_while_more_is_written() {
+    fn recorded_operations_can_be_read_while_recording_continues() {
         let folder = std::env::temp_dir().join(format!("quorate-recorder-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let recorder = Recorder::begin(&folder).unwrap();

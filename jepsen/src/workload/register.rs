@@ -1,7 +1,8 @@
-//! Registers: each holds one value, which clients read, and compare and set. Clients go on to a new register before the
-//! history of the old one is too long for a search.
+//! The register workload, for linearizability: each register holds one value, which clients read and compare-and-set.
+//! Clients move to a new register before the history of the old one is too long to search.
 //!
-//! With local reads, they also check the value that they have read: only a check may answer before its state is stable.
+//! With local reads (reads under a lease), clients also run a check on the value that they have read: only a check may
+//! be answered at an index that not every lease holder has applied yet.
 
 use rand::RngExt as _;
 

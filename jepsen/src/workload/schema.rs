@@ -1,5 +1,5 @@
-//! The schema changes under load: one client puts version after version into force, at once or by a rollout, and stops
-//! some rollouts. Others ask questions, by whichever version answers them, or by one that they name.
+//! The schema workload: one client activates one schema version after another, at once or by a gradual rollout, and
+//! aborts some rollouts. Other clients run queries, with or without naming a version.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
-//! A source whose rows change all the time, as lines for connectors. Now and then it repeats older states after newer
-//! ones, and connectors that were killed send some of the lines again. Its file gets another name for a while, under
-//! which it goes on, and sometimes a copy comes back: what a connector knows by its name alone, it loses.
+//! The workload that writes a source file: a file of constantly changing rows, which connectors turn into
+//! relationships.
+//!
+//! Now and then the workload repeats older versions of rows after newer ones, and connectors that were killed resend
+//! some lines. The file is also renamed for a while, with writes continuing, and sometimes a copy takes the old name. A
+//! connector that identified the file only by its name would lose rows.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

@@ -1,5 +1,6 @@
-//! A source in PostgreSQL whose rows change all the time, while migrations rename and alter their table. Some of the
-//! changes reach no stream, so that a connector must find them by comparing, and repair them in the order of the stream.
+//! The workload that changes a source table: a PostgreSQL table whose rows connectors turn into relationships. Rows
+//! change constantly, while migrations rename and alter the table. Some changes never reach the replication stream, so
+//! a connector must find them by comparison, and repair them in the order of the stream.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Two stores whose objects have the same names: a user is let in in one of them, and both are asked about the user.
+//! The workload for the isolation of stores (tenants): two stores have objects of the same names. A user is granted
+//! access in one store, and checked in both.
 
 use rand::RngExt as _;
 

@@ -1,5 +1,6 @@
-//! Suspensions: a user who keeps a relationship is suspended by a call that waits for all nodes and edges. Right after its
-//! answer, and again later, any of them is asked about the user in every way, also about the state from before.
+//! The workload for suspensions (blocks that deny one user everything). A user who keeps a relationship is suspended by
+//! a call that waits for all nodes and edges (sidecars). Right afterwards, and again later, any node or edge may get
+//! any kind of query about the user, also at the snapshot from before the suspension.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! Watchers: read the changes as they come, resume elsewhere when a stream breaks, and record what they received.
+//! The watch workload: streams the changes, resumes at another node when a stream breaks, and records the entries
+//! received. Also reads a node's whole log at the end of a run.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

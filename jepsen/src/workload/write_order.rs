@@ -1,5 +1,5 @@
-//! Chains of writes: two writers add links to one chain, each link after the one before was acknowledged, at any node.
-//! Meanwhile two readers read the chain in every mode, at any node.
+//! The write-order workload: two writers add relationships ("links") to one object (a "chain"), each link after the one
+//! before was acknowledged, at any node. Meanwhile two readers read the chain in every consistency mode, at any node.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
