@@ -1,4 +1,4 @@
-"""What clients notice of a failing leader and of a noisy tenant, on three nodes with the default settings.
+"""Measures how a failing leader and a noisy tenant affect clients, on three nodes with the default settings.
 
 Usage: benches/run availability QUORATE [--write PAGE.md]. With --write, it also draws two charts beside that page.
 """

@@ -1,7 +1,9 @@
-"""What the continuous backup costs a cluster, and how long a restore takes. The backup is encrypted, and goes to a folder.
+"""Measures how much the continuous backup slows a cluster, and how long a restore takes. The backup is encrypted, and
+goes to a directory.
 
-First, three voters take writes as fast as they can, in turns with and without `backup run`. Then one node gets many relationships,
-a base, and an hour's worth of log behind it, and all that is restored. The program exits with 1 if a goal is missed.
+First, three voters take writes as fast as they can, in turns with and without `backup run`. Then one node gets many
+relationships, a base (a full backup), and an hour's worth of log after the base, and all that is restored. The program
+exits with 1 if a goal is missed.
 
 Usage: benches/run backup QUORATE [--size 10000000] [--entries 360000] [--rounds 9] [--write FILE.md]. Standard library only;
 needs `age-keygen`.

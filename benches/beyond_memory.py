@@ -1,5 +1,6 @@
-"""A node with far more data than memory, beside one that has the same data in memory: checks, lists, a joining node, backup and
-restore. Each process of the first has a control group of its own, and its files leave the system's cache before each row.
+"""Compares a node that has far more data than memory with a node that holds the same data in memory: checks, lists, a
+joining node, backup and restore. Each process of the limited node has its own cgroup, and its files are evicted from
+the page cache before each measurement.
 
 The data is loaded once, into a node with that limit, and kept beside the program for later runs. The program exits with 1 if a
 process is killed for memory.

@@ -1,4 +1,5 @@
-"""How much a connector to PostgreSQL keeps up with: the first reading of a large table, then so many changed rows a second.
+"""Measures the throughput of a PostgreSQL connector (the process that turns table rows into relationships): the initial
+load of a large table, then a given rate of changed rows.
 
 Starts a database, one node or three, and `quorate connect run`. The connector first reads all rows. Then transactions change
 rows at a steady pace: most give another relationship, some are deleted, some come back. Throughout, a prober commits a grant or

@@ -1,11 +1,12 @@
-"""What enforcement points cost: how much longer a write takes that waits for one, a hundred and a thousand of them; how long one that
-is paused or killed holds a write up; and what a check costs an edge, compared with a call that asks nothing.
+"""Measures the cost of enforcement points ("points": processes such as the edge sidecar, which answer checks and which
+a write can wait for): how much longer a write takes when it waits for 1, 100 and 1,000 points; how long a paused or
+killed point delays a write; and the CPU time of a check at an edge, compared with an empty call.
 
-One client writes, one write after the other, to three nodes. The points are played by the load generator, a connection each, spread
-over the nodes; everything shares this machine, and the disk is the same for all rows. What a write with one point takes beyond a
-plain one is the way to a point and back; what more points add to that is theirs.
+One client writes sequentially to three nodes. The load generator simulates the points, one connection each, spread over
+the nodes; everything shares this machine and one disk. The extra latency with one point is the round trip to that
+point; any further latency is the cost of having more points.
 
-Where a figure is not what it should be, the program says so and exits with 1.
+If a figure misses its goal, the program says so and exits with 1.
 
 Usage: benches/run edges QUORATE [--points 1 100 1000] [--seconds 5] [--times 5] [--only writes|dead|checks] [--generator
 QUORATE] [--json FILE] [--write FILE.md]. Standard library only. `--generator` takes another build to generate the load.

@@ -1,6 +1,7 @@
-"""Writes and linearizable reads beside etcd's: three nodes of each on the same disk, and the same load generator (`quorate bench`).
-Each row is measured several times, for both in turn, and the round with the median ratio counts: a machine's speed changes from
-one second to the next. Before that, a new cluster loads a million relationships.
+"""Compares Quorate's writes and linearizable reads with etcd's: three nodes of each on the same disk, and the same load
+generator (`quorate bench`). Each workload is measured several times, for both in turn, and the round with the median
+ratio counts, because a machine's speed changes from one second to the next. Before that, a new cluster loads a million
+relationships.
 
 Usage: benches/run etcd QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only.
 ETCD=/path/to/etcd names an etcd; without, one is built with Go.

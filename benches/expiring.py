@@ -1,9 +1,9 @@
-"""Access that ends all at once: so many relationships that expire within a short span, while the nodes go on answering.
+"""Measures mass expiration: many relationships expire within a short span, while the nodes go on answering.
 
-Loaded first, the relationships are removed by the cluster itself after a short time of grace. Meanwhile clients write and check
-at a steady pace, and a watcher counts what it is told, at a follower where there is one. The report ends with a verdict: each
-relationship was told to have gone exactly once; they went quickly enough for ten million in an hour; memory did not grow with
-what was removed; writes hardly waited for it. Where one of these does not hold, the program exits with 1.
+The relationships are loaded first, and the cluster removes them after a short grace period. Meanwhile clients write and
+check at a steady pace, and a watcher counts the removals, at a follower if there is one. The report ends with a
+verdict: the watch reported each removal exactly once; removal was fast enough for ten million in an hour; memory did
+not grow with the removals; writes were hardly delayed. If one of these does not hold, the program exits with 1.
 
 The report also comes when the program is ended early, by its own limit or by SIGTERM. Everything shares this machine, and
 nothing leaves it.

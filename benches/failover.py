@@ -1,4 +1,4 @@
-"""How long writes stop when the leader goes: killed, or by a planned transfer. Quorate beside etcd, in turn, in one run.
+"""Measures how long writes stop when the leader is killed or transfers leadership, for Quorate and etcd in turn.
 
 Three nodes each on the loopback interface, data on the same disk, fsync on, pre-votes on, heartbeats of 100 ms, elections after
 a silence of the leader of 500 to 1,000 ms on both (etcd is told the lower end, and twice that is the upper one). Four writers

@@ -1,8 +1,9 @@
-"""The newest 20 documents that somebody may see, of five million in PostgreSQL, in three ways.
+"""Benchmarks three ways to list the newest 20 documents that a user may see, of five million in PostgreSQL.
 
-The documents are in the lowest of four levels of folders, 1,111 in all, and everybody is banned from one that they could
-otherwise see. A filter is followed by one query; a lookup by a query for its ids; and pages of a query by bulk checks, until 20
-documents have passed. All ways must find the same documents. For a filter that misses the goal, the report has PostgreSQL's plan.
+The ways are: a filter (an SQL condition that Quorate generates) and one query; a lookup and a query for its ids; and
+pages of a query with bulk checks, until 20 documents have passed. All must find the same documents. The documents are
+in the lowest of four levels of folders, 1,111 in all, and every user is banned from one that they could otherwise see.
+For a filter that misses the goal, the report has PostgreSQL's plan.
 
 One node and the database share this machine, and nothing leaves it. Questions go through the JSON gateway, fully consistent.
 

@@ -1,6 +1,6 @@
-"""How large work grows with the data, and what others notice of it: three nodes import, export, back up, restart and delete, once
-for each size. Meanwhile each node gets fully consistent checks and writes at a steady pace; a time counts from when the request
-was due. The program exits with 1 if one of these fails.
+"""Measures how bulk operations scale with the data, and how they affect other requests: three nodes import, export,
+back up, restart and delete, once for each size. Meanwhile each node gets fully consistent checks and writes at a steady
+pace; latency counts from when a request was due. The program exits with 1 if one of these fails.
 
 Usage: benches/run growth QUORATE [--sizes 1000000 10000000] [--write FILE.md]. Standard library only. Ten million take ten
 minutes on two processors, and 6 GB beside the binary.

@@ -1,4 +1,4 @@
-"""A control group with a limit of memory and no swap, in either version of the kernel's interface. Needs root."""
+"""Limits the memory of benchmarked processes with a cgroup (v1 or v2) that has no swap. Needs root."""
 
 import os
 from pathlib import Path

@@ -1,7 +1,6 @@
-"""An OpenFGA to be measured beside: the Postgres that it has its data in, and a copy of Quorate's own store in it. A part of
-side_by_side.py.
+"""Runs OpenFGA for the comparison in side_by_side.py, with its Postgres and a copy of Quorate's benchmark data.
 
-Its caches are on, though they are off by default: with them it answers for ten seconds what it once read.
+OpenFGA's caches are turned on, though they are off by default, so its answers may be ten seconds stale.
 """
 
 from __future__ import annotations

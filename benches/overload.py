@@ -1,10 +1,11 @@
-"""More than a cluster can do: one of three nodes is asked for a half to three times what it answers at most; then one
-node bears thousands of silent connections, a storm of watchers that come and go, readers that do not read, and requests that
-do not end. Throughout, one client writes ten times a second, and terms, memory and open files of the nodes are watched.
+"""Measures a cluster under overload. One of three nodes gets from half to three times its maximum request rate. Then
+one node gets thousands of silent connections, a storm of short-lived watchers, clients that do not read their
+responses, and requests that never end. Throughout, one client writes ten times a second, and the nodes' Raft terms,
+memory and open files are sampled.
 
-What must hold: what is too much is refused with RESOURCE_EXHAUSTED and with nothing else; what is answered is answered soon;
-the writes go on, but for some that are refused as well; nobody loses its lead; memory stays bounded. Where the leader changed,
-or something failed in another manner, or a node took 1 GiB more, the program says so and exits with 1.
+The requirements: excess requests are refused with RESOURCE_EXHAUSTED and no other error; accepted requests are answered
+soon; the writes go on, though some may be refused too; the leader stays; memory stays bounded. If the leader changed, a
+request failed in another way, or a node grew by 1 GiB, the program says so and exits with 1.
 
 The node under load has one CPU to itself, so that the generator is not the limit. The generator and the other nodes share the
 other CPUs. Figures of different machines do not compare, the ratios do.

@@ -1,4 +1,6 @@
-"""The systems that benchmarks compare with: their programs, and a cluster of etcd."""
+"""Finds or builds the binaries of the systems that the benchmarks compare Quorate with ("peers"), and runs an etcd
+cluster.
+"""
 
 import os
 import shutil

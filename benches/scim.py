@@ -1,4 +1,5 @@
-"""What an identity provider's first load costs, the same load again, and how soon a leaver is shut out.
+"""Benchmarks SCIM provisioning: an identity provider's first load, the same load again, and how soon a leaver (a
+deactivated user) is denied by an edge (a sidecar that answers checks).
 
 Starts three nodes, an edge and a SCIM connector. On each connection, one request follows the other: each user is looked for
 and then created, or replaced; each group gets its members in one request; one more group has as many as a request can bring.

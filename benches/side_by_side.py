@@ -1,10 +1,10 @@
-"""Quorate beside its peers, in one run: three nodes of Quorate, one SpiceDB and one OpenFGA with their caches on
-and a Postgres each, all on the same disk; the same load generator (`quorate bench`) for all of them, one level of load after the
-other, in turn.
+"""Compares Quorate with SpiceDB and OpenFGA in one run: three nodes of Quorate, one SpiceDB and one OpenFGA with their
+caches on and a Postgres each, all on the same disk. The same load generator (`quorate bench`) drives each in turn, one
+level of load after the other.
 
-What it leads with is the processor time of the servers for each operation: they share this machine, with each other's idle
-work and with the generator, so what is done in a second says less. Beside it stand the floors of this machine: an fsync, a
-round trip on the loopback interface, a call that asks nothing. Before each level it waits until all servers have come to rest.
+The main figure is the servers' processor time per operation. Throughput says less, because the servers share this
+machine with each other and with the generator. The report also has the machine's floors (baselines): an fsync, a round
+trip on the loopback interface, and an empty call. Before each level, the program waits until all servers are idle.
 
 Usage: benches/run side_by_side QUORATE [--tuples 100000] [--seconds 5] [--minutes MOST] [--spicedb postgres|memory|none]
 [--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Wants a Postgres (see

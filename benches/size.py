@@ -1,4 +1,5 @@
-"""What the number of relationships costs: a node with few of them and one with many answer the same kinds of questions in turn.
+"""Measures how the number of relationships affects a node: a small and a large node answer the same kinds of queries in
+turn.
 
 Processor time for each operation is that of the node; the load generator (`quorate bench`) shares the machine with both. Then each
 node takes a snapshot, is killed, and starts again.

@@ -1,9 +1,9 @@
-"""A SpiceDB to be measured beside. A part of side_by_side.py.
+"""Runs SpiceDB for the comparison in side_by_side.py.
 
-SpiceDB can keep its data in memory, but then looks for relationships by going through all of a type and a relation: with a
-hundred thousand relationships a check takes it many milliseconds, which is no measure of anything that is used. So it gets a
-Postgres, as in production, on the same disk, with everything as it is by default but the memory, fsync included; and what
-Postgres does for it counts as its own. In memory, it has few relationships.
+SpiceDB's in-memory datastore scans all relationships of a type and relation: with a hundred thousand relationships a
+check takes many milliseconds, which says nothing about real use. So SpiceDB gets a Postgres, as in production, on the
+same disk, with default settings (fsync included) except for memory. Postgres's work counts as SpiceDB's. With the
+in-memory datastore, SpiceDB gets only few relationships.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""What the benchmarks measured, as it stands in the documentation."""
+"""Formats benchmark results as Markdown tables, and writes them between the markers of a documentation page."""
 
 import shutil
 import textwrap

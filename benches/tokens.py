@@ -1,5 +1,6 @@
-"""What a check costs a node with a token, beside one with a key: the same load with each in turn, and the medians of the node's
-processor time for a check. The token is signed with RSA, and as long as one of Okta.
+"""Compares the cost of a check authenticated by a signed token with one authenticated by an API key: the same load with
+each in turn, and the medians of the node's processor time per check. The token is signed with RSA, and is as long as
+one of Okta's.
 
 HTTP/2 has to decode each byte of a header, and the generator sends all of them with each call. So a key that is as long as the token
 shows what the length costs. The program exits with 1 if the token costs over 5 % more than an ordinary key.

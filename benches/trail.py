@@ -1,5 +1,6 @@
-"""What a write costs with the trail of changes, beside one without: two clusters of three voters, of which one has `audit.changes` on
-every node, get the same load in turns. The cost is the processor time of all three nodes for a write, the copying included.
+"""Measures what the trail (the change log files that `audit.changes` turns on) adds to the cost of a write. Two
+clusters of three voters, one with the trail on every node, get the same load. The cost is the processor time of all
+three nodes per write, including the copying of changes to the trail.
 
 The program exits with 1 if a write with the trail costs over 1.1 times as much, or if a trail has fallen behind. It takes about five
 minutes: single rounds differ by more than the trail costs, so a verdict needs many.

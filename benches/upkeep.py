@@ -1,5 +1,6 @@
-"""What a server costs besides answering: its memory, what its data takes on the disk, how long it is away when it was killed;
-how soon a listing begins; and the floors of the machine itself. A part of side_by_side.py.
+"""Measurements for side_by_side.py other than request load: a server's memory, disk usage and restart time after a
+kill; the time to the first result of a lookup; and the machine's floors (the baseline times of an fsync and a round
+trip).
 """
 
 import os

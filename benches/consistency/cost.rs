@@ -1,5 +1,5 @@
-//! What each consistency mode costs, on the leader and on a follower, beside each other in one run. Not a test of anything:
-//! `make bench NAME=cost` prints the tables that `docs/reference/performance.md` shows.
+//! Benchmarks the cost of each consistency mode, on the leader and on a follower, in one run. This is not a test: `make
+//! bench NAME=cost` prints the tables that `docs/reference/performance.md` shows.
 //!
 //! Rounds alternate between all cells, so that a noisy moment of the machine falls on each of them. Processor time is that
 //! of all nodes together, from `/proc`, so that what a mode asks of the leader counts as well.

@@ -1,4 +1,5 @@
-//! What nothing built on it can be faster than: RocksDB with keys of a size as the store has them, and an fsync.
+//! Baselines for the engine benchmarks, which the store cannot beat: plain RocksDB with keys of the same size as the
+//! store's, and a single fsync.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,4 +1,5 @@
-//! A world of one schema: documents with direct viewers, chains of groups, a wide document, and one with set algebra.
+//! Builds the data set (`World`) of the engine benchmarks: documents with direct viewers, chains of groups, a wide
+//! document, and a document whose permissions use set operations.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Checks and lookups over the durable store, each with its answer looked at.
+//! Benchmarks checks and lookups over the RocksDB store, and verifies each answer.
 
 use std::hint::black_box;
 

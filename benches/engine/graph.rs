@@ -1,5 +1,5 @@
-//! The graph in memory with a million relationships: the memory for each, the speed of filling and writing, and the
-//! cost of a look-up, a check and a list.
+//! Benchmarks the in-memory relationship graph with a million relationships: the memory per relationship, the speed of
+//! loading and writing, and the cost of a look-up, a check and a list.
 //!
 //! `cargo bench --bench graph`, or with a part of a name behind `--`.
 

@@ -1,4 +1,4 @@
-//! Keys of tuples as they lie on disk, there and back.
+//! Benchmarks encoding and decoding the RocksDB keys of tuples (relationships).
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! Proposals of a replica that is a cluster by itself, which share fsyncs when they come together; beside one fsync.
+//! Benchmarks Raft proposals on a one-node cluster, where concurrent proposals share fsyncs, against a single fsync.
 
 use std::path::Path;
 use std::sync::Arc;

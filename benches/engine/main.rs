@@ -1,6 +1,6 @@
-//! What lies below the RPCs, with the floor beside each: checks and lookups over the durable store beside gets and seeks of
-//! RocksDB on as many keys, batches of the store beside batches of RocksDB, keys there and back, proposals of one replica
-//! beside an fsync, and an RPC that asks nothing.
+//! Microbenchmarks of the layers below the API, each with its *floor* (a baseline that it cannot beat): checks and
+//! lookups against RocksDB gets and seeks on as many keys, store batches against RocksDB batches, and the proposals of
+//! one replica against an fsync. Also measures key encoding and an empty RPC.
 //!
 //! `cargo bench --bench engine`, or with a part of a name behind `--`. Data lies below the build directory: in a temporary
 //! directory that lives in memory an fsync costs nothing.

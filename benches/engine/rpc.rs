@@ -1,4 +1,4 @@
-//! A call over the loopback interface that asks nothing: what any RPC costs before there is a query in it.
+//! Benchmarks an empty gRPC call (a health check) over the loopback interface: the fixed cost of any RPC.
 
 use criterion::Criterion;
 use tokio::net::TcpListener;

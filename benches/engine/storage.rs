@@ -1,4 +1,4 @@
-//! Batches of tuples as the log is applied, beside batches of plain keys.
+//! Benchmarks writing batches of tuples to the store, as applying the Raft log does, against batches of plain keys.
 
 use criterion::{BenchmarkId, Criterion, Throughput};
 use quorate_core::model::{Revision, Tuple};
