@@ -1,4 +1,4 @@
-"""One headless Chromium, spoken to over WebDriver with the standard library alone."""
+"""Drives a headless Chromium over WebDriver for the web console's tests, with the standard library alone."""
 
 import base64
 import json

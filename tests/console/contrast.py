@@ -1,4 +1,6 @@
-"""Axe's test of contrast, on every page of which a wide picture is taken, in the light and in the dark."""
+"""Runs axe-core's colour contrast rule, in light and dark mode, on each console page that gets a desktop-width
+screenshot.
+"""
 
 import os
 from pathlib import Path

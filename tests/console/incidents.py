@@ -1,4 +1,6 @@
-"""Steps for what an operator asks in an incident: what just changed, what is suspended or silent, and what denies access."""
+"""Browser tests of the console pages that an operator uses in an incident: recent changes, problems, elections, the
+heaviest clients, connectors and suspended subjects.
+"""
 
 import shlex
 import subprocess

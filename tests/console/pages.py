@@ -1,4 +1,4 @@
-"""What the steps of a session share: its arguments, the command line, and the console's forms."""
+"""Helpers that the web console's browser tests share: the test's arguments, running `quorate`, navigation and forms."""
 
 import json
 import os

@@ -1,4 +1,6 @@
-"""Steps for the playground: validation while typing, the live schema, files, links, and both sizes."""
+"""Browser tests of the console's schema playground: validation while typing, the live schema, files, links, and the
+layout on desktop and phone.
+"""
 
 import base64
 import json

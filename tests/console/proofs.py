@@ -1,4 +1,6 @@
-"""Steps for what the playground proves and explains: invariants, the difference to the live schema, checks."""
+"""Browser tests of proofs in the console's schema playground: invariants, the comparison with the live schema, and
+explanations of checks.
+"""
 
 from browser import Browser, wait
 from pages import ENTER, MARKUP, TAB, picture, quorate, texts

@@ -1,4 +1,4 @@
-"""The console, page by page, in one browser."""
+"""The entry point of the web console's browser tests: goes through the console page by page, in one browser."""
 
 import json
 import os
@@ -188,7 +188,7 @@ def a_condition_says_what_it_needs(browser):
     browser.sees("Denied", ".answer")
 
 
-def mistakes_are_said(browser):
+def invalid_checks_show_their_errors(browser):
     ask(browser, f"document:{MARKUP}", "view", "user:eve")
     wait("an error", lambda: browser.has(".outcome .notice.bad"))
     ask(browser, "document:safe", "view", "user:eve", "{")
@@ -219,7 +219,7 @@ def changes_appear_as_they_happen(browser):
     browser.sees(json.dumps({"wanted": MARKUP}, separators=(",", ":")), ".changes")
 
 
-def points_are_shown_with_what_they_decide(browser):
+def enforcement_points_show_their_state_and_mode(browser):
     page(browser, "points")
     browser.sees("This store has none", "main")
     command = [BINARY, "edge", "run", "--question", "document#view", "--name", "gateway", "--listen", "127.0.0.1:0"]
@@ -342,7 +342,7 @@ def process_of(data):
     raise AssertionError(f"no process works on {data}")
 
 
-def nothing_was_asked_elsewhere_and_nothing_was_blocked(browser):
+def the_console_requests_only_its_node_and_logs_no_errors(browser):
     browser.gather()
     urls = {request["url"] for request in browser.requests}
     assert len(browser.requests) > 30, len(browser.requests)
@@ -433,10 +433,10 @@ STEPS = (
     a_type_is_found_among_many,
     checks_are_explained,
     a_condition_says_what_it_needs,
-    mistakes_are_said,
+    invalid_checks_show_their_errors,
     changes_appear_as_they_happen,
-    points_are_shown_with_what_they_decide,
-    workbench.who_can_see_this_and_by_which_way,
+    enforcement_points_show_their_state_and_mode,
+    workbench.the_access_page_lists_subjects_with_their_paths,
     workbench.the_first_thousand_subjects_are_shown,
     workbench.objects_come_in_pages_of_one_state,
     workbench.relationships_lead_from_link_to_link,
@@ -459,7 +459,7 @@ STEPS = (
     read_leases_are_shown_with_their_share,
     a_node_that_dies_goes_red,
     workbench.a_problem_leads_to_its_runbook,
-    nothing_was_asked_elsewhere_and_nothing_was_blocked,
+    the_console_requests_only_its_node_and_logs_no_errors,
     a_script_that_got_in_would_not_run,
     the_key_can_be_forgotten,
     another_store_can_be_looked_at,

@@ -1,4 +1,6 @@
-"""Steps for lists, relationships, links, the past, large schemas, problems, and keys that are bound to stores."""
+"""Browser tests of the web console: lookups, relationships, links, reads of past snapshots, large schemas, cluster
+problems, and API keys that are restricted to stores.
+"""
 
 import json
 import os
@@ -55,7 +57,7 @@ def rows_are(browser: Browser, expected: list[str]) -> None:
         raise AssertionError(f"expected {expected}; shown is: {browser.text('main')[:2000]}") from None
 
 
-def who_can_see_this_and_by_which_way(browser: Browser) -> None:
+def the_access_page_lists_subjects_with_their_paths(browser: Browser) -> None:
     page(browser, "access")
     submit(browser, resource="document:roadmap", permission="view")
     rows_are(browser, ["user:ada"])

@@ -1,4 +1,6 @@
-"""The Helm chart as tools see it that only render it: Argo CD, Kustomize, and `helm template | kubectl apply`."""
+"""Checks the Helm chart's rendered manifests, as used by tools that only render a chart: Argo CD, Kustomize, and `helm
+template | kubectl apply`.
+"""
 
 import json
 import os

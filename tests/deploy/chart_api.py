@@ -1,5 +1,6 @@
-"""The Helm chart and its job against a real API server of Kubernetes. There are no controllers and no kubelets: the checks
-create pods and their status themselves. tests/kubernetes has the rest."""
+"""Tests the Helm chart and its job against a real Kubernetes API server. There are no controllers and no kubelets, so
+the checks create pods and their status themselves. tests/kubernetes has the tests on a full cluster.
+"""
 
 import base64
 import contextlib

@@ -1,4 +1,6 @@
-"""One cluster of several releases of the chart: what is rendered, and nodes on this machine that are started from it."""
+"""Tests one Quorate cluster that spans several Helm releases, one per region: checks the rendered manifests, and starts
+local nodes from them.
+"""
 
 import json
 import os

@@ -1,4 +1,6 @@
-"""The files of deploy/ against the binary and against each other: keys, variables, commands, ports, paths, names."""
+"""Checks that the files in deploy/ agree with the binary and with each other: keys, variables, commands, ports, paths
+and names.
+"""
 
 import itertools
 import json

@@ -1,4 +1,6 @@
-"""What `make dist` packs, from the binary of the tests: the files, where they belong. `make test-dist` installs and runs them."""
+"""Checks that `make dist` puts the right files in the right places, using the test binary. `make test-dist` installs
+and runs the packages.
+"""
 
 import os
 import platform

@@ -1,4 +1,6 @@
-"""Clients that give up: they cancel a call, close its connection, or let its deadline pass, at each stage of the request."""
+"""Clients that abandon requests, for monitoring.py: they cancel a call, close its connection, or let its deadline pass,
+at each stage of the request.
+"""
 
 import re
 import socket

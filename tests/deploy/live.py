@@ -1,5 +1,6 @@
-"""The deploy_files scripts and the deploy_files configuration of containers, on three nodes of this machine: certificates, keys, forming,
-probes, and certificates that are replaced while a node runs."""
+"""Tests the scripts and the container configuration in deploy/ on three local nodes: certificates, API keys, forming
+the cluster, health probes, and replacing certificates while a node runs.
+"""
 
 import os
 import shutil

@@ -1,4 +1,5 @@
-"""Monitoring as it is shipped: a real Prometheus with the manual's configuration scrapes a healthy deployment that has everything.
+"""Tests the shipped alerts and dashboard: a real Prometheus, with the manual's configuration, scrapes a healthy
+deployment that has every component.
 
 No alert may become pending, neither now nor when promtool continues all series for hours, and the dashboard must have data.
 """

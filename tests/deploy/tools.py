@@ -1,4 +1,4 @@
-"""What the checks share: running a command, and saying that one is not there."""
+"""Helpers for the checks of deploy/: run a command, and skip a check if a program that it needs is not installed."""
 
 import shutil
 import subprocess

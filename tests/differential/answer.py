@@ -1,4 +1,6 @@
-"""What both sides have in common when they refuse: an exception on the way, and a dict in the comparable form of an answer."""
+"""Represents an error response of either server in the differential tests: as the exception `Refused` during a call,
+and as a dict when answers are compared.
+"""
 
 
 class Refused(Exception):

@@ -1,4 +1,5 @@
-"""A case: a schema, relationships, and questions to ask about them; stored as JSON. It knows nothing of servers.
+"""One case of the differential tests: a schema, relationships, and questions (requests to send to both servers), stored
+as JSON. This module does not depend on any server.
 
 A question is a dict with the key `ask` and what that kind of question needs (see `ask.py`). Objects, subjects and
 relationships are text in the usual form: `doc:a`, `group:a#member`, `doc:a#viewer@user:*[big:{"n":1}][expiration:…]`.

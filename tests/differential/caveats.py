@@ -1,5 +1,5 @@
-"""Random conditions over all parameter types, in CEL as SpiceDB has it, and contexts for them. A parameter's name says its type,
-so that the conditions of a schema share names and one context speaks to several of them.
+"""Generates random caveats for the differential tests, over all parameter types in SpiceDB's CEL, and contexts for
+them. A parameter's name determines its type, so the caveats of a schema share names and one context applies to several.
 """
 
 import re

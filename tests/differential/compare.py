@@ -1,6 +1,7 @@
-"""Asks both sides the same and tells where they differ; differences that are meant are only counted.
+"""Sends the same requests to Quorate and to a reference server (the two "sides"), and reports where the answers differ.
+Known, intended differences are only counted.
 
-A `Pair` is a real server and Quorate, with all that is known of their protocol. The packages beside this file have one each.
+A `Pair` is the two servers, with the code for their protocol. The packages `spicedb` and `openfga` define one each.
 """
 
 import collections

@@ -1,4 +1,5 @@
-"""Compares Quorate with a real server of another make on the cases that once differed, then on random ones.
+"""Runs the differential tests: compares Quorate with a real SpiceDB or OpenFGA, first on saved cases that once
+differed, then on random ones.
 
 Usage: main.py spicedb|openfga --quorate ADDRESS --real BINARY --port PORT [--seed N] [--rounds N] [--case FILE] --failures DIR
 """

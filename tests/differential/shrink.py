@@ -1,4 +1,6 @@
-"""Makes a case that differs smaller, by simple means: leave something out, keep what still differs in the same way."""
+"""Shrinks a failing case of the differential tests: removes parts, and keeps each removal after which the two servers
+still differ in the same way.
+"""
 
 import time
 

@@ -1,4 +1,6 @@
-"""The databases, and the drivers and ORMs that run a filter in them. The manual quotes the recipes."""
+"""Starts the databases of the filter tests, and runs a filter (a condition that selects the rows that a user may see)
+through each driver and ORM. The manual quotes these recipes.
+"""
 
 import asyncio
 import getpass

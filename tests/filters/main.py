@@ -1,4 +1,6 @@
-"""Filters in real databases, with random column types: each must select the rows that checks allow, and use indexes."""
+"""Tests filters (database conditions that Quorate generates from permissions) in real databases, with random column
+types. Each filter must select the rows that checks allow, and use indexes.
+"""
 
 import argparse
 import random

@@ -1,4 +1,6 @@
-"""Random tables: how each database declares and stores a column, and which ids the cluster has for its cells."""
+"""Generates random tables for the tests of SQL filters: how each database declares and stores a column, and which ids
+in Quorate correspond to the column's values.
+"""
 
 import json
 import random

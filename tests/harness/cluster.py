@@ -1,4 +1,4 @@
-"""Nodes of Quorate."""
+"""Starts Quorate nodes on the loopback interface and forms a cluster of them, for tests and benchmarks."""
 
 import ssl
 import subprocess

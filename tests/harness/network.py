@@ -1,4 +1,4 @@
-"""Ports of the loopback interface, and HTTP requests to them."""
+"""Reserves free loopback ports for tests and benchmarks, and makes HTTP requests to them."""
 
 import fcntl
 import http.client

@@ -1,4 +1,4 @@
-"""A PostgreSQL server."""
+"""Starts a temporary PostgreSQL server for tests and benchmarks."""
 
 import glob
 import os

@@ -1,4 +1,4 @@
-"""Child processes with their logs, and waiting for a condition."""
+"""Starts and stops the child processes of tests and benchmarks, keeps their logs, and waits for conditions."""
 
 import os
 import signal

@@ -1,4 +1,6 @@
-"""A steady load of writes and checks through the clients' Service, which remembers what was acknowledged."""
+"""Sends steady writes and checks through the Kubernetes Service for clients, and remembers which writes were
+acknowledged.
+"""
 
 import http.client
 import json

@@ -1,4 +1,8 @@
-"""The life of a cluster on Kubernetes, by the steps of docs/operate/kubernetes.md. Usage: main.py FOLDER [PART...]"""
+"""Tests a cluster's life on Kubernetes (install, upgrade, rollback, recovery), by the steps of
+docs/operate/kubernetes.md.
+
+Usage: main.py FOLDER [PART...]
+"""
 
 import contextlib
 import os

@@ -1,4 +1,7 @@
-"""In place of CoreDNS: keeps the names of pods and Services in a file of dnsmasq. Usage: names.py FILE PID-OF-DNSMASQ"""
+"""Replaces CoreDNS in the Kubernetes test: keeps the names of pods and Services in a file that dnsmasq serves.
+
+Usage: names.py FILE PID-OF-DNSMASQ
+"""
 
 import http.client
 import json

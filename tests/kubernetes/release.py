@@ -1,4 +1,4 @@
-"""A release of the chart in a namespace of its own, as an operator handles it."""
+"""Manages one Helm release of the chart for the Kubernetes test, in a namespace of its own, as an operator would."""
 
 import base64
 import json

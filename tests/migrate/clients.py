@@ -1,4 +1,5 @@
-"""The two sides of a migration as gRPC clients, and what is written to the first one."""
+"""gRPC clients for the source (SpiceDB) and the target (Quorate) of the migration test, and the test's relationships.
+"""
 
 import json
 import random

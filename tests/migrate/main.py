@@ -1,5 +1,5 @@
-"""Moves from a real SpiceDB to Quorate while a writer keeps writing, kills the migration again and again, and holds what came
-out against the source.
+"""Tests `quorate migrate` (a "move"): migrates from a real SpiceDB to Quorate while a writer keeps writing, kills the
+migration again and again, and compares the result with SpiceDB's data.
 
 Usage: main.py --binary QUORATE --spicedb ADDRESS --quorate ADDRESS --home FOLDER [--seed N] [--size N]
 Keys are in QUORATE_FROM_KEY and QUORATE_KEY.

@@ -1,4 +1,5 @@
-"""The embedded SpiceDB as a server on a port: calls with one answer go into the library, streams to the socket that it serves.
+"""Serves the embedded SpiceDB library on a TCP port, for the migration test. Unary calls go into the library, and
+streaming calls to the socket that the library serves.
 
 Usage: server.py PORT KEY. Nothing is answered that SpiceDB did not answer; what the library does not serve is UNIMPLEMENTED.
 It prints `ready` once it serves, and ends with its parent.

@@ -1,4 +1,6 @@
-"""Runs random sequences against a real cluster and the model, and shrinks the first one after which they differ."""
+"""The model-based test: runs random sequences of steps against a real cluster and a reference model (model.py), and
+shrinks the first sequence after which the two differ.
+"""
 
 import argparse
 import itertools

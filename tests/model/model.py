@@ -1,4 +1,5 @@
-"""Who should have what: the five rules of docs/internals/invariants.md, said plainly. Knows no process and no protocol.
+"""The reference model of the model-based test: computes who should have which access, by the five rules of
+docs/internals/invariants.md. This module uses no process and no protocol.
 
 Relationships are texts such as `document:d1#viewer@user:ann`, perhaps with one of `QUALIFIERS`. `undo_rules.py` judges an undo.
 """

@@ -1,7 +1,9 @@
-"""Permission tables in PostgreSQL, compared with the cluster's checks after each step.
+"""Compares permission tables (permissions that are exported to PostgreSQL) with the cluster's checks, after each step
+of the model-based test.
 
-One output follows the store of the model. Tables refuse that store's permissions, which read attributes of the subject, so
-it has two relations as tables. A second store gets the same relationships under schemas of its own, for a second output.
+An output is the process that writes such tables. One output follows the model's store. That store's permissions read
+attributes of the subject, which tables do not support, so the output exports two relations instead. A second store gets
+the same relationships under schemas of its own, for a second output.
 """
 
 import json

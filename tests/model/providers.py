@@ -1,4 +1,6 @@
-"""What identity providers send about a user, in the shapes of Okta, Entra and the RFCs, and what each request means."""
+"""Builds the SCIM requests of the model-based test, in the shapes of Okta, Entra and the RFCs, each with the change
+that it means for the user.
+"""
 
 import json
 from collections.abc import Callable

@@ -1,4 +1,5 @@
-"""Every way of asking a cluster, each compared with the model."""
+"""Queries the cluster in every way that the model-based test covers, and compares each answer with the reference model.
+"""
 
 import json
 import sqlite3

@@ -1,4 +1,6 @@
-"""The target of a move as a read-only store: it takes only its migration's writes, and after the promotion only the others."""
+"""Steps of the model-based test for a migration's target store. While read-only, the store must accept only the
+migration's writes. After `store promote`, the store must accept ordinary writes and refuse the migration.
+"""
 
 from model import Model
 from questions import compare_state

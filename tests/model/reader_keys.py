@@ -1,4 +1,6 @@
-"""Keys that come and go: only the newest is admitted, whatever is restored, and a watch ends with its key."""
+"""Rotates an API key in the model-based test. Only the newest key may be accepted, even after a restore, and a watch
+must end when its key is removed.
+"""
 
 import http.client
 import json

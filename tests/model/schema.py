@@ -1,4 +1,4 @@
-"""The schemas and mappings of the model test, and the objects that it speaks of."""
+"""The schemas, connector mappings and object names of the model-based test."""
 
 from collections.abc import Callable
 

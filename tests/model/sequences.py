@@ -1,5 +1,7 @@
-"""Random sequences of steps, and how one shrinks. A step is the name of a method of `World` and its arguments. It names its
-objects so that it makes sense after any other steps: an account or a write by a number, modulo how many there are."""
+"""Generates and shrinks the random sequences of steps of the model-based test. A step is the name of a method of
+`World` and its arguments. A step names an account or a write by a number, modulo how many there are, so that the step
+is valid after any other steps.
+"""
 
 import random
 from collections.abc import Callable

@@ -1,4 +1,6 @@
-"""The processes of the model test, all on loopback: PostgreSQL, nodes, an edge, two connectors and two outputs."""
+"""Runs the processes of the model-based test, all on loopback: PostgreSQL, nodes, an edge (a sidecar), two connectors
+(which import external data) and two outputs (which export permissions).
+"""
 
 import copy
 import http.client

@@ -1,4 +1,6 @@
-"""A source with a maximum silence whose stream hangs: no answer may rest on rows that are older than the limit."""
+"""A step of the model-based test that freezes the replication stream of a source (the database that a connector reads).
+Once the source's maximum silence (its staleness limit) has passed, queries that depend on its rows must be refused.
+"""
 
 import json
 import os

@@ -1,4 +1,6 @@
-"""The two rules of undo, as a judge of what an undo has done. It plans none itself: the rules allow several outcomes."""
+"""Judges the result of an undo in the model-based test, by the two rules of docs/operate/undo.md. This module computes
+no expected result, because the rules allow several.
+"""
 
 import re
 from dataclasses import dataclass

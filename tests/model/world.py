@@ -1,4 +1,6 @@
-"""A real cluster beside the model: each step is done to both, and then they are compared."""
+"""`World`, the steps of the model-based test: each step is applied to a real cluster and to the reference model, and
+then the two are compared.
+"""
 
 import copy
 import json

@@ -1,4 +1,5 @@
-"""What a write and a linearizable read take over distance, under a steady load, beside etcd. A part of main.py.
+"""Measures the latency of writes and linearizable reads across regions, under steady load, for Quorate and etcd. A part
+of main.py. Local reads are linearizable reads that a node answers under a lease, without asking the leader.
 
 First the voters are apart: the leader, and others 60 and 150 ms away. Then they are together, and a learner is 150 ms away:
 without local reads, and with them. Both systems have their default settings, and are measured in turn by `quorate bench`.

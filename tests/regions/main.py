@@ -1,5 +1,5 @@
-"""Nodes that are far apart, and what each of them does after idle seconds, after an absence, when it is to lead, when it joins,
-and when it is cut off.
+"""Tests a cluster with simulated distances between its nodes: how a node behaves after idle time, after downtime, when
+it is made the leader, when it joins, and when it is cut off.
 
 Usage: main.py --binary QUORATE --hosts SCRIPT --home FOLDER [--away MS]... [--idle SECONDS] [--only PART]...
 

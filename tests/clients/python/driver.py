@@ -1,4 +1,6 @@
-"""Makes calls through docs/examples/quorate_connection.py, as failover.py commands."""
+"""The Python driver of the failover test: reads commands from failover.py, and makes the calls through
+docs/examples/quorate_connection.py.
+"""
 
 import sys
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""The connection files of docs/examples, while nodes freeze and crash. Usage: failover.py PATH-TO-QUORATE LANGUAGE=COMMAND...
+"""Tests the example connection code in docs/examples while nodes freeze and crash.
+
+Usage: failover.py PATH-TO-QUORATE LANGUAGE=COMMAND...
 
 Each COMMAND is a driver. It gets the arguments ENDPOINTS KEY STORE CA, and answers each line `grant ID`, `revoke ID` or `check ID`
 with one line: `done`, `allowed`, `denied`, or `error CODE MESSAGE`. The drivers run at the same time, against one cluster.

@@ -1,4 +1,4 @@
-"""The README, the quickstart and the tutorial, as a reader follows them, and the validation files of the examples.
+"""Tests the README, the quickstart and the tutorial by running their commands, and runs the examples' validation files.
 
 Usage: manual_session.py PATH-TO-QUORATE. It starts `quorate dev` at QUORATE_BASE_PORT, and the application 99 ports above.
 

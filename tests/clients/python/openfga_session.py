@@ -1,4 +1,5 @@
-"""The official Python client of OpenFGA against a live cluster: what its own example does, and what applications rely on.
+"""Tests OpenFGA's official Python client against a live cluster: the calls of the client's own example, and the
+behaviour that applications rely on.
 
 Environment: QUORATE_GATEWAY (the address of a node's JSON gateway), QUORATE_KEY. With FGA_CLIENT_ID, FGA_CLIENT_SECRET,
 FGA_API_TOKEN_ISSUER and FGA_API_AUDIENCE, it gets tokens by these instead.
@@ -132,7 +133,7 @@ def test_a_store_has_models():
     fga.set_authorization_model_id(latest)
 
 
-def test_what_is_written_is_seen_at_once():
+def test_written_tuples_are_readable_at_once():
     few = RelationshipCondition(name="few_views", context={})
     fga.write(ClientWriteRequest(writes=[tuple_of("user:anne", "writer", condition=few), tuple_of("user:bob", "viewer")]))
     read = fga.read(ReadRequestTupleKey(user="user:anne", object="document:"))
@@ -145,7 +146,7 @@ def test_what_is_written_is_seen_at_once():
     assert "already exists" in str(again), again
 
 
-def test_questions_have_answers():
+def test_checks_and_batch_checks_decide_correctly():
     assert allowed("user:bob", "viewer") and not allowed("user:bob", "writer")
     assert allowed("user:anne", "viewer", context={"views": 100})
     assert not allowed("user:anne", "viewer", context={"views": 300})
@@ -188,7 +189,7 @@ def test_assertions_are_kept():
     assert [(item.tuple_key.user, item.expectation) for item in kept] == [("user:bob", True)]
 
 
-def test_keys_and_stores_are_refused_as_there():
+def test_a_wrong_key_and_a_deleted_store_raise_openfga_errors():
     stranger = client("wrong")
     refusal(UnauthorizedException, stranger.list_stores)
     fga.delete_store()

@@ -1,5 +1,5 @@
-"""The official Python client against a live cluster: a small session on several nodes, and a comparison of the messages that
-the cluster describes by reflection with those of the official package.
+"""Tests SpiceDB's official Python client against several nodes of a live cluster, and compares the messages that the
+cluster describes by gRPC reflection with those of the official package.
 
 Environment: QUORATE_ENDPOINTS (addresses of the nodes, with commas), QUORATE_KEY.
 """
@@ -208,7 +208,7 @@ def test_checks_go_on_under_a_floor():
     service.call("SetFloors", {"expected_version": str(floored.version), "floors": []})
 
 
-def test_deleting_is_seen_elsewhere():
+def test_a_deletion_is_visible_on_another_node():
     deleted = client(1).DeleteRelationships(
         DeleteRelationshipsRequest(relationship_filter=RelationshipFilter(resource_type="pydoc", optional_resource_id="one"))
     )
@@ -233,7 +233,7 @@ def relationship(resource, relation, who):
     return Relationship(resource=obj(resource), relation=relation, subject=subject(who))
 
 
-def test_a_caveat_decides_with_what_is_stored_and_what_is_asked():
+def test_a_caveat_decides_by_the_context_of_the_check():
     limited = relationship("pydoc:tall", "reader", "pyuser:eve")
     limited.optional_caveat.CopyFrom(ContextualizedCaveat(caveat_name="pytall"))
     client(0).WriteRelationships(touch_one(limited))
@@ -255,7 +255,7 @@ def test_a_caveat_decides_with_what_is_stored_and_what_is_asked():
     assert row.relationship == limited, row
 
 
-def test_what_has_expired_counts_no_more():
+def test_an_expired_relationship_grants_nothing():
     for name, seconds, expected in (("past", 1, DENIED), ("future", 4_000_000_000, ALLOWED)):
         limited = relationship(f"pydoc:{name}", "reader", "pyuser:eve")
         limited.optional_expires_at.CopyFrom(Timestamp(seconds=seconds))
@@ -351,7 +351,7 @@ def test_the_schema_describes_itself():
     assert [change.definition_added.name for change in diff.diffs] == ["pynew"], diff
 
 
-def test_a_watch_tells_of_writes_on_other_nodes():
+def test_a_watch_reports_writes_on_other_nodes():
     before = client(0).WriteRelationships(touch(("pydoc:watched", "reader", "pyuser:wim"))).written_at
     client(0).WriteRelationships(touch(("pydoc:watched", "reader", "pyuser:zoe")))
     stream = client(1).Watch(WatchRequest(optional_start_cursor=before))
@@ -390,7 +390,7 @@ def test_errors_carry_their_reasons():
         assert refusal(call) == (code, f"ERROR_REASON_{reason}"), (reason, refusal(call))
 
 
-def test_keys_are_looked_at():
+def test_a_wrong_or_missing_key_is_refused():
     request = check("pydoc:one", "view", "pyuser:ann")
     assert refusal(lambda: client(0, key="wrong").CheckPermission(request))[0] == grpc.StatusCode.PERMISSION_DENIED
     with grpc.insecure_channel(ENDPOINTS[0]) as channel:
@@ -495,7 +495,7 @@ def official_shape(pool, name):
         return shape([], [enum], package)[name]
 
 
-def test_it_leaves_nothing_behind():
+def test_deleting_by_type_removes_all_relationships_of_the_session():
     # The next session writes its own schema, which must not orphan what this one wrote.
     everything = RelationshipFilter(resource_type="pydoc")
     client(2).DeleteRelationships(DeleteRelationshipsRequest(relationship_filter=everything))

@@ -1,5 +1,5 @@
-"""Sends a request to one side and brings the answer into a form that can be compared: lists without an order sorted, ids, times and
-tokens left out, and a refusal as its codes and message. What the answers should be it does not know.
+"""Sends a request to one server (OpenFGA or Quorate) and normalizes the answer for comparison: sorts unordered lists,
+drops ids, times and tokens, and reduces an error to its codes and message. This module does not judge answers.
 """
 
 import json

@@ -1,4 +1,6 @@
-"""Compares with a real OpenFGA server."""
+"""The OpenFGA part of the differential tests: sets up OpenFGA and Quorate as a pair, and compares their answers to a
+case.
+"""
 
 from pathlib import Path
 

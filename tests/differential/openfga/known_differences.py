@@ -1,4 +1,6 @@
-"""The differences that are meant, each with its reason. A rule says yes only where OpenFGA's answer is the weaker one."""
+"""The intended differences between Quorate and OpenFGA, as rules that excuse a mismatch, each with its reason. A rule
+applies only where OpenFGA's answer is the weaker one.
+"""
 
 import itertools
 

@@ -1,5 +1,5 @@
-"""An authorization model as data that can be written out as JSON and made smaller piece by piece. It knows nothing of servers or
-chance.
+"""An OpenFGA authorization model as data, which the differential tests write as JSON and shrink piece by piece. This
+module uses no server and no randomness.
 
 An expression is a list: ["this"], ["computed", relation], ["from", target, tupleset], ["union", …], ["intersection", …] or
 ["difference", base, subtracted].

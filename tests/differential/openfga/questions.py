@@ -1,8 +1,9 @@
-"""Random requests about a model and its tuples, as the HTTP API takes them: data only, `ask.py` says where each kind goes.
+"""Generates random requests ("questions") about an OpenFGA model and its tuples, as bodies for the HTTP API. `ask.py`
+sends them.
 
-In their texts, `<model N>` stands for the id of the model that was written as number N, and `<token>` for the continuation token
-that the side gave last. `{"<times>": N, "<each>": …}` is a list of N items, with their numbers in place of `<n>`. What changes data
-comes last, so that all others see the same.
+In their texts, `<model N>` stands for the id of the model that was written as number N, and `<token>` for the server's
+last continuation token. `{"<times>": N, "<each>": …}` is a list of N items, with their numbers in place of `<n>`.
+Requests that change data come last, so that all others see the same data.
 """
 
 import copy

@@ -1,4 +1,6 @@
-"""The two sides over HTTP: `openfga run`, with its store in memory, and Quorate's gateway. Each has a new store on `fresh()`."""
+"""HTTP clients for the two servers under comparison: `openfga run`, with its in-memory store, and Quorate's HTTP API.
+`fresh()` gives each a new store.
+"""
 
 import atexit
 import http.client

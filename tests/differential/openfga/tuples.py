@@ -1,4 +1,4 @@
-"""Tuples: as text, as the API takes them, and random ones."""
+"""Converts tuples from text to the form that OpenFGA's API takes, and generates random tuples."""
 
 import json
 

@@ -1,8 +1,9 @@
-"""What an answer is whatever the conditions come to that nobody can judge.
+"""Finds the right answer to an OpenFGA query when some tuples have conditions that cannot be evaluated.
 
-OpenFGA is asked itself, in a way in which it has no choice: first whether each tuple's condition holds, by a model that has nothing
-else in it. Those that lack a parameter or fail are open: they may hold or not. Then it is asked the question again in worlds
-without conditions, where each open tuple is there or not. An answer is right if all worlds give it; none is right if they differ.
+OpenFGA itself is the reference, through queries that have only one possible answer. First, each tuple's condition is
+evaluated under a model that has nothing else in it. A condition that lacks a parameter or fails is *open*: it may hold
+or not. Then the query is repeated in *worlds* (copies of the data without conditions), where each open tuple is present
+or absent. An answer is right if all worlds give it; no answer is right if the worlds differ.
 """
 
 import copy

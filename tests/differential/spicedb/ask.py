@@ -1,5 +1,5 @@
-"""Asks one side a question and brings the answer into a form that can be compared: sets sorted, tokens left out, and a
-refusal as its code and reason. What the answers should be it does not know.
+"""Sends a request (a "question") to one server (SpiceDB or Quorate) and normalizes the answer for comparison: sorts
+sets, drops tokens, and reduces an error to its code and reason. This module does not judge answers.
 """
 
 import json

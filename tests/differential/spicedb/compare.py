@@ -1,4 +1,6 @@
-"""Compares with a real SpiceDB."""
+"""The SpiceDB part of the differential tests: sets up SpiceDB and Quorate as a pair, and compares their answers to a
+case.
+"""
 
 from pathlib import Path
 

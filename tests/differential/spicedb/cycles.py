@@ -1,4 +1,5 @@
-"""Whether a case goes round in circles, where SpiceDB runs out of depth or never ends."""
+"""Detects cycles in a test case's schema and relationships, on which SpiceDB exceeds its depth limit or never finishes.
+"""
 
 import re
 

@@ -1,4 +1,6 @@
-"""A case from a seed: the same seed gives the same case. Most of what it makes is valid; some of it is not, on purpose."""
+"""Generates a random SpiceDB test case (schema, relationships and requests) from a seed. The same seed gives the same
+case. Some of the input is invalid on purpose.
+"""
 
 import random
 import re

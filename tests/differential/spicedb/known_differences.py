@@ -1,4 +1,6 @@
-"""The differences that are meant, each with its reason. A rule says yes only where SpiceDB's answer is the weaker one."""
+"""The intended differences between Quorate and SpiceDB, as rules that excuse a mismatch, each with its reason. A rule
+applies only where SpiceDB's answer is the weaker one.
+"""
 
 import re
 import time

@@ -1,4 +1,4 @@
-"""Random questions about a schema and its relationships: data only, `ask.py` says what each kind means.
+"""Generates random requests ("questions") about a SpiceDB schema and its relationships, as data. `ask.py` sends them.
 
 Questions that change data come last, so that all others see the same data.
 """

@@ -1,4 +1,5 @@
-"""A schema as data that can be written out as text and made smaller piece by piece. It knows nothing of servers or chance.
+"""A SpiceDB schema as data, which the differential tests write as text and shrink piece by piece. This module uses no
+server and no randomness.
 
 An expression is a list: ["ref", name], ["arrow", relation, target], ["any", …], ["all", …], ["nil"], ["self"], or
 [operator, left, right, in_parentheses] with one of + & -. What the text means is for the servers to say: precedence is

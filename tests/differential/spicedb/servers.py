@@ -1,5 +1,5 @@
-"""The two sides: SpiceDB, as `spicedb serve-testing`, and Quorate. Each offers an empty store on `fresh()`, and calls by
-service and method; a refusal is a `Refused`.
+"""gRPC clients for the two servers under comparison: `spicedb serve-testing` and Quorate. `fresh()` gives each an empty
+store. Calls name a service and a method; an error response raises `Refused`.
 """
 
 import atexit
