@@ -27,7 +27,8 @@ struct Ledger {
     keys: HashMap<(Group, Arc<str>), Holding>,
 }
 
-/// A store, and whether these are its changes. Changes have a share of their own, which the store's reads do not use up.
+/// A store, and whether these are its changes. A client's reads do not count against its changes, but its changes do count
+/// against its reads.
 type Group = (Arc<str>, bool);
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -67,8 +68,13 @@ impl Ledger {
         let keys = store.keys + usize::from(key.held == 0);
         let share = (self.limit / stores / keys).max(1);
         let of_reserve = (self.limit - self.total.borrowed).div_ceil(2).saturating_sub(store.borrowed);
-        let is_below_share = key.held < self.total.held && key.held.saturating_add(amount) <= share;
+        let used = key.held + if client.is_change { 0 } else { self.held_by_changes_of(client) };
+        let is_below_share = used < self.total.held && used.saturating_add(amount) <= share;
         (is_below_share && key.borrowed + amount <= of_reserve).then_some(Holding { held: amount, borrowed: amount })
+    }
+
+    fn held_by_changes_of(&self, client: &Client) -> usize {
+        self.keys.get(&((Arc::clone(&client.store), true), Arc::clone(&client.key))).map_or(0, |key| key.held)
     }
 
     fn has_room(&self, amount: usize) -> bool {
@@ -234,6 +240,14 @@ mod tests {
         let _writes = limit.force_claim(Client { is_change: true, ..Client::new("other", "app") }, 25);
         let _reads = take_all(&limit, &acme);
         assert!(limit.admits(&Client { is_change: true, ..acme }, 1));
+    }
+
+    #[test]
+    fn the_changes_of_a_key_count_against_its_reads() {
+        let (limit, acme) = (FairLimit::new(100), Client::new("acme", "app"));
+        let _writes = take_all(&limit, &Client { is_change: true, ..acme.clone() });
+        assert!(!limit.admits(&acme, 1));
+        assert!(limit.admits(&Client::new("acme", "other"), 1));
     }
 
     #[test]
