@@ -1,5 +1,7 @@
-//! Tells the operator why the cluster moved its leadership by itself: in the log, in a metric, and in the status.
+//! Tells the operator why the cluster moved its leadership by itself: in the log, in a metric, and in the status. Also
+//! counts recent handovers, since each lengthens the wait before the next.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -7,6 +9,11 @@ use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{EventKind, HandoverLabels, METRICS};
 use quorate_runtime::{log_info, log_warn};
+
+/// How long a handover counts as recent.
+const RECENT: Duration = Duration::from_secs(1800);
+/// The number of remembered handovers: more would not lengthen any backoff.
+const MAX_RECENT: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandoverReason {
@@ -77,5 +84,49 @@ impl Handovers {
     pub(crate) fn last(&self) -> Option<Handover> {
         let (at, handover) = self.0.lock().clone()?;
         Some(Handover { age: monotonic().saturating_duration_since(at), ..handover })
+    }
+}
+
+/// The times of recent handovers. Each doubles the wait before the next one, until it is forgotten.
+#[derive(Debug, Default)]
+pub(crate) struct RecentHandovers(VecDeque<Instant>);
+
+impl RecentHandovers {
+    pub(crate) fn note(&mut self, now: Instant) {
+        self.0.push_back(now);
+        if self.0.len() > MAX_RECENT {
+            self.0.pop_front();
+        }
+    }
+
+    pub(crate) fn count(&mut self, now: Instant) -> u32 {
+        self.0.retain(|at| now.saturating_duration_since(*at) < RECENT);
+        u32::try_from(self.0.len()).expect("few are remembered")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::Backoff;
+
+    use super::*;
+
+    #[test]
+    fn each_handover_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {
+        let (begin, second) = (Instant::now(), Duration::from_secs(1));
+        let backoff = Backoff::new(second * 2, second * 600);
+        let mut recent = RecentHandovers::default();
+        let mut pauses = Vec::new();
+        for time in 0..12 {
+            let now = begin + second * time;
+            pauses.push(backoff.nth(recent.count(now)).as_secs());
+            recent.note(now);
+        }
+        assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]);
+        for time in 0..1000 {
+            recent.note(begin + second * time);
+        }
+        assert_eq!(recent.count(begin + second * 1000) as usize, MAX_RECENT);
+        assert_eq!(recent.count(begin + second * 999 + RECENT), 0);
     }
 }

@@ -11,20 +11,20 @@
 use std::sync::Arc;
 
 use openraft::raft::TransferLeaderRequest;
-use quorate_core::model::NodeId;
+use quorate_core::model::{Backoff, NodeId};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 
 use super::Elections;
 use super::probes::PROBE_INTERVAL;
-use crate::handover::HandoverReason;
+use crate::handover::{HandoverReason, RecentHandovers};
 use crate::openraft_types::Vote;
 use crate::state_machine::metrics_of;
 
 /// For how many timeouts of a probe the reason for a takeover must hold.
 const PATIENCE: u32 = 2;
-/// The same while a voter needs a snapshot, doubled with each takeover. The transfer itself may delay the leader's answers, and
-/// each new leader starts another transfer.
+/// The same while a voter needs a snapshot, doubled with each recent takeover. The transfer itself may delay the leader's
+/// answers, and each new leader starts another transfer.
 const SNAPSHOT_PATIENCE: u32 = 8;
 const MAX_SNAPSHOT_PATIENCE: u32 = 512;
 
@@ -32,13 +32,15 @@ impl Elections {
     /// Takes over from each leader that answers a quorum too late, for as long as the replica lives.
     pub(crate) async fn run_takeovers(self: Arc<Self>) {
         let mut found = None;
-        let mut snapshot_patience = SNAPSHOT_PATIENCE;
+        let mut during_snapshot = RecentHandovers::default();
+        let timeout = self.probes.timeout();
+        let snapshot_backoff = Backoff::new(timeout * SNAPSHOT_PATIENCE, timeout * MAX_SNAPSHOT_PATIENCE);
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let now = monotonic();
             let needs_snapshot = self.has_voter_that_needs_snapshot();
             if !needs_snapshot {
-                snapshot_patience = SNAPSHOT_PATIENCE;
+                during_snapshot = RecentHandovers::default();
             }
             let Some((leader, vote)) = self.leader_to_challenge() else {
                 found = None;
@@ -47,11 +49,12 @@ impl Elections {
             // After a partition, the links heal one after the other. And the election timeouts get their turn first.
             let since = found.filter(|(known, _)| *known == vote).map_or(now, |(_, since)| since);
             found = Some((vote, since));
-            let patience = if needs_snapshot { snapshot_patience } else { PATIENCE };
-            if now.duration_since(since) < self.probes.timeout() * patience {
+            let patience =
+                if needs_snapshot { snapshot_backoff.nth(during_snapshot.count(now)) } else { timeout * PATIENCE };
+            if now.duration_since(since) < patience {
                 continue;
             }
-            snapshot_patience = (snapshot_patience * 2).min(MAX_SNAPSHOT_PATIENCE);
+            during_snapshot.note(now);
             found = None;
             let me = self.peers.node_id();
             let detail = format!("node {leader} did not answer a quorum of the voters in time");

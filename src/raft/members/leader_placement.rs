@@ -3,7 +3,7 @@
 //! - A leader hands over to a voter that reaches a quorum several times faster, or reaches more voters (`election::latencies`).
 //!
 //! Leadership must not move back and forth when a fault comes and goes. So a leader waits before it hands over, twice as long
-//! after each recent hand-over.
+//! after each recent handover.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,41 +21,15 @@ use crate::Propose;
 use crate::authors::authored;
 use crate::election::latencies::{Advantage, Latencies, Subject};
 use crate::election::probes::Probes;
-use crate::handover::{HandoverReason, Handovers};
+use crate::handover::{HandoverReason, Handovers, RecentHandovers};
 use crate::log::LogCounters;
 
-/// The reason for a hand-over must have held for this long.
-const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(600);
-/// How long a hand-over is remembered.
-const HANDOVER_LIFETIME: Duration = Duration::from_secs(1800);
-/// The number of remembered hand-overs: more make no difference.
-const MAX_HANDOVERS: usize = 16;
+/// The reason for a handover must have held for this long.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
 /// Interval of the leader's checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A leader that replicates more than this may fill its own links. A link that loses many packets carries much less.
 const BUSY_BYTES_PER_SECOND: u64 = 256 << 10;
-
-/// Computes the wait from earlier hand-overs.
-#[derive(Debug, Default)]
-struct HandOvers {
-    handed_over: VecDeque<Instant>,
-}
-
-impl HandOvers {
-    fn note(&mut self, now: Instant) {
-        self.handed_over.push_back(now);
-        if self.handed_over.len() > MAX_HANDOVERS {
-            self.handed_over.pop_front();
-        }
-    }
-
-    fn pause(&mut self, now: Instant) -> Duration {
-        self.handed_over.retain(|at| now.saturating_duration_since(*at) < HANDOVER_LIFETIME);
-        let times = u32::try_from(self.handed_over.len()).expect("few are remembered");
-        Backoff::new(MIN_BACKOFF, MAX_BACKOFF).nth(times)
-    }
-}
 
 impl MemberChanges {
     /// Sets the home region; `None` for anywhere. Returns whether that changed anything, compared with what was committed
@@ -113,7 +87,7 @@ impl PlacementTask {
     pub(crate) async fn run(self) {
         let mut leader = self.members.leader.clone();
         // Earlier returns to the home region must not delay the handover of a slow leader.
-        let (mut homeward, mut away) = (HandOvers::default(), HandOvers::default());
+        let (mut homeward, mut away) = (RecentHandovers::default(), RecentHandovers::default());
         let mut planned = None;
         let mut appended = VecDeque::new();
         loop {
@@ -131,7 +105,7 @@ impl PlacementTask {
             let since = planned.filter(|(reason, _)| *reason == plan.reason).map_or(now, |(_, since)| since);
             planned = Some((plan.reason, since));
             let earlier = if plan.reason == HandoverReason::HomeRegion { &mut homeward } else { &mut away };
-            if now.saturating_duration_since(since) < earlier.pause(now) {
+            if now.saturating_duration_since(since) < BACKOFF.nth(earlier.count(now)) {
                 continue;
             }
             // A change to the members holds the lock; the next check is soon.
@@ -228,25 +202,5 @@ mod tests {
         let error = asked.expect_err("nobody leads");
         assert!(error.message.starts_with("nothing was changed: "), "{error:?}");
         replica.shutdown().await;
-    }
-
-    #[test]
-    fn each_hand_over_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {
-        let begin = Instant::now();
-        let second = Duration::from_secs(1);
-        let mut hand_overs = HandOvers::default();
-        let mut pauses = Vec::new();
-        for time in 0..12 {
-            let now = begin + second * time;
-            pauses.push(hand_overs.pause(now).as_secs());
-            hand_overs.note(now);
-        }
-        assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]);
-        for time in 0..1000 {
-            hand_overs.note(begin + second * time);
-        }
-        assert_eq!(hand_overs.handed_over.len(), MAX_HANDOVERS);
-        assert_eq!(hand_overs.pause(begin + second * 1000), MAX_BACKOFF);
-        assert_eq!(hand_overs.pause(begin + second * 999 + HANDOVER_LIFETIME), MIN_BACKOFF);
     }
 }
