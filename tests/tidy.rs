@@ -1,7 +1,7 @@
-//! The rules of the house, as tests: which layer may import which, how a file begins, how long it may be, and which
+//! The project's conventions, as tests: which layer may import which, how a file begins, how long it may be, and which
 //! words are forbidden. The rules themselves are tested on sample strings, so that they are known to work.
 //!
-//! Must not know the product: it reads the sources as text.
+//! These tests do not depend on the product's crates: they read the sources as text.
 
 #[path = "tidy/crates.rs"]
 mod crates;

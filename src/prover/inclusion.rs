@@ -224,10 +224,9 @@ impl Rules<'_> {
         match self.nodes(pair) {
             (Node::Not(one), Node::Not(other)) if Mutant::InclusionIgnoresNegation.is_on() => Some((*one, *other)),
             (Node::Not(one), Node::Not(other)) => Some((*other, *one)),
-            (Node::Any(label, one), Node::Any(also, other)) | (Node::Every(label, one), Node::Every(also, other))
-                if label == also || Mutant::InclusionIgnoresLabels.is_on() =>
-            {
-                Some((self.system.body(*one), self.system.body(*other)))
+            (Node::Any(label, one), Node::Any(also, other)) | (Node::Every(label, one), Node::Every(also, other)) => {
+                let also = if Mutant::InclusionIgnoresLabels.is_on() { label } else { also };
+                (label == also).then(|| (self.system.body(*one), self.system.body(*other)))
             }
             _ => None,
         }

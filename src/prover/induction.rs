@@ -172,10 +172,12 @@ impl<'a> Induction<'a> {
             self.opened.drain(opened..).for_each(|goal| _ = self.lemmas.open.remove(&goal));
         }
         if let Ok(Outcome::Refuted { core, hypothesis }) = &outcome
-            && (hypothesis.is_none() || Mutant::ConditionalLemma.is_on())
             && let Some(first) = core.first()
         {
-            self.lemmas.refuted.entry((goal.object_type, *first)).or_default().push(core.clone());
+            let is_conditional = if Mutant::ConditionalLemma.is_on() { false } else { hypothesis.is_some() };
+            if !is_conditional {
+                self.lemmas.refuted.entry((goal.object_type, *first)).or_default().push(core.clone());
+            }
         }
         outcome
     }

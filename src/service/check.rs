@@ -230,11 +230,10 @@ impl CheckService {
         let items = &items;
         let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
             .map(|indexes| async move {
-                let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
-                    self.backend.read_context_as_asked(call, state.consistency).await?
-                } else {
-                    read_context.clone()
-                });
+                let mut part = EvaluationContext(read_context.clone());
+                if Mutant::MixedSnapshots.is_on() {
+                    part.0 = self.backend.read_context_as_asked(call, state.consistency).await?;
+                }
                 let items = Arc::clone(items);
                 let answer =
                     move |cancel_token: &CancelToken| part.answers(&items[indexes], explanation_limits, cancel_token);

@@ -24,8 +24,6 @@ impl Injection {
     }
 }
 
-// Chooses the victims of each fault, and injects it.
-
 /// Shorter than this, a pause is over before anybody notices.
 const LONGER_THAN_AN_ELECTION: Duration = Duration::from_millis(2_500);
 

@@ -179,7 +179,10 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         let checks = async {
             let (mut known, mut verified, mut complaints) = (Vec::new(), BTreeSet::new(), Complaints::default());
             let mut pause = if is_being_replaced { CHECK_INTERVAL } else { Duration::ZERO };
-            while !Mutant::StatusIsNotChecked.is_on() {
+            loop {
+                if Mutant::StatusIsNotChecked.is_on() {
+                    pending::<()>().await;
+                }
                 sleep(pause).await;
                 pause = CHECK_INTERVAL;
                 match self.check(cursor, &mut known, &mut verified).await {
@@ -192,7 +195,6 @@ impl<'a, C: Cluster> Keeper<'a, C> {
                     found => return found,
                 }
             }
-            pending().await
         };
         tokio::select! {
             biased;

@@ -148,7 +148,6 @@ pub(super) fn missing() -> Failure {
     Failure::usage("the source is missing").hint("add --source postgresql://USER@HOST/DATABASE, or set QUORATE_SOURCE")
 }
 
-/// Reads the password in a file.
 /// The failure for an invalid mapping file: the message has the first problem, and the hint all others.
 pub(super) fn invalid_mapping(file: &Path, problems: &[Problem]) -> Failure {
     let lines: Vec<String> = problems.iter().map(|problem| format!("{}:{problem}", file.display())).collect();

@@ -39,9 +39,8 @@ impl Fencing {
         if !is_first {
             return;
         }
-        if !Mutant::FenceInMemory.is_on()
-            && let Err(error) = self.log.write_fence(Some(&fence)).await
-        {
+        let written = if Mutant::FenceInMemory.is_on() { Ok(()) } else { self.log.write_fence(Some(&fence)).await };
+        if let Err(error) = written {
             log_error!(%error, "the fence of this node cannot be recorded, so a restart would lift it");
         }
         log_error!("this node is fenced: {fence}");

@@ -199,11 +199,13 @@ impl LogExport {
             let index = Revision::new(entry.log_id.index);
             let Some(hash) = self.hash_at(index)? else { return Ok(LogRead::Purged) };
             piece.end = HistoryPosition { index, hash };
-            if !(Mutant::BackupSkipsEntry.is_on() && index.index().is_multiple_of(50)) {
-                let record = record_of(&entry);
-                piece.records.extend(u32::try_from(record.len()).map_err(io::Error::other)?.to_be_bytes());
-                piece.records.extend(hash.to_be_bytes());
-                piece.records.extend_from_slice(&record);
+            let earlier_bytes = piece.records.len();
+            let record = record_of(&entry);
+            piece.records.extend(u32::try_from(record.len()).map_err(io::Error::other)?.to_be_bytes());
+            piece.records.extend(hash.to_be_bytes());
+            piece.records.extend_from_slice(&record);
+            if Mutant::BackupSkipsEntry.is_on() && index.index().is_multiple_of(50) {
+                piece.records.truncate(earlier_bytes);
             }
             let entry = to_apply(entry);
             let command = entry.command();

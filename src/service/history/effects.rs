@@ -80,9 +80,10 @@ impl Shift {
         to: Side<'_>,
     ) -> Result<Self, StoreError> {
         let (holder, name) = (key.resource.object_type.as_str(), key.relation.as_str());
-        let heeds_absence = !Mutant::UndoIgnoresDefaults.is_on();
-        let default = schema.attribute_default(holder, name).filter(|_| heeds_absence).map(AttributeDefault::ids);
-        let is_asked_for = heeds_absence && schema.asks_presence(holder, name);
+        let default = schema.attribute_default(holder, name).map(AttributeDefault::ids);
+        let is_asked_for = schema.asks_presence(holder, name);
+        let (default, is_asked_for) =
+            if Mutant::UndoIgnoresDefaults.is_on() { (None, false) } else { (default, is_asked_for) };
         let [old, new] = [Stored::of(schema, of, key, from)?, Stored::of(schema, of, key, to)?];
         // How much is known: nothing, only that nothing is stored, or the value.
         let knowledge = |stored| match stored {

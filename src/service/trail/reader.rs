@@ -175,9 +175,10 @@ impl TrailReader {
             if record.is_in_changelog && updates.is_none() {
                 return Err(StoreError::Corrupt { location: "trail", what: format!("the changelog lacks entry {at}") });
             }
-            if !(Mutant::TrailSkipsEntry.is_on() && at.index().is_multiple_of(50)) {
-                lines::push_change(&mut read, lineage, at, record, &updates.unwrap_or_default());
+            if Mutant::TrailSkipsEntry.is_on() && at.index().is_multiple_of(50) {
+                continue;
             }
+            lines::push_change(&mut read, lineage, at, record, &updates.unwrap_or_default());
         }
         read.drain(..read.len().min(self.position.parts as usize));
         self.position = Position { after: through, parts: 0, ..self.position };

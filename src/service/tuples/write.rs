@@ -94,11 +94,12 @@ impl TupleService {
                 Precheck::Refused(_) => None,
             };
             let write = |ValidatedWrite { schema_revision, ready }| {
-                let was_verified = Mutant::ValidatedAtPropose.is_on();
+                let preconditions =
+                    if Mutant::ValidatedAtPropose.is_on() { Vec::new() } else { request.preconditions.clone() };
                 let change = quorate_state_machine::WriteTuples {
                     store: call.store,
                     schema_revision,
-                    preconditions: if was_verified { Vec::new() } else { request.preconditions.clone() },
+                    preconditions,
                     updates: attributes::marked(ready.schema(), &request.updates),
                     metadata_json: metadata_json.clone(),
                     request: keyed.clone(),
@@ -147,10 +148,11 @@ impl TupleService {
         request: &Arc<WriteTuples>,
     ) -> Result<Precheck<ValidatedWrite>, Error> {
         let read_context = self.backend.read_context(call, requirement).await?;
-        // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to that.
-        if request.updates.len() + request.preconditions.len() <= INLINE_UPDATES
+        // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to the pool.
+        let is_small = request.updates.len() + request.preconditions.len() <= INLINE_UPDATES;
+        let is_small = if Mutant::ValidatedAtPropose.is_on() { false } else { is_small };
+        if is_small
             && self.backend.pool.has_time()
-            && !Mutant::ValidatedAtPropose.is_on()
             && let Some(ready) = read_context.sole_cached_schema()
             && let Some(schema_revision) = read_context.validation_revision(ready.revision)
             && !attributes::adds_to_sets(ready.schema(), &request.updates)

@@ -297,7 +297,10 @@ impl<S: StateStore> Applier<S> {
         let applied = match command.body.keyed() {
             _ if self.lacks_store(store, &command.body)? => Applied::first(at, Outcome::Refused(Refusal::UnknownStore)),
             None => Applied::first(at, self.body(store, batch, context, &command.body)?),
-            Some((id, request)) => match batch.request(id, &request.key)?.filter(|_| !Mutant::DedupeInMemory.is_on()) {
+            Some((id, request)) => match batch.request(id, &request.key)? {
+                Some(_) if Mutant::DedupeInMemory.is_on() => {
+                    Applied::first(at, self.body(store, batch, context, &command.body)?)
+                }
                 Some(record) => idempotency::recall(&record, request, at)?,
                 None => {
                     let outcome = self.body(store, batch, context, &command.body)?;

@@ -76,9 +76,11 @@ impl ColumnIndex {
             RowCondition::Test(ColumnTest { column: Column::Id, comparison: Comparison::In(ids), .. }) => {
                 found.clone_from(ids);
             }
-            RowCondition::Test(ColumnTest { column, comparison: Comparison::In(values), or_null })
-                if !*or_null || Mutant::FilterNullIsNoCandidate.is_on() =>
-            {
+            RowCondition::Test(ColumnTest { column, comparison: Comparison::In(values), or_null }) => {
+                let or_null = if Mutant::FilterNullIsNoCandidate.is_on() { false } else { *or_null };
+                if or_null {
+                    return Ok(None);
+                }
                 let Some((relation, subjects)) = self.subjects(column, values) else { return Ok(None) };
                 for subject in subjects {
                     if !search.add_holders(relation, subject, &mut found, most)? {

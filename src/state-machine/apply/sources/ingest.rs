@@ -46,7 +46,8 @@ pub(in crate::apply) fn ingest<B: StateBatch>(
             continue;
         }
         let next = next(&draft.state, change, known.as_ref(), context.now);
-        let next = Some(next).filter(|next| is_kept(&draft.state, context.level, next) && !is_forgotten(next));
+        let next = Some(next).filter(|next| is_kept(&draft.state, context.level, next));
+        let next = if Mutant::DeletedRowsForgotten.is_on() { next.filter(|next| next.state.is_there()) } else { next };
         draft.replace(batch, &change.row, known, next)?;
     }
     if let Some(refusal) = draft.too_many(&before) {
@@ -88,10 +89,6 @@ pub(super) fn session(state: &SourceState, session: &SourceLeaseToken) -> Option
 /// Whether the row must be kept. A deleted row keeps its version while an older state of it may still arrive.
 pub(super) fn is_kept(state: &SourceState, level: FeatureLevel, row: &Row) -> bool {
     row.state.is_there() || level < FeatureLevel::SETTLED_DELETIONS || !state.is_settled(row)
-}
-
-fn is_forgotten(row: &Row) -> bool {
-    !row.state.is_there() && Mutant::DeletedRowsForgotten.is_on()
 }
 
 /// The state of a row after a change.
