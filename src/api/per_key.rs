@@ -38,7 +38,7 @@ pub struct KeyServices {
 }
 
 impl KeyServices {
-    /// Creates the services of a key from these use cases and this administration.
+    /// Bundles the handlers of one API key: `services` for the data APIs, and `cluster` for cluster administration.
     pub fn new(services: Arc<Services>, cluster: Arc<dyn ClusterAdmin>) -> Self {
         Self { services, cluster, routes: OnceLock::new() }
     }

@@ -62,6 +62,8 @@ metrics! {
         waiting_rows: Gauge, "waiting_rows";
         /// Rows that cannot be applied.
         failed_rows: Gauge, "failed_rows";
+        // Rows that are missing from the source keep granting access until an operator confirms their removal with
+        // `quorate connect sources confirm`.
         /// Rows and relationships whose removal waits for a confirmation.
         unconfirmed_rows: Gauge, "unconfirmed_rows";
         /// Time since the cluster last accepted its rows or position.
@@ -69,7 +71,8 @@ metrics! {
     }
     state {
         source: String = String::new();
-        /// The last time at which the cluster accepted a call as the holder's, or the start of the process.
+        /// When the cluster last accepted rows, a position or a removal of missing rows from this connector; at first,
+        /// the start of the process.
         heard: Mutex<Instant> = Mutex::new(Instant::now());
         /// Whether the present attempt ends because another connector holds the source, which is no failure.
         gives_way: AtomicBool = AtomicBool::new(false);

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
 //! | members that are built alike become one, which settles most queries | `system.rs` |
-//! | the others are proved by their shape, or by induction | `prover.rs`, `inclusion.rs`, `induction.rs` |
+//! | the others are proved by their shape, or by induction, one object at a time | `prover.rs`, `inclusion.rs`, `induction.rs` |
 //! | after all proofs, small worlds are searched for examples | `schedule.rs`, `search.rs`, `world.rs`, `values.rs` |
 //! | an example is passed on to other queries | `reuse.rs` |
 //! | the engine confirms it | `replay.rs` |

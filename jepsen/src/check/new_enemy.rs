@@ -1,6 +1,6 @@
 //! Checks for Zanzibar's new-enemy problem, without relying on log indexes: once a user's only grant is revoked for
-//! good, no request that must see the revocation (by real time, zookie or minimum consistency level) may allow the
-//! user.
+//! good, no request that must see the revocation may allow the user. A request must see it by real time, by its zookie,
+//! or by the *floor* (minimum consistency level) of the object's type.
 
 use std::collections::BTreeMap;
 
@@ -155,7 +155,7 @@ pub(super) fn sees(mode: Mode, read: &Operation, write: &Operation, by_index: &B
     }
 }
 
-/// Whether a read must see that write because of a floor, whatever it asked for.
+/// Whether a read must see that write because of its type's floor, whatever consistency the read asked for.
 fn must_see(floors: &Floors, read: &Operation, write: &Operation) -> bool {
     match above(floors, read) {
         Some(Floor::Full) => read.start > write.end,

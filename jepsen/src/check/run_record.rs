@@ -27,12 +27,12 @@ pub struct Settings {
     pub learners: usize,
     /// How long clients and faults were at work, in seconds, without the overtime.
     pub seconds: u64,
-    /// How much longer they went on, until enough had happened.
+    /// The overtime: how many more seconds clients and faults ran, to reach the `thresholds`.
     #[serde(default)]
     pub overtime_seconds: u64,
-    /// The greatest age of reads that ask for no consistency, in milliseconds.
+    /// The maximum staleness of reads that ask for no consistency level, in milliseconds.
     pub ceiling_ms: u64,
-    /// When it began, in milliseconds since 1970.
+    /// When the run began, in milliseconds since 1970.
     #[serde(default)]
     pub begun_ms: u64,
     /// How long an expired relationship is kept, in milliseconds.
@@ -47,24 +47,24 @@ pub struct Settings {
     /// How many packets between regions were delayed.
     #[serde(default)]
     pub late_packets: u64,
-    /// Which regions had local reads, and what came of them.
+    /// The regions with local reads (linearizable reads under a lease, without the leader), and their statistics.
     #[serde(default)]
     pub local_reads: LocalReads,
-    /// What the binary says of itself, and from which commit it is.
+    /// The version that the tested binary reports, and its commit.
     pub versions: Vec<(String, String)>,
-    /// Whether some nodes ran an earlier program.
+    /// Whether some nodes ran an earlier version of Quorate.
     #[serde(default)]
     pub is_mixed: bool,
     /// The deliberate bug in the binary, if any.
     pub mutant: Option<String>,
     /// What was not tested, because this machine does not allow it.
     pub not_tested: Vec<String>,
-    /// Why the end of the run is unknown, if it is.
+    /// Why the record is incomplete, if it is, such as an unknown final state. The log may then lack entries.
     pub incomplete: Option<String>,
-    /// Unexpected ends, panics and differences of nodes and edges.
+    /// Incidents of nodes and edges: unexpected exits, panics, diverged data, and fenced nodes.
     #[serde(default)]
     pub endings: Vec<Incident>,
-    /// The least that a run of this kind must have seen.
+    /// The minimum numbers of operations and faults that a run of this kind needs to be conclusive.
     pub thresholds: Thresholds,
 }
 
@@ -72,25 +72,25 @@ pub struct Settings {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
     pub settings: Settings,
-    /// What clients did.
+    /// The requests of the clients, with their outcomes.
     pub operations: Vec<Operation>,
-    /// What the cluster committed, as read after the end.
+    /// The changes that the cluster committed, as read after the run.
     pub log: Vec<LogEntry>,
     /// What watchers received during the run, and what every node reported after the end.
     pub watches: Vec<WatchSession>,
-    /// The trails of changes that the nodes had after the end.
+    /// Each node's trail (its change log for audits) after the run.
     pub trails: Vec<Trail>,
-    /// Hash chains.
+    /// Samples of each node's hash over its applied entries. Nodes must have the same hash at the same index.
     pub chain: Vec<ChainSample>,
     /// The faults that were injected.
     pub faults: Vec<FaultRecord>,
-    /// Memory and open files of its nodes.
+    /// The memory use and open files of the nodes.
     pub footprints: Vec<ResourceUsage>,
-    /// What edges answered.
+    /// The requests that were sent to edges, with their outcomes.
     pub edges: Vec<Operation>,
-    /// The lines of the source. Empty before the end of a run.
+    /// Every version of the rows in the source that a connector read. Empty before the end of a run.
     pub rows: Vec<Row>,
-    /// The record of the other store: its operations, its log and its watches.
+    /// The operations, log and watches of the run's second store (tenant).
     pub elsewhere: Option<Box<Record>>,
 }
 

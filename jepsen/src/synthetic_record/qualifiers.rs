@@ -1,5 +1,6 @@
 //! Adds to a synthetic record (a simulated valid run that tests the checkers): relationships with a caveat on `level`,
 //! expiring relationships ("passes"), changes of floors (minimum consistency levels), and the last operations of a run.
+//! `till` (a cash register) is the object type whose floor changes during the run.
 
 use rand::RngExt as _;
 
@@ -44,7 +45,7 @@ impl Simulation {
             self.write(slot, Workload::Expiration, vec![], vec![Update::Touch(pass)], None);
             return;
         }
-        // What one state says of it changes with time.
+        // No read at an exact snapshot: a pass expires, so the answer at one revision changes with time.
         let mode = match self.any_mode(slot) {
             Mode::Exact(_) => Mode::Full,
             mode => mode,
@@ -71,7 +72,7 @@ impl Simulation {
         of_kinds.map(|(kind, floor)| (kind.clone(), *floor)).collect()
     }
 
-    /// Sets the lasting floors, and this floor for the type whose floor changes.
+    /// Replaces all floors: sets the constant ones in `FLOORS`, and gives the type `till` this floor, or none.
     pub(super) fn set_floors(&mut self, slot: Slot, workload: Workload, till: Option<Floor>) {
         let known = self.floors.last().filter(|known| known.since > 0).cloned();
         let mut floors: std::collections::BTreeMap<String, Floor> =
@@ -88,7 +89,7 @@ impl Simulation {
         self.push(slot, workload, Request::Floors { floors, replaces: known }, outcome);
     }
 
-    /// Changes the floor of a type, or lets somebody in, or asks.
+    /// One operation on the type `till`: process 1 changes its floor, and the others grant `viewer` or check `view`.
     pub(super) fn till(&mut self, slot: Slot) {
         // Only one process, so that each change names the one before it.
         if slot.process == 1 {

@@ -1,9 +1,14 @@
-//! The second part of a migration: follows the changes of the source since the copied state, one transaction after
-//! another, in the order of the source.
+//! The second part of a migration, after the bulk copy: watches the source (the system that is migrated from), and
+//! writes its later transactions to the destination (this cluster), one after another, in the order of the source.
 //!
-//! Each transaction is one write, unless it is too large, with an idempotency key derived from its token and content.
-//! So a write that a crash kept from being recorded is repeated without an effect, and readers of the destination see
-//! the states of the source in their order.
+//! Each transaction is one write, unless it is too large, with an idempotency key derived from its token (the source's
+//! revision) and content. So a write that a crash kept from being recorded is repeated without an effect, and readers
+//! of the destination see the states of the source in their order.
+//!
+//! If the source is a Quorate cluster, its *restrictions* are copied too: suspensions (blocked subjects) and floors
+//! (minimum consistency levels). No watch reports them, so they are polled. `tighten` adds new restrictions, before any
+//! later change is written. `relax` ends suspensions that the source has ended, but only once the destination has the
+//! relationships of that moment. A rollout (a canary release of a schema) on either side stops the migration.
 
 use std::time::{Duration, Instant};
 
@@ -84,7 +89,7 @@ pub(super) struct SourceReplication<'a> {
     pub(super) saved: &'a mut MigrationProgress,
     pub(super) file: &'a mut StateFile,
     pub(super) interrupt: &'a mut Interrupt,
-    /// `None` if the source is no Quorate.
+    /// Copies suspensions and floors; `None` if the source is not a Quorate cluster.
     pub(super) restrictions: Option<RestrictionCopy>,
     pub(super) attributes: SingleAttributes,
     pub(super) schema_changes: SchemaChanges,
@@ -104,11 +109,13 @@ impl SourceReplication<'_> {
         if self.until == StopCondition::Interrupted {
             tighten_at_stop(self.restrictions.iter_mut().collect()).await?;
         } else if let Some(restrictions) = self.restrictions.as_mut().filter(|_| followed.caught_up) {
+            // Fail if a rollout has begun on either side: the two would then answer checks by different schemas.
             self.interrupt.unless_interrupted(restrictions.refuse_rollouts()).await.transpose()?;
         }
         Ok(followed)
     }
 
+    /// The main loop. `tail` is the stream of the source's changes, and `head` the source's newest revision and schema.
     async fn follow(
         &mut self,
         schema: &str,
@@ -123,6 +130,7 @@ impl SourceReplication<'_> {
         let mut heard = Instant::now();
         let mut look = tokio::time::interval(LAG_CHECK_INTERVAL);
         let mut announced = false;
+        // The source's restrictions as `tighten` last read them, until they have been passed to `relax`.
         let mut unrelaxed = None;
         if let Some(restrictions) = &mut self.restrictions {
             unrelaxed = self.interrupt.unless_interrupted(restrictions.tighten()).await.transpose()?.flatten();
@@ -150,6 +158,7 @@ impl SourceReplication<'_> {
                     }
                 },
                 fresh = heads.recv() => {
+                    // The polling task ends only after it has sent an error, and that error ends this loop.
                     let fresh = fresh.expect("the task goes on until it told an error");
                     let fresh = fresh.map_err(|error| problem(&self.saved.source, error))?;
                     self.compare_schema(&fresh).await?;
@@ -174,7 +183,8 @@ impl SourceReplication<'_> {
         }
     }
 
-    /// Copies new restrictions when that is due. `unrelaxed` are those whose state the destination had not reached yet.
+    /// Ends the suspensions that the source had ended in `unrelaxed`, once the destination has reached the revision at
+    /// which `unrelaxed` was read. Otherwise, if a poll is due, copies new restrictions and replaces `unrelaxed`.
     async fn follow_restrictions(&mut self, unrelaxed: &mut Option<Restrictions>) -> Result<(), Failure> {
         let reached = unrelaxed.take_if(|wanted| covers(self.through(), &wanted.zookie) != Some(false));
         let Some(restrictions) = &mut self.restrictions else { return Ok(()) };
@@ -186,11 +196,13 @@ impl SourceReplication<'_> {
         Ok(())
     }
 
+    /// The source's token up to which all changes are written to the destination.
     fn through(&self) -> &str {
         self.saved.through.as_deref().unwrap_or(&self.saved.start)
     }
 
-    /// Applies the changes in `message` to the destination.
+    /// Writes one transaction of the source to the destination, after any restrictions that preceded the transaction,
+    /// and records the progress.
     async fn take_over(
         &mut self,
         message: WatchResponse,
@@ -317,7 +329,7 @@ impl ChangeStream {
         Self { messages, _ends: guard }
     }
 
-    /// Returns the next message. After an error, a new tail must be started.
+    /// Returns the next message. After an error, the caller must start a new `ChangeStream`.
     pub(super) async fn next(&mut self) -> Result<WatchResponse, CallError> {
         let ended = || Err(CallError::in_stream(Status::unavailable("the watch ended")));
         self.messages.recv().await.unwrap_or_else(ended)

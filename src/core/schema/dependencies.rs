@@ -15,7 +15,7 @@ pub struct MemberRef {
     pub is_permission: bool,
 }
 
-/// A kind of subject: the objects of a type or, with a member, the subjects that have this member on them.
+/// A kind of subject: a type, such as `user`, or a type with a relation or permission, such as `group#member`.
 type Subject<'a> = (&'a str, Option<&'a str>);
 pub(super) type TypeMember<'a> = (&'a TypeName, &'a RelationName);
 
@@ -60,8 +60,9 @@ pub fn computable(
     Ok(wanted.filter_map(|type_member| member_ref(schema, type_member)).collect())
 }
 
-/// The types of the subjects that a member is meant for: those that relations and attributes lead from. If there are none, as
-/// where a `bool` alone grants the member, all types. Never the types of values.
+/// The types whose objects can have `member` (a relation or permission) of `definition`. If there are none and the
+/// schema calls caveats, returns all types: a condition alone, such as a `bool` attribute, may grant the permission to
+/// anybody. The types of attribute values, such as `string`, are never included.
 pub fn subject_types<'a>(schema: &'a Schema, definition: &TypeName, member: &RelationName) -> Vec<&'a TypeName> {
     let all = || schema.definitions.keys().filter(|name| !schema.is_value_type(name.as_str()));
     let has_it = |subject: &&TypeName| {

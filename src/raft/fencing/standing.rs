@@ -1,6 +1,7 @@
 //! Decides which messages this node may send to other nodes and accept from them. The node's *standing* consists of its
 //! fence (the reason, if any, why it must neither vote nor answer), whether its address is confirmed, and the results
-//! of comparing its log and data with those of the other members.
+//! of comparing its log and data with those of the other members. The standing is in memory only; `fence_record` keeps
+//! what must outlast a restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

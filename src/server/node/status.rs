@@ -23,7 +23,8 @@ pub(super) fn waiting_status() -> wire::StatusResponse {
     }
 }
 
-/// The status of a member, without its warnings, its backups and its last hour.
+/// The status of a cluster member. Leaves out the warnings, the continuous backups, and `last_hour` (the per-minute
+/// statistics), which are added later.
 pub(super) fn member_status(status: &ReplicaStatus, state_age: Option<Duration>) -> wire::StatusResponse {
     let state = match status.role {
         Role::Learner => State::Learner,

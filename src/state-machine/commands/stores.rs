@@ -1,4 +1,5 @@
-//! The command that changes a store's properties, such as its name or size limit, but not its content.
+//! The command that changes a store's properties, but not its content: for example, it sets a size limit, makes the
+//! store read-only, or completes a restore.
 
 use quorate_core::model::{StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};

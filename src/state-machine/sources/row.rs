@@ -1,7 +1,7 @@
 //! Encodes and searches the stored rows of a source (a database or topic that a connector reads). A row's record has
-//! its version, the relationships that the row *gives* (that are derived from it), and its *round* (the number of the
-//! full resynchronization that sent it). There may be tens of millions of rows, so each record has only a few dozen
-//! bytes.
+//! its version, the relationships that the row *gives* (that are derived from it), and its *round* (how many full
+//! resynchronizations had begun when the row was last sent). There may be tens of millions of rows, so each record has
+//! only a few dozen bytes.
 //!
 //! ```text
 //! format = 1 | state | round | version | part | given, if the state says so | …of the state | content

@@ -1,5 +1,6 @@
-//! Runs the schema prover for validation: invariants, the comparison of two schemas, and the warnings that need a
-//! proof. This module is the only user of `quorate-prover`, and formats its verdicts as text and JSON.
+//! Runs the schema prover for validation, to show what holds for all possible data: invariants, the comparison of two
+//! schemas, and the warnings that need a proof. This module is the only user of `quorate-prover`, and formats its
+//! verdicts as text and JSON.
 
 mod assumptions;
 mod claim_verdict;

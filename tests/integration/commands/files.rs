@@ -138,6 +138,7 @@ async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it() {
     assert_eq!(documents(&cluster.client(0)).await.len(), 1233);
     assert_eq!(import(&["--skip", "1234"]).await.code, DONE);
     assert_eq!(documents(&cluster.client(0)).await.len(), 2499);
+    // Typographic quotation marks, as pasted from a word processor: the error advises typing plain ones.
     let quoted = directory.file("quoted.txt", "document:1#viewer@user:\u{201c}ada\u{201d}\n");
     let quoted = run_at(&cluster, 0, &["relationship", "import", &quoted]).await;
     assert!(
@@ -178,7 +179,7 @@ async fn an_import_that_is_interrupted_says_how_to_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_is_interrupted_says_how_to_go_on() {
-    // It takes connections and answers nothing, as a node that reads all it has before it begins.
+    // This listener accepts connections and never answers, like a node that is still reading its data for the backup.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let directory = Directory::new();
     let mut command = binary();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Runs a script of this repository in `folder`, with a time limit of a second. Returns its success and its output.
+/// Runs a script of this repository in `directory`, with a time limit of a second. Returns its success and its output.
 fn run(script: &str, args: &[&str], directory: &Path) -> (bool, String) {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
     command.env("TEST_TIME_LIMIT", "1").env("TEST_FILTER", "no-such-name").env_remove("MAKEFLAGS");

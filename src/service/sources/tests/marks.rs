@@ -1,5 +1,13 @@
-//! Tests *marks*, which stand in for attribute values that a connector could not read: such a value never counts as
-//! absent.
+//! Tests which relationships the cluster stores when a connector cannot convert a row of its source (such as a database
+//! table) completely. A row *gives* the relationships and attribute values that are stored for it.
+//!
+//! Bad input must never widen access. So an unreadable attribute value is replaced by a *mark*
+//! (`labels@string:=unknown`) where the schema would otherwise take the value as absent, by a default or by `has`. And
+//! a failed row keeps its *restrictions*: the relationships that can take access away, such as a ban.
+//!
+//! With a failed row, a connector sends a `RowRemainder`: the relationships that it could still derive (`made`), those
+//! that the row may or may not give (`uncertain`), its `marks`, and whether all the row's values are known
+//! (`was_read`).
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
@@ -22,11 +30,12 @@ const PHOTOS: &str = "use attributes
         permission view = (viewer & low(level)) - banned - hidden(labels) - has(deleted)
     }";
 
+/// `PHOTOS` without defaults and `has`: an absent value is unknown anyway, so no attribute needs a mark.
 fn without_defaults() -> String {
     PHOTOS.replace(" = []", "").replace(" = 0", "").replace(" - has(deleted)", "")
 }
 
-/// A source that gives all of `photo:a` but its viewer.
+/// A node with a source of one row, which supplies the bans and attributes of `photo:a`, but not its viewer.
 struct Photos {
     node: Arc<TestNode>,
     services: Arc<Services>,
@@ -54,7 +63,7 @@ impl Photos {
         Self { node, services, epoch, position: 0 }
     }
 
-    /// Sends the only row, and returns what it gives then.
+    /// Sends the only row again. Returns the relationships that the row gives, without the prefix `photo:a#`.
     async fn send(&mut self, state: RowUpdate, remainder: Option<RowRemainder>) -> Result<String, Error> {
         let change = RowChange { state, ..row("a", u64::from(self.position) + 1, &[]) };
         let remainders = remainder.map(|remainder| (change.row.clone(), remainder)).into_iter().collect();
@@ -90,6 +99,7 @@ fn fails_in_part(given: &str) -> RowUpdate {
     RowUpdate::FailsInPart { given: tuples(given), reason: "why".into() }
 }
 
+/// The remainder of a row that was read, with only these marks.
 fn marking(marks: &str) -> RowRemainder {
     RowRemainder { marks: tuples(marks), was_read: true, ..RowRemainder::default() }
 }
@@ -100,16 +110,16 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
     const ALL: &str = "deleted@int:=unknown labels@string:=unknown level@int:=unknown";
     let of_older_connector = || RowRemainder { lacks_marks: true, ..marking("") };
     let cases = [
-        // The connector names it.
+        // The connector sends a mark for the lost value.
         (fails(), Some(marking(LABELS)), LABELS),
         (fails_in_part("size@int:2"), Some(marking("deleted@int:=unknown")), "deleted@int:=unknown size@int:2"),
         (RowUpdate::Gives(tuples("size@int:2")), Some(marking(LABELS)), "labels@string:=unknown size@int:2"),
         (RowUpdate::Waits { reason: "why".into() }, Some(marking(LABELS)), LABELS),
-        // The schema refuses it.
+        // The schema refuses the value, which has the wrong type, so the service adds the mark.
         (RowUpdate::Gives(tuples("level@string:high size@int:2")), None, "level@int:=unknown size@int:2"),
-        // The row gives only restrictions.
+        // A failed row keeps only restrictions, so both values are dropped. Only `level` has a default, and is marked.
         (fails(), Some(RowRemainder { made: tuples("level@int:5 size@int:2"), ..marking("") }), "level@int:=unknown"),
-        // Nobody says what is lost.
+        // The connector does not say which values are lost, so every missing attribute that needs a mark gets one.
         (fails(), None, ALL),
         (fails(), Some(of_older_connector()), ALL),
         (
@@ -130,9 +140,10 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
         plain.send(good(), None).await.expect("valid");
         assert!(!plain.send(state, remainder).await.expect("valid").contains("=unknown"));
     }
+    // No permission reads `size`, so its mark is not stored.
     let idle = photos.send(fails(), Some(marking("size@int:=unknown"))).await;
     assert_eq!((idle.as_deref(), photos.is_visible().await), (Ok(""), true));
-    // Now not even the object is known.
+    // The row gives nothing at this point, so the service cannot tell which object to mark.
     let refused = photos.send(fails(), Some(of_older_connector())).await.expect_err("it cannot be marked");
     assert!(refused.message.contains("upgrade the connector"), "{refused}");
     plain.send(fails(), Some(of_older_connector())).await.expect("it needs no mark");
@@ -154,6 +165,8 @@ async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark()
     photos.node.raise(FeatureLevel::ATTRIBUTE_DEFAULTS);
     let plan = services.schemas.plan_schema(call(), new.clone()).await.expect("valid");
     assert!(plan.obstacles[0].reason.contains("`photo#labels`"), "{plan:?}");
+    // `keep_schema` only stores a version, which answers no checks, so it succeeds. Activating the version, releasing
+    // it (letting clients name it in requests) and rolling it out would let it answer checks, so they are refused.
     let version = services.releases.keep_schema(call(), new.clone()).await.expect("it decides nothing").version;
     let share = RolloutShare::NONE;
     for refused in [
@@ -165,7 +178,7 @@ async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark()
         assert!(refused.code == ErrorCode::SchemaInUse && refused.message.contains("rows crm"), "{refused}");
     }
 
-    // A candidate is reason enough for marks.
+    // The stored version has a default for `labels`. That suffices for the mark to be kept, although it is not active.
     let again = photos.send(fails(), Some(marking("labels@string:=unknown"))).await;
     assert_eq!(again.as_deref(), Ok("labels@string:=unknown"));
     services.schemas.write_schema(call(), new).await.expect("the value is marked");

@@ -1,4 +1,4 @@
-//! Applies the commands that manage a source (a database or topic that a connector reads) and carry no rows:
+//! Applies the commands that manage a source (a database or topic that a connector reads) and carry no rows, such as
 //! registering the source, opening it for a connector, retrying rows, and removing the source.
 
 use std::collections::BTreeSet;

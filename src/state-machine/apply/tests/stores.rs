@@ -1,4 +1,5 @@
-//! Tests the creation and deletion of stores, and that nothing can be changed in a store that does not exist.
+//! Tests the creation and deletion of stores, and that nothing can be changed in a store that does not exist, once
+//! the cluster is at the feature level that introduces stores.
 
 use quorate_core::model::{Author, Language, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::StoreCatalog;
@@ -32,6 +33,7 @@ fn store_numbers_are_permanent_and_a_deleted_store_refuses_writes() {
     let refused = Outcome::Refused;
     let cases = [
         (create(1, "acme"), refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),
+        // Below `FeatureLevel::STORES`, the state machine does not check whether a store exists.
         (schema_in(StoreId::new(9)), Outcome::Done),
         (raise(4, &[]), Outcome::Done),
         (create(1, "acme"), created(second)),
@@ -113,7 +115,8 @@ fn a_read_only_store_takes_only_the_writes_of_its_migration_and_a_promoted_one_a
     ];
     let (bodies, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
     let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
-    // Not `outcomes`, which compares both kinds of store: only RocksDB keeps authors in the key-value table.
+    // The helper `outcomes` requires equal contents in the in-memory storage and in RocksDB, but only RocksDB keeps the
+    // authors of writes in its key-value table. So this runs on RocksDB alone, entry by entry and then all at once.
     for cut in [1, log.len()] {
         let (_dir, store) = rocks();
         assert_eq!(outcomes_of(apply(&store, &log, cut)), expected);

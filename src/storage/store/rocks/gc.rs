@@ -3,8 +3,8 @@
 //!
 //! Everything at or below a limit `l` can be removed if no view (read-only snapshot) at `l` or later shows it. For each
 //! tuple, schema, set of counters and set of schema releases, these are the versions older than the newest one ≤ `l`,
-//! and that one too if it is a tombstone. The changelog and the intents (records of writes that changed nothing) can be
-//! removed up to `l`. OpenFGA models stay: requests may name them as long as the store exists.
+//! and that one too if it is a tombstone. The changelog and the intents (records that a write asked for something that
+//! was already so) can be removed up to `l`. OpenFGA models stay: requests may name them as long as the store exists.
 //!
 //! The changelog is both the work list and the record of progress. Each second version and each tombstone of a tuple
 //! comes from a write in the changelog. A changelog record is removed in the same batch as the versions that it made
