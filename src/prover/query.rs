@@ -1,5 +1,5 @@
 //! A query of the schema prover: whether every subject that has one permission or expression (the premise) also has
-//! another (the conclusion). A *paradox* is a permission that excludes itself.
+//! another (the conclusion). A *paradox* is a relation or permission that excludes itself.
 
 use quorate_core::model::{RelationName, TypeName};
 

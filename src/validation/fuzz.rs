@@ -1,4 +1,4 @@
-//! Fuzz tests that validate arbitrary text as a validation file: it must be read or refused.
+//! Fuzz tests that parse arbitrary text as a validation file: it must be read or refused.
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 //! Tracks, on a node, which log entries were sent to one enforcement point (a process, such as an edge, that answers
 //! checks from its own copy of the data), and which index the point has confirmed. From these the node derives the
-//! index that the point *decides by*: the point's answers are the same as from the data at that index.
+//! index that the point *decides by*: the point's answers are the same as from the data at that index, or at a later
+//! one.
 //!
 //! Example: an edge holds only `document#view`, and index 41 changes an invoice. The edge answers the same with and without
 //! that entry, so the node confirms index 41 on its behalf, even if the edge is silent or has stopped.

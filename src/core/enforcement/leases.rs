@@ -1,6 +1,7 @@
 //! The leader's table of enforcement points (processes, such as edges, that answer checks from their own copy of the
 //! data): the log index that each point has confirmed, and until when it may hold a lease. A point whose lease has
-//! certainly expired is *fenced*: it allows nothing until it registers again, so writes stop waiting for it.
+//! certainly expired is then *fenced* by a log entry: it allows nothing until it registers again, and no write waits
+//! for it.
 //!
 //! The table is in memory. The facts that must outlive a leader are in the log: which points are registered, and which
 //! are fenced.

@@ -1,9 +1,9 @@
 //! Expands a permission on an object into a tree: operators over the subjects that tuples name.
 //!
 //! Permissions and arrows are expanded down to relations; a userset in a relation is not expanded. Caveats are not
-//! evaluated, so relationships with a caveat are shown, and calls (caveats over attributes, used as operands) are left
-//! out; expired relationships are not shown. A tree cannot show a cycle, so a permission that leads back to itself is
-//! an error, as is a tree that is too deep or too large to be sent.
+//! evaluated, so relationships with a caveat are shown, and calls (operands that attributes decide) are left out;
+//! expired relationships are not shown. A tree cannot show a cycle, so a permission that leads back to itself is an
+//! error, as is a tree that is too deep or too large to be sent.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;

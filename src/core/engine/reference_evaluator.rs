@@ -10,8 +10,8 @@
 //! from its own opposite. In addition, [`ReferenceEvaluator::stratified`] says whether a node can meet an exclusion in a cycle
 //! at all.
 //!
-//! A *call* (a caveat over attributes) is the set of all subjects for which it holds. Where it is unknown, a subject is
-//! in the set for excluding and not in the one for granting.
+//! A *call* (an operand that attributes decide) is the set of all subjects for which it holds. Where it is unknown, a
+//! subject is in the set for excluding and not in the one for granting.
 
 use std::collections::{BTreeMap, BTreeSet};
 

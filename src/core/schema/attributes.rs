@@ -1,6 +1,7 @@
 //! Finds the attributes of a schema, and validates the calls that read them. An *attribute* is a relation whose
-//! subjects are values, as in `doc:a#level@int:3`. A *call* is a caveat used in a permission, such as
-//! `cleared(subject.clearance, level)`. The *mark* is a relationship that stands for a value that could not be read.
+//! subjects are values, as in `doc:a#level@int:3`. A *call* is an operand of a permission that attributes decide, such
+//! as `public` or `cleared(subject.clearance, level)`. The *mark* is a relationship that stands for a value that could
+//! not be read.
 //!
 //! In a valid schema, a call names a caveat of the schema and has one argument for each of its parameters. Each
 //! attribute that it reads exists and has the type of its parameter; `subject.x` has it on every type that has `x`.

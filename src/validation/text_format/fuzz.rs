@@ -1,4 +1,5 @@
-//! Fuzz tests that parse arbitrary text as a relationship. A parsed relationship must be written back unchanged.
+//! Fuzz tests that parse arbitrary text as a relationship. A parsed relationship must be written back unchanged, except
+//! for a final `#...`.
 
 use super::relationship_syntax::{NamingRules, parse_object, parse_relationship, parse_subject, parse_tuple};
 

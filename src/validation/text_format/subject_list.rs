@@ -1,8 +1,8 @@
 //! Parses a list of single subjects, such as the users to suspend: one subject per line, a column of a table, or one
 //! JSON object with a `subject` per line.
 //!
-//! Besides the subject, only `store` and `origin` (the system that made a suspension) are read, which identify one of
-//! the subject's suspensions. Other columns and fields are ignored.
+//! Besides the subject, only `store` and `origin` (the operator or system that made a suspension) are read, which
+//! identify one of the subject's suspensions. Other columns and fields are ignored.
 
 use quorate_core::model::ObjectRef;
 use serde_json::Value;

@@ -1,6 +1,6 @@
-//! Evaluates *calls* in a check. A call is a caveat used as an operand of a permission, such as
-//! `cleared(subject.clearance, level)`. Reads the attributes of the object and of the subject, and passes them to the
-//! caveat. Explains a call by the relationships that it read.
+//! Evaluates *calls* in a check. A call is an operand of a permission that attributes decide: `public`,
+//! `has(deleted_at)`, or a caveat such as `cleared(subject.clearance, level)`. Reads the attributes of the object and
+//! of the subject, and passes them to the caveat, if there is one. Explains a call by the relationships that it read.
 //!
 //! Invariant: a parameter gets its value from its argument alone, so no request overrules what is stored. An attribute
 //! without a usable value makes the call *unknown*, whatever its other arguments are: it is then false for granting and

@@ -1,7 +1,7 @@
 //! The recursive evaluator of a check, for permissions that lead to an intersection, an exclusion or another operator
 //! that is no union. Visits one *node* (a relation or permission of one object) at a time, depth first, and keeps the
 //! results in a [`Memo`]. A *member* is a relation or permission; a value is *open* if it depends on a caveat that
-//! cannot be evaluated.
+//! cannot be evaluated, or on a tuple that may or may not have expired.
 //!
 //! Invariant: an error ends the whole check half way; the evaluation is then dropped with its results.
 

@@ -1,5 +1,5 @@
-//! Translates a *call* (a caveat over attributes, used in a permission) to a condition of a database filter, such as
-//! `level <= 3`. This works if the caveat only compares the object's attributes with known values.
+//! Translates a *call* (an operand of a permission that attributes decide) to a condition of a database filter, such as
+//! `level <= 3`. This works if the call only compares the object's attributes with known values.
 //!
 //! NULL means that nothing is stored. The attribute then has its default; without one, the whole call is unknown, which
 //! grants nothing and still excludes.

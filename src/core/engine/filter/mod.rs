@@ -3,8 +3,8 @@
 //!
 //! Invariant: if the columns agree with the relationships, the condition is true for exactly the objects that a check
 //! allows, including those that no relationship names. [`evaluation`] evaluates the permission for an unspecified
-//! object, and [`comparisons`] its caveat calls; [`storage`] converts values to the table's formats; [`sql`] and
-//! [`elasticsearch`] write the [`condition`] down.
+//! object, and [`comparisons`] its calls (operands that attributes decide); [`storage`] converts values to the table's
+//! formats; [`sql`] and [`elasticsearch`] write the [`condition`] down.
 
 mod columns;
 mod comparisons;

@@ -1,5 +1,5 @@
-//! Finds a lookup's candidates for a *call* (a caveat over attributes, used in a permission), by scanning the index for
-//! objects with certain attribute values.
+//! Finds a lookup's candidates for a *call* (an operand of a permission that attributes decide), by scanning the index
+//! for objects with certain attribute values.
 //!
 //! Example: for `same_team(team, subject.team)` and a subject in the team `red`, the scan returns the objects whose `team` is
 //! `red`. A check then decides each candidate, and also notices if an object has a second value.

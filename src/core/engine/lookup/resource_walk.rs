@@ -4,9 +4,9 @@
 //! The walk is breadth first and deterministic: with the same snapshot and `walked_at` (the time by which expirations
 //! are judged), every node of the cluster finds the same candidates in the same order. Cursors depend on that.
 //!
-//! Where neither a relation nor an index leads to the objects for which a *call* (a caveat over attributes) holds, the
-//! candidates are all objects of the type that are the resource of a relationship. No other object of the type is
-//! known.
+//! Where neither a relation nor an index leads to the objects for which a *call* (an operand that attributes decide)
+//! holds, the candidates are all objects of the type that are the resource of a relationship. No other object of the
+//! type is known.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,8 +4,9 @@
 //! If wildcards can take part, the walk also follows the right sides of exclusions: the wildcard may not stand for a
 //! subject found there. Otherwise it follows only the operands that grant.
 //!
-//! A *call* (a caveat over attributes) counts as a wildcard: the walk finds the subjects for which the call can have
-//! another result than for a subject that no tuple names, and those are the holders of the attributes that it reads.
+//! A *call* (an operand that attributes decide) counts as a wildcard: the walk finds the subjects for which the call
+//! can have another result than for a subject that no tuple names, and those are the holders of the attributes that it
+//! reads.
 //!
 //! The [`Residual`] is the part of the permission that the walk has not followed. For `viewer & member`, a walk along `viewer`
 //! leaves only `member` to check.

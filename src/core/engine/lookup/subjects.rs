@@ -3,8 +3,8 @@
 //!
 //! If no wildcard grants it, every subject is returned once, as it is found. If one does, the answer is everyone (`*`)
 //! except for the excluded subjects, and also the subjects that are granted it by name. To find out what a wildcard
-//! grants, the lookup checks a subject that no tuple names. A *call* (a caveat over attributes) that holds for such a
-//! subject counts as a wildcard.
+//! grants, the lookup checks a subject that no tuple names. A *call* (an operand that attributes decide) that holds for
+//! such a subject counts as a wildcard.
 //!
 //! A lookup can continue after any result. Without a wildcard, the position of a result counts the candidates of the walk up
 //! to it; that walk is the same at any later time. With one, results are in order of their ids, and the wildcard is last.

@@ -1,6 +1,6 @@
-//! Compiles *calls*: caveats that a permission uses as operands, such as `same_team(team, subject.team)`. Records the
-//! caveat, its arguments, and how well the call can *lead* a lookup, that is, supply candidates from an attribute's
-//! index.
+//! Compiles *calls*: the operands of a permission that attributes decide, such as `public`, `has(deleted_at)` or
+//! `same_team(team, subject.team)`. Records the caveat, if there is one, the arguments, and how well the call can
+//! *lead* a lookup, that is, supply candidates from an attribute's index.
 //!
 //! A call whose attributes have no value grants nothing, but still excludes. Whether a call grants or excludes depends
 //! on the path from the query to the call, so in a schema with calls each *member* (relation or permission) exists

@@ -3,8 +3,9 @@
 //! `view`.
 //!
 //! Invariant: if a subject has the wanted member on an object, these leads reach it: from a tuple that names the
-//! subject, from the subject as a userset, from the object itself, or from a call of a caveat. So following one operand
-//! of an intersection is enough, and the right side of an exclusion is never followed, since it grants nothing.
+//! subject, from the subject as a userset, from the object itself, or from a call (an operand that attributes decide).
+//! So following one operand of an intersection is enough, and the right side of an exclusion is never followed, since
+//! it grants nothing.
 
 use std::collections::HashSet;
 use std::sync::Arc;

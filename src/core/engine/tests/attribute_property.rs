@@ -1,6 +1,7 @@
 //! Compares the engine with the reference evaluator, as [`property`](super::property) does, for schemas with
-//! attributes. *Calls* (caveats over attributes) replace and join the leaves of the random permissions, so they stand
-//! in every position. An object has no value, one, two, or the *mark* that stands for a value that could not be read.
+//! attributes. *Calls* (operands that attributes decide) replace and join the leaves of the random permissions, so they
+//! stand in every position. An object has no value, one, two, or the *mark* that stands for a value that could not be
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
