@@ -1,6 +1,7 @@
-//! Lets a write wait until each enforcement point has the write or has lost its lease. A point is a process, such as an
-//! edge, that answers checks from its own copy of the data. The wait runs on the node that received the write, and asks
-//! the leader which points are missing.
+//! Lets a write wait until each enforcement point of its store has the write or has lost its lease. A point is a
+//! process, such as an edge, that answers checks from its own copy of the data. The wait runs on the node that received
+//! the write, and asks the leader which points are missing. *Unawaited* points, which continue without the cluster, are
+//! only reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Detects that this node has lost acknowledged log entries, or that its data has diverged, and then fences the node
-//! (stops it from voting and answering).
+//! Detects that this node has lost acknowledged log entries, that its data has diverged, or that it is a copy of a
+//! member that runs elsewhere, and then fences the node (stops it from voting and answering).
 //!
 //! Each node compares itself with every other member when it starts, and then once a second: the hash of its state, and
 //! its log with the entries that it has acknowledged to them. Each append is also checked against what the node has

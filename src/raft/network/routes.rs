@@ -1,5 +1,6 @@
 //! Redirects calls to members that have moved while the Raft membership still has their old addresses, and records
-//! which process last answered for each member.
+//! which process last answered for each member. In memory only: members that have moved say so again after a restart
+//! (`src/raft/members/discovery.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

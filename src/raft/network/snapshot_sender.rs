@@ -1,8 +1,8 @@
 //! Sends a Raft snapshot to another node: the receiver reports which part it already has, and gets the rest.
 //!
 //! A transfer has no time limit while bytes are being sent. What was sent before an interruption, or with an earlier
-//! snapshot, is not sent again. A node with a damaged file sends nothing, and a node whose snapshot is rejected checks
-//! its own files at once.
+//! snapshot, is not sent again. A node with a damaged file sends nothing, and a node whose snapshot is not taken checks
+//! that snapshot's files for damage at once.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

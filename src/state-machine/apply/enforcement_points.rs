@@ -1,5 +1,5 @@
 //! Keeps the replicated table of enforcement points ("points": processes, such as edges, that answer checks under a
-//! lease, and that writes can wait for). A *fenced* point is one whose lease has expired.
+//! lease, and that writes can wait for). A point is *fenced* once a log entry records that its lease has expired.
 //!
 //! The points of all stores are one metadata record, replaced when a point is added or removed. Another record has the
 //! points that no write waits for. The log does not hold the leases.

@@ -1,6 +1,6 @@
 //! Makes the target store of a migration read-only for all other writers, until an operator *promotes* the store (opens
-//! it for ordinary writes). Suspensions, minimum consistency levels and administration stay possible. The mark is a
-//! record in the store's key-value table, under the key `M`.
+//! it for ordinary writes, and closes it to the migration). Suspensions, minimum consistency levels and administration
+//! stay possible. The mark is a record in the store's key-value table, under the key `M`.
 //!
 //! The state machine enforces this, and not the node that receives a write, so the rule covers every later write in the
 //! log.

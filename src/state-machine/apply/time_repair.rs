@@ -1,6 +1,7 @@
 //! Sets the log's time (the latest timestamp in the Raft log) back, after wrong clocks have moved it ahead. Also resets
-//! the state that would otherwise wait for the wrong time to pass: the expiry of idempotency keys, and the leases of
-//! connectors.
+//! the state that would otherwise wait for the wrong time to pass: the expiry of idempotency keys, the leases of
+//! connectors, and the times at which their sources were last known to be current. A source that was read at the wrong
+//! time becomes due for a full resynchronization.
 //!
 //! The times of earlier writes stay as they are. They no longer fit the later ones, so the search for a revision by
 //! time begins anew here.
