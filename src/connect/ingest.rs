@@ -2,7 +2,7 @@
 //! in the source (the database or topics that the connector reads). Also runs the *sweep*: after a *reconcile* (a
 //! reload of all rows), the sweep removes the stored rows that the reload did not find.
 //!
-//! This module does not depend on the kind of source; each kind implements [`Source`].
+//! This module does not depend on the kind of source; the PostgreSQL and Kafka connectors each implement [`Source`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

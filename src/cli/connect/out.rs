@@ -1,6 +1,6 @@
 //! `quorate connect out`: checks, runs and shows outputs. An output is a sink: it copies relationships and their
-//! changes to a target, such as PostgreSQL or a webhook. Also has an output's calls to the cluster, and the flags that
-//! name its configuration file and target.
+//! changes, or computed permissions, to a target such as PostgreSQL or a webhook. Also has an output's calls to the
+//! cluster, and the flags that name its configuration file and target.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

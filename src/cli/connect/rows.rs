@@ -1,5 +1,5 @@
 //! `quorate connect sources rows`: lists the waiting and failed rows of a source (the database or topics that a
-//! connector reads), with the reasons.
+//! connector reads), with the reasons. On request, it also lists the rows without problems.
 
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::{Exit, Failure};

@@ -1,5 +1,5 @@
 //! `quorate connect verify`: compares the rows of a source (the database or topics that a connector reads) with the
-//! rows that the cluster has stored for it. With `--repair`, it also repairs the differences.
+//! rows that the cluster has stored for it. With `--repair`, it also repairs the differences of a PostgreSQL source.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use std::path::PathBuf;

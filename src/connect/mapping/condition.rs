@@ -4,7 +4,7 @@
 //! language cannot have stands between backquotes.
 //!
 //! Where CEL differs from SQL, the expression is rewritten before it is compiled: comparisons of `citext` ignore case,
-//! and `contains` on an array tests for a whole element.
+//! and `in` and `contains` on an array test for a whole element.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,6 @@
-//! Sends an edge's gRPC checks, which are most of its calls, directly to their service instead of through the router.
-//! In the router, each layer boxes the future and the body of a call, and copies the service.
+//! Sends the gRPC calls of an edge's `PermissionsService` (checks and lookups), which are most of its calls, directly
+//! to that service instead of through the router. In the router, each layer boxes the future and the body of a call,
+//! and copies the service.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Rebuilds a node's database from a backup location, as of a requested time or zookie.
+//! Rebuilds a node's database from a backup location, as of a requested time or zookie, or the latest state.
 //!
 //! The crate `quorate-backup` does not depend on a node's code. This module connects that crate to the code that opens
 //! a node's files and replays its log.

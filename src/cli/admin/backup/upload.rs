@@ -1,6 +1,6 @@
-//! Uploads a full backup to an archive, for `quorate backup create`. Each file is forwarded while it arrives from the
-//! node. A copy stays in a temporary directory until the file's hash and blocks are verified, because this process
-//! cannot read the file back once it is encrypted.
+//! Uploads a full backup to an archive, for `quorate backup create` and `run`. Each file is forwarded while it arrives
+//! from the node. A copy stays in a temporary directory until the file's hash and blocks are verified, because this
+//! process cannot read the file back once it is encrypted.
 
 use std::collections::BTreeSet;
 use std::fs;

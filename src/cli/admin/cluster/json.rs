@@ -1,4 +1,4 @@
-//! Formats the status of the cluster and its problems as JSON, for `quorate cluster status`.
+//! Formats the status of the cluster and its problems as JSON, for `quorate cluster status` and `report`.
 
 use quorate_wire::quorate::v1::{LeaderHandover, LocalReads, Problem, StatusResponse};
 use serde_json::{Value, json};

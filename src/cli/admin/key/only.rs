@@ -1,5 +1,5 @@
-//! The flags of `quorate key create` that limit one scope of an API key (such as `read` or `write`) to some object
-//! types, stores and API calls.
+//! The flags of `quorate key create` that limit one scope of an API key (such as `read` or `write`), or all of its
+//! scopes, to some object types, stores and API calls.
 
 use std::collections::BTreeMap;
 

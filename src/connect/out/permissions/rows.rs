@@ -1,6 +1,6 @@
 //! The row types of the permission tables that an output keeps in PostgreSQL, and the batches in which they are
-//! written. A *grant* gives a permission on an object to a subject or to a set, such as `group:eng#member`.
-//! A *membership* puts a subject into a set.
+//! written. A *grant* gives a permission on an object to a subject or to a set, such as `group:eng#member`, or excludes
+//! one from the permission, depending on its kind. A *membership* puts a subject into a set.
 
 use quorate_core::model::TimestampMs;
 
