@@ -7,8 +7,8 @@
 //! | in a call of the sample | a place in the line of its call |
 //! | that was denied | a place in the line of its call, if the rate allows that line |
 //!
-//! The operator chooses the types. A *path* is the relationships that allowed a query. All other queries are only
-//! counted: most calls get no line, and must not pay for formatting one.
+//! All other queries are only counted: most calls get no line, and must not pay for formatting one. The operator
+//! chooses the types. A *path* is the relationships that allowed a query.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! The writer thread of one audit output (a file or a collector): takes the queued lines, writes them together, and
 //! notifies the waiting callers.
 //!
-//! Lines that cannot be written are kept and retried; for a collector, after pauses that grow or that the collector
-//! asks for. Meanwhile the queue fills up to its bound. A `gap` line tells the output how many lines it has missed.
+//! Lines that cannot be written are kept and retried until they can be; for a collector, after pauses that grow or that
+//! the collector asks for. Meanwhile the queue fills up to its bound. A `gap` line tells the output how many lines it
+//! has missed.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
-//! The thread pool that evaluates checks and lookups, apart from the threads that serve the network: evaluation is
-//! synchronous, recursive and reads a disk. The stacks are large enough for the deepest evaluation that the engine's
-//! budget allows.
+//! The thread pool for checks, lookups and other blocking work (such as reading history or validating a write), apart
+//! from the threads that serve the network: evaluation is synchronous, recursive and reads a disk. The stacks are large
+//! enough for the deepest evaluation that the engine's budget allows.
 //!
 //! Most single checks need none of that, only a few reads in memory. While the network threads have time
 //! ([`EvaluationPool::has_time`]), a check is tried there first, within a budget of microseconds.
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
 //! time (after it, the work is shed). Each limit applies to the [`Client`] (store and API key) of the calling task by
-//! its fair share: `fair_queue.rs` has the order, and `load_shedding.rs` the waiting time. Work for a write is never
-//! shed.
+//! its fair share: `fair_queue.rs` has the order, and `load_shedding.rs` the waiting time. Work for a *change* (any
+//! call that modifies something) is never shed.
 //!
 //! Work whose deadline has passed or whose caller has gone is dropped before it
 //! begins; work that may take long must check its [`CancelToken`] for that. The threads have a lower priority than all

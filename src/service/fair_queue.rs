@@ -1,5 +1,6 @@
 //! Orders the evaluations that wait for a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first
-//! among stores, and within a store among API keys. The writes of a store queue apart from its reads.
+//! among stores, and within a store among API keys. The *changes* of a store (calls that modify something) queue apart
+//! from its reads.
 //!
 //! Each store and key has a virtual time, which grows by the CPU time of its jobs, and the lowest goes next. The cost of a job is
 //! known only at its end, so the job is charged an estimate when it begins. A store or key that was idle starts at the

@@ -2,9 +2,9 @@
 //! file, and keeps nothing.
 //!
 //! Any API key that may read can call this, so a node works on one request at a time, for at most a second. A step that
-//! cannot be interrupted, such as compiling a schema, blocks other requests until it ends, although its client has an
-//! answer by then. Schema proofs get a part of the remaining time, so they end as "not judged" before the call would
-//! fail.
+//! cannot be interrupted, such as compiling a schema, keeps other playground requests out until it ends, although its
+//! client has an answer by then. Schema proofs get a part of the remaining time, so they end as "not judged" before the
+//! call would fail.
 
 use std::path::Path;
 use std::sync::Arc;

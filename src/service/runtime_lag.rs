@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const TIMER_INTERVAL: Duration = Duration::from_millis(5);
-/// The tolerated delay: far less than a heartbeat may, and more than a short burst makes it.
+/// The tolerated delay: far less than a heartbeat may be late, and more than a short burst causes.
 const LATE_TIMER: Duration = Duration::from_millis(20);
 
 /// Measures whether the network threads have time.

@@ -1,4 +1,4 @@
-//! The gRPC handler of SpiceDB's `authzed.api.v1.WatchService`, which streams the changes to relationships.
+//! The gRPC handler of SpiceDB's `authzed.api.v1.WatchService`, which streams changes to relationships and the schema.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! sidecar, that answers checks from its own replica.
 //!
 //! The calls list and remove points, set whether their decisions are enforced (the *mode*), compute a digest to compare
-//! a point's relationships with, and wait until all points have applied a write.
+//! a point's relationships with, and wait until every node and point decides by a write, or can allow nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

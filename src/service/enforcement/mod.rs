@@ -2,7 +2,7 @@
 //! replica.
 //!
 //! A point receives a part of the relationships (`feed`), and registers and renews a lease (`session`). Clients wait
-//! until all points have applied a write, and an operator lists and removes points (`administration`).
+//! until all points enforce a write, and an operator lists and removes points (`administration`).
 
 mod ack_prediction;
 mod administration;

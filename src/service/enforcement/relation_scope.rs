@@ -1,5 +1,6 @@
 //! Determines which relations an enforcement point (a process that answers checks from its own replica) must replicate
-//! for its *questions* (the permissions that it answers), and reads the relationships of those relations in pages.
+//! for its *questions* (the permissions that it answers), and the schema that they are evaluated under. Also reads the
+//! relationships of those relations in pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

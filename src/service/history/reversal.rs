@@ -10,7 +10,8 @@ use super::later_writes::{LaterWrites, previous};
 use super::states::stored_values;
 use super::undo_request::{UndoResult, Undone};
 
-/// The tuples of one key at several times. Each list has at most one tuple, unless an attribute has several values.
+/// The tuples of one key, or of one single-valued attribute, at several times. Each list has at most one tuple, unless
+/// an attribute has several values.
 pub(super) struct Reversal {
     /// The updates of the write in this place.
     updates: Vec<TupleUpdate>,

@@ -1,5 +1,6 @@
-//! Maintains the stored rows of a source (a database, topic or file that a connector reads): retries rows that failed
-//! or that wait for a schema that accepts them, and forgets rows that were deleted long ago.
+//! Maintains the stored rows of a source (a database, topic or file that a connector reads): retries rows that wait
+//! for a schema that accepts them, hands failed rows back to the connector to resend, and forgets rows that were
+//! deleted long ago.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Reads and encodes the records (schemas, models, relationships) that `quorate store restore` copies from a backup
-//! into a new store.
+//! Reads and encodes the records that `quorate store restore` copies from a backup into a new store: schema versions,
+//! OpenFGA models and their assertions, a rollout, counters, and relationships.
 //!
 //! Floors (minimum consistency levels) and suspensions are not among the records: a restore merges those of several
 //! snapshots. Nor are the sources of connectors, since their rows have no history, and so need not match the

@@ -1,5 +1,5 @@
-//! The node's part of `quorate store restore`: fills a new store with the schemas and relationships (the *records*) of
-//! another store. Until the restore completes it, the new store is *incomplete* and decides nothing.
+//! The node's part of `quorate store restore`: fills a new store with the *records* of another store, such as its
+//! schemas and relationships. Until the restore completes it, the new store is *incomplete* and decides nothing.
 //!
 //! The original store had accepted these records, perhaps through another protocol, from a connector, or under an earlier
 //! schema. So they are not validated like a client's write: only records that would harm a node are refused.

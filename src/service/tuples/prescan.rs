@@ -1,4 +1,4 @@
-//! Finds the matches of the filters in deletions and preconditions before the change is proposed to Raft (a *prescan*).
+//! Finds the matches of wide filters in deletions and preconditions before the change goes to Raft (a *prescan*).
 //!
 //! A *wide* filter, such as one that fixes neither a resource nor a subject, may have to read everything that is
 //! stored. In the state machine, that would block all other writes. Matches that are found quickly are left to the

@@ -1,6 +1,6 @@
-//! Tests the two rules of undo: it admits nobody new, and it revokes or reports every grant of the write. Each case is
-//! a *story*: a sequence of writes and undos, with the relationships that are stored and reported as remaining in the
-//! end.
+//! Tests the two rules of undo: it admits nobody new and overrides no later revocation; and it revokes or reports every
+//! grant of the write. Each case is a *story*: a sequence of writes and undos, with the relationships that are stored
+//! and reported as remaining in the end.
 
 use quorate_core::model::{CaveatUse, Precondition, PreconditionKind};
 use quorate_state_machine::RemoveExpired;
