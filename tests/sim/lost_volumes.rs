@@ -1,5 +1,6 @@
-//! A simulation scenario: nodes with `cluster.peers` lose their volumes while clients work, and must rejoin without an
-//! operator. They still have `cluster.form`, as if an operator had forgotten to remove it.
+//! A simulation scenario: nodes with `cluster.peers` (a minority of the voters, and perhaps learners) lose their
+//! volumes while clients work, and must replace their old members without an operator. They still have `cluster.form`,
+//! as if an operator had forgotten to remove it.
 
 use quorate_raft::ReplicaStatus;
 use rand::RngExt;

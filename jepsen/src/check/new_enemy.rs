@@ -1,6 +1,7 @@
-//! Checks for Zanzibar's new-enemy problem, without relying on log indexes: once a user's only grant is revoked for
+//! Checks for Zanzibar's new-enemy problem, without relying on log indexes: once a user's last grant is revoked for
 //! good, no request that must see the revocation may allow the user. A request must see it by real time, by its zookie,
-//! or by the *floor* (minimum consistency level) of the object's type.
+//! or by the *floor* (minimum consistency level) of the object's type. A document that was added to a folder after the
+//! user lost access to the folder must be denied in every consistency mode.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Computes, for each moment of a run, the highest log index that any client had seen. The invariants use it as a
-//! floor: a lower bound on the index of the answer to a later request.
+//! Computes, for each moment of a run, the highest log index that an acknowledged write or a fully consistent check had
+//! returned. The invariants use it as a floor: a lower bound on the index of the answer to a later request.
 
 use crate::history::{Mode, Op, OperationResult};
 

@@ -1,5 +1,5 @@
-//! Invariant: an answer with bounded staleness includes everything that any client had seen before the bound. A node's
-//! ceiling is its configured maximum staleness.
+//! Invariant: an answer with bounded staleness includes everything that acknowledged writes and fully consistent checks
+//! had shown before the bound. A node's ceiling is its configured maximum staleness.
 //!
 //! | mode | the index named |
 //! |---|---|
