@@ -11,5 +11,6 @@ mod listed_peers;
 mod members;
 mod recover;
 mod regions;
+mod slow_leader;
 mod snapshot;
 mod upgrade;
