@@ -135,7 +135,7 @@ test-slow: packages-test
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
-	$(call unit,$(or $(CRATE),$(error name a folder below src/: make unit CRATE=raft))) -- $(TEST)
+	$(call unit,$(or $(CRATE),$(error name a directory below src/: make unit CRATE=raft))) -- $(TEST)
 
 ## integration: tests with real nodes, filtered by name: make integration TEST=floors
 integration: packages-test

@@ -188,8 +188,8 @@ impl Simulation {
             }
             _ => {
                 let mode = self.any_mode(slot);
-                let questions = vec!["memo:m#see@user:ann", "memo:m#see@user:bob"];
-                self.check(slot, Workload::Schema, mode, &questions);
+                let queries = vec!["memo:m#see@user:ann", "memo:m#see@user:bob"];
+                self.check(slot, Workload::Schema, mode, &queries);
             }
         }
     }
@@ -310,7 +310,7 @@ impl Simulation {
     fn floor(&mut self, slot: Slot) {
         let (kind, _) = FLOORS[self.random.random_range(0..FLOORS.len())];
         let granted = Relationship::of(&format!("{kind}:v{}#viewer@user:g{}", slot.process, slot.process));
-        let question = format!("{kind}:v{}#view@user:g{}", slot.process, slot.process);
+        let query = format!("{kind}:v{}#view@user:g{}", slot.process, slot.process);
         let is_in = self.latest().2.has(&granted);
         let touch = Update::Touch(granted.clone());
         let was_in = |o: &Operation| o.request.write().is_some_and(|write| write.updates.contains(&touch));
@@ -322,10 +322,10 @@ impl Simulation {
             let mode = self.any_mode(slot);
             if let Mode::Exact(_) = mode {
                 let failure = Failure { reason: Failure::BELOW_FLOOR.to_owned(), message: String::new() };
-                let request = Request::Check { mode, questions: vec![Relationship::of(&question)] };
+                let request = Request::Check { mode, queries: vec![Relationship::of(&query)] };
                 return self.push(slot, Workload::Floor, request, Outcome::Fail(failure));
             }
-            self.check(slot, Workload::Floor, mode, &[&question]);
+            self.check(slot, Workload::Floor, mode, &[&query]);
         }
     }
 
@@ -338,12 +338,12 @@ impl Simulation {
         let user = format!("user:p{process}-{n}");
         let workload = if second { Workload::EnemyB } else { Workload::EnemyA };
         let granted = Relationship::of(&format!("{}#viewer@{user}", if second { &document } else { &folder }));
-        let question = format!("{document}#view@{user}");
+        let query = format!("{document}#view@{user}");
         let done = match chain.step {
             0 => self.write(slot, workload, vec![], vec![Update::Touch(granted)], None).is_some(),
             1 => self.write(slot, workload, vec![], vec![Update::Delete(granted)], None).is_some(),
             2 if second => {
-                let index = self.content_check(slot, workload, &question);
+                let index = self.content_check(slot, workload, &query);
                 self.chains.entry(process).or_default().token = Some(Token { index, from: slot.index });
                 true
             }
@@ -353,7 +353,7 @@ impl Simulation {
             }
             _ => {
                 let mode = chain.token.map_or(Mode::Minimal, Mode::Fresh);
-                self.check(slot, workload, mode, &[&question]);
+                self.check(slot, workload, mode, &[&query]);
                 true
             }
         };
@@ -452,21 +452,21 @@ impl Simulation {
         if matches!(mode, Mode::Exact(_)) { first } else { self.random.random_range(first..=last) }
     }
 
-    fn check(&mut self, slot: Slot, workload: Workload, mode: Mode, questions: &[&str]) -> u64 {
-        let questions: Vec<Relationship> = questions.iter().map(|text| Relationship::of(text)).collect();
-        let kinds: Vec<&str> = questions.iter().map(|question| question.kind.as_str()).collect();
+    fn check(&mut self, slot: Slot, workload: Workload, mode: Mode, queries: &[&str]) -> u64 {
+        let queries: Vec<Relationship> = queries.iter().map(|text| Relationship::of(text)).collect();
+        let kinds: Vec<&str> = queries.iter().map(|query| query.kind.as_str()).collect();
         let chosen = self.state_index(slot, mode, &kinds);
         let index = self.states[chosen].0;
-        // Only expirations depend on the time of the question.
+        // Only expirations depend on the time of the query.
         let time = (workload == Workload::Expiration).then_some(BEGUN_MS + slot.at / MS);
         let decisions = |place: usize| -> Vec<Decision> {
             let (_, _, state, active_schemas) = &self.states[place];
-            let decision = |question: &Relationship| {
-                let terms = Qualifiers { time, ..question.terms };
-                let rules = Rules::version(active_schemas.of_check(question));
-                decide(state, rules, &Relationship { terms, ..question.clone() })
+            let decision = |query: &Relationship| {
+                let terms = Qualifiers { time, ..query.terms };
+                let rules = Rules::version(active_schemas.of_check(query));
+                decide(state, rules, &Relationship { terms, ..query.clone() })
             };
-            questions.iter().map(decision).collect()
+            queries.iter().map(decision).collect()
         };
         let said = decisions(chosen);
         let has_full_floor = self.floors_of(&kinds).iter().any(|(_, floor)| *floor == Floor::Full);
@@ -483,18 +483,18 @@ impl Simulation {
         let beside = ReadMetadata { raised, conditional, ..ReadMetadata::default() };
         let allowed = said.iter().map(|said| *said == Decision::Allowed).collect();
         let outcome = Outcome::Ok(Answer::Decided { index, beside, allowed });
-        self.push(slot, workload, Request::Check { mode, questions }, outcome);
+        self.push(slot, workload, Request::Check { mode, queries }, outcome);
         index
     }
 
-    fn content_check(&mut self, slot: Slot, workload: Workload, question: &str) -> u64 {
+    fn content_check(&mut self, slot: Slot, workload: Workload, query: &str) -> u64 {
         // It asks the leader, on every node.
         let (index, state, active_schemas) = self.state(Slot { index: 0, ..slot }, Mode::Full);
-        let question = Relationship::of(question);
-        let rules = Rules::version(active_schemas.of_check(&question));
-        let allowed = vec![decide(&state, rules, &question) == Decision::Allowed];
+        let query = Relationship::of(query);
+        let rules = Rules::version(active_schemas.of_check(&query));
+        let allowed = vec![decide(&state, rules, &query) == Decision::Allowed];
         let answer = Answer::Decided { index, beside: ReadMetadata::default(), allowed };
-        self.push(slot, workload, Request::ContentCheck { question }, Outcome::Ok(answer));
+        self.push(slot, workload, Request::ContentCheck { query }, Outcome::Ok(answer));
         index
     }
 

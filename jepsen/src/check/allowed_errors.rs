@@ -106,12 +106,12 @@ mod tests {
 
     #[test]
     fn only_errors_that_faults_explain_are_allowed() {
-        let questions = || vec![Relationship::of("document:d#view@user:u")];
-        let check = |mode| Request::Check { mode, questions: questions() };
+        let queries = || vec![Relationship::of("document:d#view@user:u")];
+        let check = |mode| Request::Check { mode, queries: queries() };
         let exact = Mode::Exact(Token { index: 3, from: 1 });
         let pinned = || {
             let version = "9-a".to_owned();
-            Request::Pinned { mode: Mode::Full, version, questions: questions() }
+            Request::Pinned { mode: Mode::Full, version, queries: queries() }
         };
         let schema = || Request::Schema { op: "s".to_owned(), version: 1 };
         let step = || Request::Version { op: "v".to_owned(), change: VersionChange::Step { share: 1 } };
@@ -135,10 +135,10 @@ mod tests {
             (check(exact), "ZOOKIE_FROM_FUTURE", "", 1),
             (write(vec![], None), "OUTCOME_UNKNOWN", "", 0),
             (write(vec![], None), Failure::PRECONDITION, "", 1),
-            (write(questions(), None), Failure::PRECONDITION, "", 0),
+            (write(queries(), None), Failure::PRECONDITION, "", 0),
             (write(vec![], None), Failure::KEY_REUSED, "", 1),
             (write(vec![], Some("k")), Failure::KEY_REUSED, "", 0),
-            (Request::ContentCheck { question: questions().remove(0) }, Failure::EXPIRED, "", 1),
+            (Request::ContentCheck { query: queries().remove(0) }, Failure::EXPIRED, "", 1),
             (check(Mode::Full), Failure::UNKNOWN_VERSION, "", 1),
             (pinned(), Failure::UNKNOWN_VERSION, "", 0),
             (pinned(), Failure::WRONG_STATE, "", 1),

@@ -48,8 +48,8 @@ impl Truth<'_> {
         self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_list(object)).collect()
     }
 
-    /// The versions that may answer a question of a request.
-    fn of_question(&self, request: &Request, question: &Relationship) -> BTreeSet<usize> {
+    /// The versions that may answer a query of a request.
+    fn of_query(&self, request: &Request, query: &Relationship) -> BTreeSet<usize> {
         match request {
             Request::Pinned { version, .. } => self.schemas.named(version).into_iter().collect(),
             Request::Check { .. }
@@ -63,7 +63,7 @@ impl Truth<'_> {
             | Request::Resources { .. }
             | Request::Subjects { .. }
             | Request::Expand { .. } => {
-                self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_check(question)).collect()
+                self.schemas.active_schemas.iter().map(|active_schemas| active_schemas.of_check(query)).collect()
             }
         }
     }
@@ -78,14 +78,14 @@ impl Truth<'_> {
         let Some(answer) = operation.answer() else { return };
         match (&operation.request, answer) {
             (
-                Request::Check { questions, .. } | Request::Pinned { questions, .. },
+                Request::Check { queries, .. } | Request::Pinned { queries, .. },
                 Answer::Decided { index, allowed, beside },
             ) => {
-                self.decisions(verdicts, operation, *index, questions, allowed, &beside.conditional);
+                self.decisions(verdicts, operation, *index, queries, allowed, &beside.conditional);
             }
-            (Request::ContentCheck { question }, Answer::Decided { index, allowed, beside }) => {
-                let questions = std::slice::from_ref(question);
-                self.decisions(verdicts, operation, *index, questions, allowed, &beside.conditional);
+            (Request::ContentCheck { query }, Answer::Decided { index, allowed, beside }) => {
+                let queries = std::slice::from_ref(query);
+                self.decisions(verdicts, operation, *index, queries, allowed, &beside.conditional);
             }
             (Request::List { kind, id, .. }, Answer::Listed { index: Some(index), relationships, .. }) => {
                 let right = self.state.list(kind, id.as_deref());
@@ -163,40 +163,40 @@ impl Truth<'_> {
         verdicts: &mut Verdicts,
         operation: &Operation,
         index: u64,
-        questions: &[Relationship],
+        queries: &[Relationship],
         allowed: &[bool],
         conditional: &[usize],
     ) {
-        if questions.len() != allowed.len() {
-            let what = format!("{} questions and {} answers", questions.len(), allowed.len());
+        if queries.len() != allowed.len() {
+            let what = format!("{} queries and {} answers", queries.len(), allowed.len());
             verdicts.answers.violation(&[operation.index], what);
         }
-        for (position, (question, allowed)) in questions.iter().zip(allowed).enumerate() {
-            let versions = self.of_question(&operation.request, question);
-            let Some(right) = self.right(operation, question, &versions) else {
+        for (position, (query, allowed)) in queries.iter().zip(allowed).enumerate() {
+            let versions = self.of_query(&operation.request, query);
+            let Some(right) = self.right(operation, query, &versions) else {
                 verdicts.answers.undecided += 1;
                 continue;
             };
             let said = decision(*allowed, conditional.contains(&position));
-            let what = || format!("{question} at {index} is {right:?}, and {} said {said:?}", who(operation));
+            let what = || format!("{query} at {index} is {right:?}, and {} said {said:?}", who(operation));
             verdicts.answers.expect(said == right, &[operation.index], what);
-            if self.is_divided(&question.kind, |state, rules| decide(state, rules, question)) {
+            if self.is_divided(&query.kind, |state, rules| decide(state, rules, query)) {
                 let what = || format!("{}, where {}", what(), self.describe_versions(&versions));
                 verdicts.versions.expect(said == right, &[operation.index], what);
             }
         }
     }
 
-    /// The right answer to a question; `None` if it depends on the schema, or on the moment of the question.
-    fn right(&self, operation: &Operation, question: &Relationship, versions: &BTreeSet<usize>) -> Option<Decision> {
+    /// The right answer to a query; `None` if it depends on the schema, or on the moment of the query.
+    fn right(&self, operation: &Operation, query: &Relationship, versions: &BTreeSet<usize>) -> Option<Decision> {
         // Only relationships of this workload expire.
         if operation.workload != Workload::Expiration {
-            return self.agreed(versions, |state, rules| decide(state, rules, question));
+            return self.agreed(versions, |state, rules| decide(state, rules, query));
         }
         let (earliest, latest) = self.clocks.between(operation.start, operation.end);
         let at = |time: u64| {
-            let terms = Qualifiers { time: Some(time), ..question.terms };
-            self.agreed(versions, |state, rules| decide(state, rules, &Relationship { terms, ..question.clone() }))
+            let terms = Qualifiers { time: Some(time), ..query.terms };
+            self.agreed(versions, |state, rules| decide(state, rules, &Relationship { terms, ..query.clone() }))
         };
         at(earliest).filter(|right| at(latest) == Some(*right))
     }

@@ -36,8 +36,8 @@ pub(super) fn check(record: &Record) -> Verdict {
                     format!("of type {kind}, unknown or not in exactly one place: {odd:?}")
                 });
             }
-            (Request::Check { questions, .. }, Answer::Decided { allowed, .. }) => {
-                for (subject, count) in in_places(&places, questions, allowed) {
+            (Request::Check { queries, .. }, Answer::Decided { allowed, .. }) => {
+                for (subject, count) in in_places(&places, queries, allowed) {
                     verdict.expect(count == 1, here, || format!("{subject} is in {count} places"));
                 }
             }
@@ -93,11 +93,11 @@ fn not_once<'a>(all: &'a BTreeSet<String>, seen: impl Iterator<Item = &'a str>) 
 }
 
 /// For each subject that was asked about in all places, in how many of them it is.
-fn in_places(places: &BTreeMap<&str, Places>, questions: &[Relationship], allowed: &[bool]) -> Vec<(String, usize)> {
+fn in_places(places: &BTreeMap<&str, Places>, queries: &[Relationship], allowed: &[bool]) -> Vec<(String, usize)> {
     let mut asked: BTreeMap<(&str, &str), (BTreeSet<&str>, usize)> = BTreeMap::new();
-    for (question, allowed) in questions.iter().zip(allowed) {
-        let (ids, count) = asked.entry((&question.kind, &question.subject.id)).or_default();
-        ids.insert(&question.id);
+    for (query, allowed) in queries.iter().zip(allowed) {
+        let (ids, count) = asked.entry((&query.kind, &query.subject.id)).or_default();
+        ids.insert(&query.id);
         *count += usize::from(*allowed);
     }
     let everywhere = |kind: &str, ids: usize| places.get(kind).is_some_and(|places| places.ids.len() == ids && ids > 0);

@@ -54,7 +54,7 @@ mod tests {
         let mut record = synthetic_record::clean(1, 10);
         for (allowed, violations) in [(false, 0), (true, 1)] {
             let asked = &mut record.edges[0];
-            asked.request = Request::Check { mode: Mode::Minimal, questions: Vec::new() };
+            asked.request = Request::Check { mode: Mode::Minimal, queries: Vec::new() };
             let beside = ReadMetadata::default();
             asked.outcome = Outcome::Ok(Answer::Decided { index: 1, beside, allowed: vec![allowed] });
             assert_eq!(check(&record).violations, violations);

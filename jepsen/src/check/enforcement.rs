@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::answers::who;
-use super::new_enemy::questions_of;
+use super::new_enemy::queries_of;
 use super::{Property, Record, Verdict};
 use crate::history::{Answer, Operation, Outcome, Request, Update, Workload};
 
@@ -21,7 +21,7 @@ pub(super) fn check(record: &Record) -> Verdict {
     let is_promised = |operation: &&Operation| operation.workload == Workload::Edge && !record.settings.is_mixed;
     for operation in record.edges.iter().chain(record.operations.iter().filter(is_promised)) {
         for (user, is_in) in said(operation) {
-            // A question sent before that answer may be answered from an older state.
+            // A query sent before that answer may be answered from an older state.
             let Some((end, index)) = revocations.get(user).filter(|(end, _)| operation.start > *end) else {
                 continue;
             };
@@ -62,7 +62,7 @@ fn last<'a>(writes: &[&'a Operation]) -> Option<&'a Operation> {
 fn said(operation: &Operation) -> Vec<(&str, bool)> {
     match (&operation.request, operation.answer()) {
         (request, Some(Answer::Decided { allowed, .. })) => {
-            let users = questions_of(request).iter().map(|question| question.subject.id.as_str());
+            let users = queries_of(request).iter().map(|query| query.subject.id.as_str());
             users.zip(allowed.iter().copied()).collect()
         }
         (Request::Resources { user, .. }, Some(Answer::Found { ids, .. })) => vec![(user.as_str(), !ids.is_empty())],

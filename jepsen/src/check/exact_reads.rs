@@ -18,12 +18,12 @@ pub(super) fn check(record: &Record) -> Verdict {
                 format!("asked for the state at {}, answered at {index}", token.index)
             });
         }
-        for (question, said) in parts(&operation.request, answer) {
-            let first = known.entry((token.index, question.clone())).or_insert_with(|| (said.clone(), operation.index));
+        for (query, said) in parts(&operation.request, answer) {
+            let first = known.entry((token.index, query.clone())).or_insert_with(|| (said.clone(), operation.index));
             if first.1 != operation.index {
                 let (before, by) = first.clone();
                 verdict.expect(before == said, &[by, operation.index], || {
-                    format!("at {}, {question} was {before} and later {said}", token.index)
+                    format!("at {}, {query} was {before} and later {said}", token.index)
                 });
             }
         }
@@ -33,15 +33,13 @@ pub(super) fn check(record: &Record) -> Verdict {
 
 fn parts(request: &Request, answer: &Answer) -> Vec<(String, String)> {
     match (request, answer) {
-        (Request::Check { questions, .. }, Answer::Decided { allowed, .. }) => questions
+        (Request::Check { queries, .. }, Answer::Decided { allowed, .. }) => {
+            queries.iter().zip(allowed).map(|(query, allowed)| (query.to_string(), allowed.to_string())).collect()
+        }
+        (Request::Pinned { version, queries, .. }, Answer::Decided { allowed, .. }) => queries
             .iter()
             .zip(allowed)
-            .map(|(question, allowed)| (question.to_string(), allowed.to_string()))
-            .collect(),
-        (Request::Pinned { version, questions, .. }, Answer::Decided { allowed, .. }) => questions
-            .iter()
-            .zip(allowed)
-            .map(|(question, allowed)| (format!("{question} by {version}"), allowed.to_string()))
+            .map(|(query, allowed)| (format!("{query} by {version}"), allowed.to_string()))
             .collect(),
         (Request::List { kind, id, .. }, Answer::Listed { relationships, .. }) => {
             let found = relationships.iter().map(ToString::to_string).collect();

@@ -24,7 +24,7 @@ pub(super) fn above(floors: &Floors, operation: &Operation) -> Option<Floor> {
     })
 }
 
-/// The least index that a floor allows for a question, and the operation that named that index.
+/// The least index that a floor allows for a query, and the operation that named that index.
 pub(super) fn least_by(timeline: &Timeline, floor: Floor, read: &Operation) -> (u64, u64) {
     match floor {
         Floor::Full => timeline.owed_by(read, read.start),

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Record;
 use super::clocks::Clocks;
 use super::floors::{above, floors};
-use super::new_enemy::questions_of;
+use super::new_enemy::queries_of;
 use super::pinned_schemas::Pins;
 use super::read_bounds::Bounds;
 use super::suspensions::{doubtful, user_of};
@@ -280,7 +280,7 @@ fn ends_meanwhile(record: &Record, operation: &Operation) -> bool {
         return false;
     }
     let (earliest, latest) = Clocks::of(record).between(operation.start, operation.end);
-    let is_asked = |pass: &Relationship| questions_of(&operation.request).iter().any(|asked| asked.id == pass.id);
+    let is_asked = |pass: &Relationship| queries_of(&operation.request).iter().any(|asked| asked.id == pass.id);
     let mut written = record.operations.iter().filter_map(|o| o.request.write()).flat_map(|write| &write.updates);
     written.any(|update| {
         let (Update::Touch(pass) | Update::Delete(pass)) = update;
@@ -421,7 +421,7 @@ impl HistoryMutant {
                 record.operations[at].outcome = Outcome::Ok(said);
             }
             Self::Unreleased { at } => {
-                let allowed = vec![false; questions_of(&record.operations[at].request).len()];
+                let allowed = vec![false; queries_of(&record.operations[at].request).len()];
                 let said = Answer::Decided { index: 1, beside: ReadMetadata::default(), allowed };
                 record.operations[at].outcome = Outcome::Ok(said);
             }

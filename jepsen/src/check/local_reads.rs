@@ -120,12 +120,12 @@ mod tests {
             let answer = Answer::Listed { index: Some(index), beside, relationships: vec![value] };
             return (Request::list(Mode::Full, "register", Some("r")), answer);
         }
-        let question = Relationship::of(if kind == "check of what stays" { OTHER } else { NEW });
-        let answer = Answer::Decided { index, beside, allowed: vec![question == value] };
+        let query = Relationship::of(if kind == "check of what stays" { OTHER } else { NEW });
+        let answer = Answer::Decided { index, beside, allowed: vec![query == value] };
         let request = match kind {
-            "content check" => Request::ContentCheck { question },
-            "weak check" => Request::Check { mode: Mode::Minimal, questions: vec![question] },
-            _ => Request::Check { mode: Mode::Full, questions: vec![question] },
+            "content check" => Request::ContentCheck { query },
+            "weak check" => Request::Check { mode: Mode::Minimal, queries: vec![query] },
+            _ => Request::Check { mode: Mode::Full, queries: vec![query] },
         };
         (request, answer)
     }

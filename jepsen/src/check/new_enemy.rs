@@ -44,12 +44,12 @@ pub(super) fn check(record: &Record) -> Verdict {
         let (Some(mode), Some(Answer::Decided { allowed, .. })) = (operation.request.mode(), operation.answer()) else {
             continue;
         };
-        for (question, allowed) in questions_of(&operation.request).iter().zip(allowed) {
+        for (query, allowed) in queries_of(&operation.request).iter().zip(allowed) {
             let reason = match operation.workload {
-                Workload::EnemyA => came_too_late(&objects, question),
-                Workload::EnemyB | Workload::Stale => shut_out(&objects, question, &question.subject)
+                Workload::EnemyA => came_too_late(&objects, query),
+                Workload::EnemyB | Workload::Stale => shut_out(&objects, query, &query.subject)
                     .filter(|revoked| sees(mode, operation, revoked, &by_index)),
-                Workload::Floor => shut_out(&objects, question, &question.subject)
+                Workload::Floor => shut_out(&objects, query, &query.subject)
                     .filter(|revoked| floors.is_some_and(|floors| must_see(floors, operation, revoked))),
                 Workload::Setup
                 | Workload::Register
@@ -70,7 +70,7 @@ pub(super) fn check(record: &Record) -> Verdict {
             };
             if let Some(revoked) = reason {
                 verdict.expect(!allowed, &[revoked.index, operation.index], || {
-                    format!("{question} was allowed ({} read) after its last grant was taken away", mode.name())
+                    format!("{query} was allowed ({} read) after its last grant was taken away", mode.name())
                 });
             }
         }
@@ -124,15 +124,15 @@ impl<'a> Later<'a> for Option<&'a Operation> {
 
 /// For a document that grants by its folder only: the write that shut the subject out of the folder, if the document
 /// was added to the folder later. Then the subject was never allowed to see it.
-fn came_too_late<'a>(objects: &ByObject<'a>, question: &Relationship) -> Option<&'a Operation> {
-    let written = objects.get(&(question.kind.as_str(), question.id.as_str()))?;
+fn came_too_late<'a>(objects: &ByObject<'a>, query: &Relationship) -> Option<&'a Operation> {
+    let written = objects.get(&(query.kind.as_str(), query.id.as_str()))?;
     let mut last = None;
     for (parent, writes) in written {
         if parent.relation != "parent" {
             return None;
         }
-        let folder = Relationship { kind: "folder".to_owned(), id: parent.subject.id.clone(), ..question.clone() };
-        let revoked = shut_out(objects, &folder, &question.subject)?;
+        let folder = Relationship { kind: "folder".to_owned(), id: parent.subject.id.clone(), ..query.clone() };
+        let revoked = shut_out(objects, &folder, &query.subject)?;
         if writes.touches.iter().any(|touch| touch.start <= revoked.end) {
             return None;
         }
@@ -165,11 +165,11 @@ fn must_see(floors: &Floors, read: &Operation, write: &Operation) -> bool {
     }
 }
 
-/// The questions of a check.
-pub(super) fn questions_of(request: &Request) -> &[Relationship] {
+/// The queries of a check.
+pub(super) fn queries_of(request: &Request) -> &[Relationship] {
     match request {
-        Request::Check { questions, .. } | Request::Pinned { questions, .. } => questions,
-        Request::ContentCheck { question } => std::slice::from_ref(question),
+        Request::Check { queries, .. } | Request::Pinned { queries, .. } => queries,
+        Request::ContentCheck { query } => std::slice::from_ref(query),
         Request::Write(_)
         | Request::Schema { .. }
         | Request::Version { .. }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::clocks::Clocks;
-use super::new_enemy::questions_of;
+use super::new_enemy::queries_of;
 use super::{Property, Record, Verdict};
 use crate::history::{Mode, Operation, Update, Workload};
 
@@ -24,7 +24,7 @@ pub(super) fn check(record: &Record) -> Verdict {
     }
     for read in of_workload() {
         let (Some(Mode::Past(time)), Some(index)) = (read.request.mode(), read.answered_at()) else { continue };
-        let of_object = questions_of(&read.request).first().and_then(|question| writes.get(question.id.as_str()));
+        let of_object = queries_of(&read.request).first().and_then(|query| writes.get(query.id.as_str()));
         for (write, written) in of_object.into_iter().flatten() {
             let (earliest, latest) = clocks.between(write.start, write.end);
             let operations = [write.index, read.index];
@@ -73,7 +73,7 @@ mod tests {
             let answer = Answer::Decided { index, beside: ReadMetadata::default(), allowed: vec![true] };
             record.operations = vec![
                 operation(2, Request::Write(write.clone()), Answer::written(10)),
-                operation(5, Request::Check { mode, questions: vec![reader.clone()] }, answer),
+                operation(5, Request::Check { mode, queries: vec![reader.clone()] }, answer),
             ];
             assert_eq!(check(&record).violations, violations, "second {second}, index {index}");
         }

@@ -122,11 +122,11 @@ mod tests {
     }
 
     fn asked(second: u64, mode: Mode, answered_at: Option<u64>) -> Operation {
-        let questions = vec![Relationship::of("memo:m#see@user:r")];
+        let queries = vec![Relationship::of("memo:m#see@user:r")];
         let refused = Failure { reason: Failure::UNKNOWN_VERSION.to_owned(), message: String::new() };
         let decided = |index| Answer::Decided { index, beside: ReadMetadata::default(), allowed: vec![true] };
         let outcome = answered_at.map_or(Outcome::Fail(refused), |index| Outcome::Ok(decided(index)));
-        operation(second, Request::Pinned { mode, version: "9-a".to_owned(), questions }, outcome)
+        operation(second, Request::Pinned { mode, version: "9-a".to_owned(), queries }, outcome)
     }
 
     #[test]

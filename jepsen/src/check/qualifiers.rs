@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clocks::Clocks;
-use super::new_enemy::{questions_of, sees};
+use super::new_enemy::{queries_of, sees};
 use super::{Property, Record, Verdict};
 use crate::history::{Answer, Operation, Outcome, Qualifiers, Relationship, Update, Workload};
 use crate::oracle::Decision;
@@ -27,10 +27,10 @@ pub(super) fn check(record: &Record) -> [Verdict; 2] {
             continue;
         };
         let (earliest, latest) = clocks.between(operation.start, operation.end);
-        for (position, (question, allowed)) in questions_of(&operation.request).iter().zip(allowed).enumerate() {
+        for (position, (query, allowed)) in queries_of(&operation.request).iter().zip(allowed).enumerate() {
             let said = decision(*allowed, beside.conditional.contains(&position));
             // A permission is more than one relation, so the oracle checks it.
-            let Some(writes) = written.get(&bare(question)) else { continue };
+            let Some(writes) = written.get(&bare(query)) else { continue };
             let seen = writes
                 .iter()
                 .rposition(|(write, _)| write.answer().is_some() && sees(mode, operation, write, &by_index));
@@ -39,14 +39,14 @@ pub(super) fn check(record: &Record) -> [Verdict; 2] {
             let right: BTreeSet<Decision> = terms
                 .flat_map(|terms| [earliest, latest].map(|time| (terms, time)))
                 .map(|(terms, time)| {
-                    let asked = Qualifiers { time: Some(time), ..question.terms };
+                    let asked = Qualifiers { time: Some(time), ..query.terms };
                     terms.map_or(Decision::Denied, |terms| Decision::on(terms, asked))
                 })
                 .collect();
             // If several answers can be right, only a wrong one counts.
             if right.len() == 1 || !right.contains(&said) {
                 verdict.expect(right.contains(&said), &[operation.index], || {
-                    format!("{question} was {said:?} ({} read) and can only have been {right:?}", mode.name())
+                    format!("{query} was {said:?} ({} read) and can only have been {right:?}", mode.name())
                 });
             }
         }

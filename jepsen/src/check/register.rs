@@ -55,13 +55,13 @@ fn actions_of(operation: &Operation) -> Vec<(String, Action)> {
             values.sort_unstable();
             vec![(id.clone(), Action::Is(values.join(" ")))]
         }
-        Request::Check { mode: Mode::Full, questions } => {
+        Request::Check { mode: Mode::Full, queries } => {
             let Some(Answer::Decided { allowed, .. }) = operation.answer() else { return Vec::new() };
             let action = |(asked, allowed): (&Relationship, &bool)| {
                 let value = asked.subject.id.clone();
                 (asked.id.clone(), if *allowed { Action::Is(value) } else { Action::IsNot(value) })
             };
-            questions.iter().zip(allowed).map(action).collect()
+            queries.iter().zip(allowed).map(action).collect()
         }
         Request::List { .. }
         | Request::Check { .. }

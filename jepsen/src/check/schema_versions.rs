@@ -255,9 +255,9 @@ mod tests {
 
     /// Whether amy and tom see the memo, as somebody was told in the last second.
     fn told(index: u64, allowed: [bool; 2]) -> Operation {
-        let questions = ["memo:m#see@user:amy", "memo:m#see@user:tom"].map(Relationship::of).to_vec();
+        let queries = ["memo:m#see@user:amy", "memo:m#see@user:tom"].map(Relationship::of).to_vec();
         let answer = Answer::Decided { index, beside: ReadMetadata::default(), allowed: allowed.to_vec() };
-        operation(99, Request::Check { mode: Mode::Minimal, questions }, Outcome::Ok(answer))
+        operation(99, Request::Check { mode: Mode::Minimal, queries }, Outcome::Ok(answer))
     }
 
     /// How often versions were not as they should be, and how often the log was not.

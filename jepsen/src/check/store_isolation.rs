@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::new_enemy::questions_of;
+use super::new_enemy::queries_of;
 use super::real_time_order::at_least;
 use super::timeline::Timeline;
 use super::{Property, Record, Verdict};
@@ -31,10 +31,10 @@ pub(super) fn check(record: &Record, elsewhere: &Record) -> Verdict {
             }
             match (&operation.request, operation.answer()) {
                 (request, Some(Answer::Decided { allowed, .. })) => {
-                    for (question, allowed) in questions_of(request).iter().zip(allowed) {
-                        if !written.contains(&(question.kind.as_str(), question.id.as_str())) {
+                    for (query, allowed) in queries_of(request).iter().zip(allowed) {
+                        if !written.contains(&(query.kind.as_str(), query.id.as_str())) {
                             verdict.expect(!allowed, here, || {
-                                format!("{question} was allowed in a store in which nothing was written about it")
+                                format!("{query} was allowed in a store in which nothing was written about it")
                             });
                         }
                     }

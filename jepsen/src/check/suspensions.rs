@@ -59,8 +59,8 @@ pub(super) fn doubtful(record: &Record) -> BTreeSet<&str> {
 /// The user whom a read of the workload of suspensions is about. Each document is named after its user.
 pub(super) fn user_of(operation: &Operation) -> Option<&str> {
     let user = match &operation.request {
-        Request::Check { questions, .. } => &questions.first()?.id,
-        Request::ContentCheck { question } => &question.id,
+        Request::Check { queries, .. } => &queries.first()?.id,
+        Request::ContentCheck { query } => &query.id,
         Request::Resources { user: id, .. } | Request::Subjects { id, .. } | Request::Expand { id, .. } => id,
         Request::Write(_)
         | Request::Schema { .. }
@@ -75,7 +75,7 @@ pub(super) fn user_of(operation: &Operation) -> Option<&str> {
 
 fn lets_in(request: &Request, answer: &Answer, user: &str) -> bool {
     match answer {
-        // The first question is about the user.
+        // The first query is about the user.
         Answer::Decided { allowed, .. } => allowed.first() == Some(&true),
         Answer::Found { ids, .. } if matches!(request, Request::Resources { .. }) => !ids.is_empty(),
         Answer::Found { ids, .. } => ids.iter().any(|id| id == user),

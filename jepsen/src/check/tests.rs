@@ -85,7 +85,7 @@ fn atomicity_checker_reports_a_thing_in_two_places_or_in_none() {
     let desks =
         || Request::Resources { mode, kind: text("desk"), permission: text("use"), user: text("a"), page: None };
     let users = || Request::Subjects { mode, kind: text("desk"), id: text("x"), permission: text("use") };
-    let bulk = || Request::Check { mode, questions: vec![link("desk:x#use@user:a"), link("desk:y#use@user:a")] };
+    let bulk = || Request::Check { mode, queries: vec![link("desk:x#use@user:a"), link("desk:y#use@user:a")] };
     let cases = [
         (teams(), listed(&["team:t#member@user:b", "team:u#member@user:a"]), 0),
         (teams(), listed(&["team:t#member@user:a", "team:u#member@user:a"]), 1),
@@ -113,7 +113,7 @@ fn floor_checker_reports_stale_answers_and_unreported_raises() {
     let floors = [("vault".to_owned(), Floor::Full), ("ledger".to_owned(), Floor::Stale(1_500))].into();
     let set =
         operation(0, Workload::Setup, Request::Floors { floors, replaces: None }, Outcome::Ok(Answer::written(1)));
-    // What everybody could know two seconds, and what one second before the question.
+    // What everybody could know two seconds, and what one second before the query.
     let write = |number, index| {
         let write =
             Write { op: format!("w{number}"), only_if: vec![], updates: vec![], idempotency_key: None, undoes: None };
@@ -137,8 +137,8 @@ fn floor_checker_reports_stale_answers_and_unreported_raises() {
         ("document", Mode::Minimal, told(0, false), 0),
     ];
     for (kind, mode, outcome, expected) in cases {
-        let questions = vec![Relationship::of(&format!("{kind}:x#view@user:u"))];
-        let asked = operation(3, Workload::Floor, Request::Check { mode, questions }, outcome);
+        let queries = vec![Relationship::of(&format!("{kind}:x#view@user:u"))];
+        let asked = operation(3, Workload::Floor, Request::Check { mode, queries }, outcome);
         let what = format!("{asked:?}");
         // The node's own ceiling is below the second floor, so that it raises nothing.
         let verdict: Verdict = floors::check(&record(vec![set.clone(), write(1, 10), write(2, 20), asked], vec![]));
@@ -187,8 +187,8 @@ fn answers_are_checked_against_floors_that_change_during_the_run() {
         (4, Mode::Exact(token), told(1, false), 1),
     ];
     for (number, mode, outcome, expected) in cases {
-        let questions = vec![Relationship::of("till:x#view@user:u")];
-        let asked = operation(number, Workload::Floor, Request::Check { mode, questions }, outcome);
+        let queries = vec![Relationship::of("till:x#view@user:u")];
+        let asked = operation(number, Workload::Floor, Request::Check { mode, queries }, outcome);
         let what = format!("{asked:?}");
         let operations = changes.iter().cloned().chain([known.clone(), asked]).collect();
         let verdict = floor_changes::check(&record(operations, vec![]));
@@ -200,7 +200,7 @@ fn answers_are_checked_against_floors_that_change_during_the_run() {
 fn violations_with_qualifiers(
     workload: Workload,
     writes: &[&str],
-    (mode, question): (Mode, &str),
+    (mode, query): (Mode, &str),
     said: (bool, bool),
 ) -> u64 {
     let write = |(number, granted): (u64, &&str)| {
@@ -210,7 +210,7 @@ fn violations_with_qualifiers(
     };
     let beside = ReadMetadata { conditional: if said.1 { vec![0] } else { vec![] }, ..ReadMetadata::default() };
     let answer = Answer::Decided { index: 1, beside, allowed: vec![said.0] };
-    let request = Request::Check { mode, questions: vec![Relationship::of(question)] };
+    let request = Request::Check { mode, queries: vec![Relationship::of(query)] };
     let asked = operation(3, workload, request, Outcome::Ok(answer));
     let mut record = record((1..).zip(writes).map(write).chain([asked]).collect(), vec![]);
     record.settings.begun_ms = 1_000_000;
@@ -237,8 +237,8 @@ fn access_below_a_caveat_level_or_after_expiration_is_a_violation() {
         (Mode::Minimal, "[level:5]", no, 0),
         (Mode::Minimal, "[level:2]", yes, 1),
     ] {
-        let question = format!("door:d#guest@user:u{level}");
-        let found = violations_with_qualifiers(Workload::Caveat, &writes, (mode, &question), said);
+        let query = format!("door:d#guest@user:u{level}");
+        let found = violations_with_qualifiers(Workload::Caveat, &writes, (mode, &query), said);
         assert_eq!(found, expected, "{mode:?} {level} {said:?}");
     }
     // The third second is 1,003,000.
@@ -305,8 +305,8 @@ fn removal_too_early_or_twice_or_after_renewal_is_a_violation() {
 #[test]
 fn a_node_that_does_not_serve_after_a_rest_is_found() {
     let ask = |number, outcome| {
-        let questions = vec![Relationship::of("document:d#view@user:u")];
-        operation(number, Workload::Idle, Request::Check { mode: Mode::Full, questions }, outcome)
+        let queries = vec![Relationship::of("document:d#view@user:u")];
+        operation(number, Workload::Idle, Request::Check { mode: Mode::Full, queries }, outcome)
     };
     let yes = || Outcome::Ok(Answer::Decided { index: 1, beside: ReadMetadata::default(), allowed: vec![true] });
     let no = || fail("UNAVAILABLE");
@@ -440,8 +440,8 @@ fn operations_that_cannot_break_a_property_count_as_no_opportunity() {
     let set =
         operation(0, Workload::Setup, Request::Floors { floors, replaces: None }, Outcome::Ok(Answer::written(0)));
     let ask = |kind: &str, mode, outcome| {
-        let questions = vec![Relationship::of(&format!("{kind}:x#view@user:u"))];
-        operation(1, Workload::Floor, Request::Check { mode, questions }, outcome)
+        let queries = vec![Relationship::of(&format!("{kind}:x#view@user:u"))];
+        operation(1, Workload::Floor, Request::Check { mode, queries }, outcome)
     };
     let refused = record(vec![set.clone(), ask("vault", Mode::Exact(token), fail("UNAVAILABLE"))], vec![]);
     assert_eq!(floors::check(&refused).opportunities, 0);

@@ -31,10 +31,10 @@ pub(super) fn check(record: &Record) -> Verdict {
             (Request::List { id: Some(id), .. }, Some(Answer::Listed { relationships, .. })) => {
                 chains.entry(id).or_default().seen.push((operation, relationships.iter().collect()));
             }
-            (Request::Check { questions, .. }, Some(Answer::Decided { allowed, .. })) => {
-                if let Some(first) = questions.first() {
-                    let held = questions.iter().zip(allowed).filter(|(_, allowed)| **allowed);
-                    let seen = held.map(|(question, _)| question).collect();
+            (Request::Check { queries, .. }, Some(Answer::Decided { allowed, .. })) => {
+                if let Some(first) = queries.first() {
+                    let held = queries.iter().zip(allowed).filter(|(_, allowed)| **allowed);
+                    let seen = held.map(|(query, _)| query).collect();
                     chains.entry(&first.id).or_default().seen.push((operation, seen));
                 }
             }

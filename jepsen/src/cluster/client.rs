@@ -185,9 +185,9 @@ impl Client {
                 Request::Floors { floors, replaces } => self.set_floors(floors, replaces.as_ref()).await,
                 Request::Suspension { user, suspends } => self.suspend(user, *suspends).await,
                 Request::Version { change, .. } => self.change_version(change).await,
-                Request::Check { mode, questions } => self.check(*mode, questions, None).await,
-                Request::Pinned { mode, version, questions } => self.check(*mode, questions, Some(version)).await,
-                Request::ContentCheck { question } => self.content_check(question).await,
+                Request::Check { mode, queries } => self.check(*mode, queries, None).await,
+                Request::Pinned { mode, version, queries } => self.check(*mode, queries, Some(version)).await,
+                Request::ContentCheck { query } => self.content_check(query).await,
                 Request::List { mode, kind, id, page } => self.list(*mode, kind, id.as_deref(), *page, nodes).await,
                 Request::Resources { mode, kind, permission, user, page } => {
                     self.resources(*mode, kind, permission, user, *page, nodes).await

@@ -110,14 +110,14 @@ pub(super) fn tree_from_wire(tree: &api::PermissionRelationshipTree) -> Option<T
 const CAVEAT: &str = "enough";
 /// Name of the value that is stored with a relationship.
 const LEAST: &str = "least";
-/// Name of the value that comes with a question.
+/// Name of the value that comes with a query.
 const LEVEL: &str = "level";
 
 fn context(name: &str, value: u32) -> Struct {
     Struct { fields: [(name.to_owned(), Value { kind: Some(Kind::NumberValue(f64::from(value))) })].into() }
 }
 
-/// The values that come with a question.
+/// The values that come with a query.
 pub(super) fn given(asked: Qualifiers) -> Option<Struct> {
     asked.level.map(|level| context(LEVEL, level))
 }

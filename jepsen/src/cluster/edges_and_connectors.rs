@@ -17,9 +17,9 @@ use super::wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use super::wire::quorate::v1::{ListPointsRequest, ListSourcesRequest};
 use crate::history::{Mode, Relationship, Row};
 
-/// Questions that edges answer from their copy: about documents, the type whose schema changes, that of the source, and
+/// Queries that edges answer from their copy: about documents, the type whose schema changes, that of the source, and
 /// the one with attributes.
-const QUESTIONS: [&str; 4] = ["document#view", "memo", "badge#open", "record#read"];
+const QUERIES: [&str; 4] = ["document#view", "memo", "badge#open", "record#read"];
 /// How often an edge compares an answer, and all of its copy, with the cluster's.
 const COMPARED: [&str; 4] = ["--compare-one-in", "50", "--compare-all-every", "15s"];
 /// Time after which another connector takes over.
@@ -67,7 +67,7 @@ impl Cluster {
     fn of_edge(&self, plan: &Plan, number: usize, address: &str, copy: &Path) -> Result<Vec<String>, ClusterError> {
         let copy = copy.display().to_string();
         let mut words = owned(["edge", "run", "--plaintext", "--listen", address, "--folder", &copy]);
-        words.extend(QUESTIONS.into_iter().flat_map(|question| owned(["--question", question])));
+        words.extend(QUERIES.into_iter().flat_map(|query| owned(["--question", query])));
         words.extend(owned(COMPARED));
         if self.edges().any(|edge| self.upstreams(edge).contains(&number)) {
             let hash = blake3::hash(KEY.as_bytes());
@@ -95,11 +95,11 @@ impl Cluster {
             let started = self.node(number).lock().await.start();
             started.map_err(|error| ClusterError::File(PathBuf::from(format!("host {number}")), error))?;
         }
-        let question = [Relationship::of("document:nothing#view@user:nobody")];
+        let query = [Relationship::of("document:nothing#view@user:nobody")];
         for edge in self.edges() {
             let client = self.client(edge);
             eventually(&format!("edge {edge} answers"), async || {
-                client.check(Mode::Minimal, &question, None).await.map_err(status_of)
+                client.check(Mode::Minimal, &query, None).await.map_err(status_of)
             })
             .await?;
         }

@@ -76,17 +76,17 @@ impl Client {
     pub(super) async fn check(
         &self,
         mode: Mode,
-        questions: &[Relationship],
+        queries: &[Relationship],
         version: Option<&str>,
     ) -> Result<Answer, ClientError> {
         let mut permissions = PermissionsServiceClient::new(self.channel.clone());
-        if let [question] = questions {
+        if let [query] = queries {
             let message = api::CheckPermissionRequest {
                 consistency: self.consistency(mode),
-                resource: Some(object(&question.kind, &question.id)),
-                permission: question.relation.clone(),
-                subject: Some(subject_to_wire(&question.subject)),
-                context: given(question.terms),
+                resource: Some(object(&query.kind, &query.id)),
+                permission: query.relation.clone(),
+                subject: Some(subject_to_wire(&query.subject)),
+                context: given(query.terms),
                 ..Default::default()
             };
             let response = permissions.check_permission(by_version(self.read(message, mode), version)).await?;
@@ -95,19 +95,19 @@ impl Client {
             let index = self.index(response.checked_at.as_ref())?;
             return Ok(decided(index, beside, &[response.permissionship()]));
         }
-        let item = |question: &Relationship| api::CheckBulkPermissionsRequestItem {
-            resource: Some(object(&question.kind, &question.id)),
-            permission: question.relation.clone(),
-            subject: Some(subject_to_wire(&question.subject)),
-            context: given(question.terms),
+        let item = |query: &Relationship| api::CheckBulkPermissionsRequestItem {
+            resource: Some(object(&query.kind, &query.id)),
+            permission: query.relation.clone(),
+            subject: Some(subject_to_wire(&query.subject)),
+            context: given(query.terms),
         };
-        let items = questions.iter().map(item).collect();
+        let items = queries.iter().map(item).collect();
         let message =
             api::CheckBulkPermissionsRequest { consistency: self.consistency(mode), items, with_tracing: false };
         let response = permissions.check_bulk_permissions(by_version(self.read(message, mode), version)).await?;
         let beside = beside(response.metadata());
         let response = response.into_inner();
-        let mut said = Vec::with_capacity(questions.len());
+        let mut said = Vec::with_capacity(queries.len());
         for pair in &response.pairs {
             match &pair.response {
                 Some(api::check_bulk_permissions_pair::Response::Item(item)) => {
@@ -122,12 +122,12 @@ impl Client {
         Ok(decided(self.index(response.checked_at.as_ref())?, beside, &said))
     }
 
-    pub(super) async fn content_check(&self, question: &Relationship) -> Result<Answer, ClientError> {
+    pub(super) async fn content_check(&self, query: &Relationship) -> Result<Answer, ClientError> {
         let message = ContentChangeCheckRequest {
-            resource: Some(object(&question.kind, &question.id)),
-            permission: question.relation.clone(),
-            subject: Some(subject_to_wire(&question.subject)),
-            context: given(question.terms),
+            resource: Some(object(&query.kind, &query.id)),
+            permission: query.relation.clone(),
+            subject: Some(subject_to_wire(&query.subject)),
+            context: given(query.terms),
         };
         let mut service = ConsistencyServiceClient::new(self.channel.clone());
         let response = service.content_change_check(self.read(message, Mode::Full)).await?;

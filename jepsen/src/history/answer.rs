@@ -68,7 +68,7 @@ pub enum Answer {
         index: u64,
         #[serde(flatten)]
         beside: ReadMetadata,
-        /// In the order of the questions.
+        /// In the order of the queries.
         allowed: Vec<bool>,
     },
     /// Relationships.

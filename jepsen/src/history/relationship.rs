@@ -1,5 +1,5 @@
 //! Parses and prints the harness's relationships, in the usual notation: `document:a#viewer@group:g#member`. A
-//! "question" (the input of a check) has the same shape, with a permission in place of the relation. Either may have
+//! query (the input of a check) has the same shape, with a permission in place of the relation. Either may have
 //! qualifiers ("terms"): the `level` of the test schema's caveat, and a time for expiration.
 
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct Relationship {
     pub kind: String,
     /// Id of the object.
     pub id: String,
-    /// The relation; in a question, the permission.
+    /// The relation; in a query, the permission.
     pub relation: String,
     pub subject: Subject,
     /// The level and the time that it depends on.
@@ -136,15 +136,15 @@ impl From<Relationship> for String {
     }
 }
 
-// The conditions of a relationship: the least level that a question must give, and the time at which it expires. In a
-// question, the same fields are the level that it gives, and the time at which it is asked.
+// The conditions of a relationship: the least level that a query must give, and the time at which it expires. In a
+// query, the same fields are the level that it gives, and the time at which it is asked.
 
 /// Level and time, if any. As text they follow the relationship: `door:d#guest@user:u[level:3][time:1767225600000]`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Qualifiers {
-    /// The least level that a question must give; in a question, the level that it gives.
+    /// The least level that a query must give; in a query, the level that it gives.
     pub level: Option<u32>,
-    /// When it expires; in a question, when it is asked. In milliseconds since 1970.
+    /// When it expires; in a query, when it is asked. In milliseconds since 1970.
     pub time: Option<u64>,
 }
 

@@ -75,22 +75,27 @@ pub enum Request {
         user: String,
         suspends: bool,
     },
-    /// Decide these questions, all on one state.
+    /// Decide these queries, all on one state.
     Check {
         /// The promise.
         mode: Mode,
-        questions: Vec<Relationship>,
+        #[serde(rename = "questions")]
+        queries: Vec<Relationship>,
     },
-    /// Decide these questions by the named version of the schema, whatever a rollout says.
+    /// Decide these queries by the named version of the schema, whatever a rollout says.
     Pinned {
         /// The promise.
         mode: Mode,
         /// The version's name.
         version: String,
-        questions: Vec<Relationship>,
+        #[serde(rename = "questions")]
+        queries: Vec<Relationship>,
     },
     /// Decide whether content may be changed. Its zookie is stored with the content.
-    ContentCheck { question: Relationship },
+    ContentCheck {
+        #[serde(rename = "question")]
+        query: Relationship,
+    },
     /// List the relationships of a type, or of one object of it.
     List {
         /// The promise.
@@ -221,10 +226,10 @@ impl Request {
     /// The types of the objects that a read is about.
     pub fn kinds(&self) -> Vec<&str> {
         match self {
-            Self::Check { questions, .. } | Self::Pinned { questions, .. } => {
-                questions.iter().map(|question| question.kind.as_str()).collect()
+            Self::Check { queries, .. } | Self::Pinned { queries, .. } => {
+                queries.iter().map(|query| query.kind.as_str()).collect()
             }
-            Self::ContentCheck { question } => vec![&question.kind],
+            Self::ContentCheck { query } => vec![&query.kind],
             Self::List { kind, .. }
             | Self::Resources { kind, .. }
             | Self::Subjects { kind, .. }
@@ -303,9 +308,9 @@ pub enum Workload {
     Store,
     /// Revocations that wait until every edge decides by them, and edges that are asked about them.
     Edge,
-    /// Suspensions that wait for all nodes and edges, and questions about the suspended.
+    /// Suspensions that wait for all nodes and edges, and queries about the suspended.
     Suspension,
-    /// Attributes that change, a write that is taken back, and questions about the times in between.
+    /// Attributes that change, a write that is taken back, and queries about the times in between.
     Attribute,
     /// Requests after an idle time.
     Idle,

@@ -42,7 +42,7 @@ const CHANGES_OF_LEADER: Plan = Plan { faults: &[FaultKind::Kill, FaultKind::Pau
 const LEFT_ALONE: Plan = Plan { faults: &[FaultKind::LeaderAlone, FaultKind::Pause], seconds: 25, ..CALM };
 /// A node that was away for a moment needs a snapshot, since the log that it missed is gone.
 const SNAPSHOTS: Plan = Plan { faults: &[FaultKind::Install], seconds: 30, snapshot_after: 40, ..CALM };
-/// An edge hears of nothing, or missed something, and still gets questions.
+/// An edge hears of nothing, or missed something, and still gets queries.
 const EDGES_CUT: Plan = Plan { faults: &[FaultKind::EdgeCut, FaultKind::EdgePause], seconds: 40, edges: 2, ..CALM };
 const EDGES_RESTARTED: Plan = Plan { faults: &[FaultKind::EdgeKill], seconds: 60, edges: 2, ..CALM };
 /// A leader dies while an edge hears no node.
@@ -94,7 +94,7 @@ pub(super) const MUTANTS: [Mutant; 46] = [
     Mutant {
         id: "M4",
         name: "mixed-snapshots",
-        bug: "each question of a bulk check is answered from a snapshot of its own",
+        bug: "each query of a bulk check is answered from a snapshot of its own",
         plan: CALM,
         meant: &[Property::Answers, Property::Atomic, Property::Order],
         is_quick: false,

@@ -162,7 +162,7 @@ pub(super) async fn edge_copy(stage: &RunContext, leader: usize) -> Injection {
     let nodes: Vec<usize> = (1..=stage.cluster.size()).collect();
     let mut changes = vec![isolate(network, victim, &nodes)];
     let client = spare.client(stage.cluster.lineage());
-    let request = Request::Check { mode: Mode::Minimal, questions: vec![Relationship::of("document:d#view@user:u")] };
+    let request = Request::Check { mode: Mode::Minimal, queries: vec![Relationship::of("document:d#view@user:u")] };
     let began = Instant::now();
     while began.elapsed() < SECOND_READY && !matches!(client.perform(&request, &[]).await, Outcome::Ok(_)) {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use super::{Rule, Rules, State};
 use crate::history::{Qualifiers, Relationship, Subject};
 
-/// Whether the answer to `question` is yes.
-pub fn is_allowed(state: &State, rules: &Rules, question: &Relationship) -> bool {
-    decide(state, rules, question) == Decision::Allowed
+/// Whether the answer to `query` is yes.
+pub fn is_allowed(state: &State, rules: &Rules, query: &Relationship) -> bool {
+    decide(state, rules, query) == Decision::Allowed
 }
 
-/// The answer to `question`.
-pub fn decide(state: &State, rules: &Rules, question: &Relationship) -> Decision {
-    let Relationship { kind, id, relation, subject, terms } = question;
+/// The answer to `query`.
+pub fn decide(state: &State, rules: &Rules, query: &Relationship) -> Decision {
+    let Relationship { kind, id, relation, subject, terms } = query;
     if state.is_suspended(subject) {
         return Decision::Denied;
     }
@@ -94,7 +94,7 @@ impl Walk<'_> {
     }
 }
 
-// The three answers to a question: no, conditional on a value that was not given, and yes.
+// The three answers to a query: no, conditional on a value that was not given, and yes.
 
 /// An answer. If any of several parts is enough, the greatest counts; if all are needed, the smallest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +108,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// The answer to the opposite question.
+    /// The answer to the opposite query.
     pub fn opposite(self) -> Self {
         match self {
             Self::Denied => Self::Allowed,
@@ -117,7 +117,7 @@ impl Decision {
         }
     }
 
-    /// The decision by a relationship with these terms, for a question with the terms `asked`.
+    /// The decision by a relationship with these terms, for a query with the terms `asked`.
     pub fn on(terms: Qualifiers, asked: Qualifiers) -> Self {
         if let (Some(over), Some(now)) = (terms.time, asked.time)
             && now >= over
@@ -164,8 +164,8 @@ mod tests {
             ("group:all#member@user:dan", false),
             ("document:e#view@user:ann", false),
         ];
-        for (question, expected) in cases {
-            assert_eq!(is_allowed(&state, Rules::version(0), &Relationship::of(question)), expected, "{question}");
+        for (query, expected) in cases {
+            assert_eq!(is_allowed(&state, Rules::version(0), &Relationship::of(query)), expected, "{query}");
         }
     }
 
@@ -225,8 +225,8 @@ mod tests {
             ("pass:p#use@user:ann[time:100]", Denied),
             ("pass:p#use@user:ann", Allowed),
         ];
-        for (question, expected) in cases {
-            assert_eq!(decide(&state, Rules::version(0), &Relationship::of(question)), expected, "{question}");
+        for (query, expected) in cases {
+            assert_eq!(decide(&state, Rules::version(0), &Relationship::of(query)), expected, "{query}");
         }
     }
 }

@@ -11,7 +11,7 @@ pub fn resources(state: &State, rules: &Rules, kind: &str, permission: &str, use
     // Every permission of these rules needs relationships that lead from the object to the user. To ask about all objects
     // would take longer than a long run itself.
     let ids = state.objects_above(user).into_iter().filter(|object| object.kind == kind).map(|object| object.id);
-    let may = |id: &String| is_allowed(state, rules, &question(kind, id, permission, user));
+    let may = |id: &String| is_allowed(state, rules, &query(kind, id, permission, user));
     ids.filter(may).collect()
 }
 
@@ -19,10 +19,10 @@ pub fn resources(state: &State, rules: &Rules, kind: &str, permission: &str, use
 pub fn users(state: &State, rules: &Rules, kind: &str, id: &str, permission: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
     name_all(state, kind, id, &mut BTreeSet::new(), &mut named);
-    named.into_iter().filter(|user| is_allowed(state, rules, &question(kind, id, permission, user))).collect()
+    named.into_iter().filter(|user| is_allowed(state, rules, &query(kind, id, permission, user))).collect()
 }
 
-fn question(kind: &str, id: &str, permission: &str, user: &str) -> Relationship {
+fn query(kind: &str, id: &str, permission: &str, user: &str) -> Relationship {
     Relationship {
         kind: kind.to_owned(),
         id: id.to_owned(),

@@ -33,10 +33,10 @@ impl ActiveSchemas {
     }
 
     /// The version that answers a check.
-    pub fn of_check(&self, question: &Relationship) -> usize {
+    pub fn of_check(&self, query: &Relationship) -> usize {
         self.chosen(|rollout| match rollout.by {
-            RolloutBy::Subject => rollout.has(&question.subject.kind, &question.subject.id),
-            RolloutBy::Resource => rollout.has(&question.kind, &question.id),
+            RolloutBy::Subject => rollout.has(&query.subject.kind, &query.subject.id),
+            RolloutBy::Resource => rollout.has(&query.kind, &query.id),
         })
     }
 
@@ -93,11 +93,7 @@ mod tests {
             (RolloutBy::Resource, 6873, [1, 1]),
         ] {
             let active_schemas = active_schemas(by, share);
-            assert_eq!(
-                [&of_tom, &of_amy].map(|question| active_schemas.of_check(question)),
-                expected,
-                "{by:?} {share}"
-            );
+            assert_eq!([&of_tom, &of_amy].map(|query| active_schemas.of_check(query)), expected, "{by:?} {share}");
             let lists = [("user", "amy"), ("document", "plan")].map(|object| active_schemas.of_list(object));
             assert_eq!(lists, [usize::from(share > 179), usize::from(share > 6872)], "{by:?} {share}");
         }

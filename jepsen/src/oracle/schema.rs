@@ -13,7 +13,7 @@ pub const DIVIDED: &str = "memo";
 /// The type of the values of all attributes.
 pub(super) const VALUE: &str = "int";
 
-/// The only caveat. On a relationship, `least` is stored with it, and `level` comes with a question; in a permission, both
+/// The only caveat. On a relationship, `least` is stored with it, and `level` comes with a query; in a permission, both
 /// are attributes.
 const PREAMBLE: &str = "use expiration
 use attributes

@@ -10,7 +10,7 @@ use crate::history::{Qualifiers, Relationship, Subject, Update, Write};
 type Place = (String, String, String);
 
 /// Relationships by object and relation: each subject with the terms of its relationship. Expired relationships stay
-/// until they are deleted: whether they count depends on the time of the question.
+/// until they are deleted: whether they count depends on the time of the query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct State {
     by_relation: BTreeMap<Place, BTreeMap<Subject, Qualifiers>>,

@@ -20,16 +20,16 @@ impl Simulation {
                 Slot { index: number, process: number, start, at: start + 10, end: start + 20 }
             };
             let viewer = Relationship::of(&format!("document:edge{turn}#viewer@user:edge{turn}"));
-            let question = format!("document:edge{turn}#view@user:edge{turn}");
+            let query = format!("document:edge{turn}#view@user:edge{turn}");
             self.write(slot(0), Workload::Edge, vec![], vec![Update::Touch(viewer.clone())], None);
-            self.ask_edge(slot(1), &question);
+            self.ask_edge(slot(1), &query);
             self.change_row(slot(2).at, turn + 1);
             self.write(slot(3), Workload::Edge, vec![], vec![Update::Delete(viewer)], None);
             let revocation = self.operations.last_mut().map(|operation| &mut operation.outcome);
             if let Some(Outcome::Ok(Answer::Written { enforced, .. })) = revocation {
                 *enforced = Some(true);
             }
-            self.ask_edge(slot(4), &question);
+            self.ask_edge(slot(4), &query);
 
             let user = format!("out{turn}");
             let viewer = Relationship::of(&format!("document:{user}#viewer@user:{user}"));
@@ -62,8 +62,8 @@ impl Simulation {
         );
     }
 
-    fn ask_edge(&mut self, slot: Slot, question: &str) {
-        self.check(slot, Workload::Edge, Mode::Full, &[question]);
+    fn ask_edge(&mut self, slot: Slot, query: &str) {
+        self.check(slot, Workload::Edge, Mode::Full, &[query]);
         let asked = self.operations.pop().expect("it was asked just now");
         self.edges.push(Operation { node: EDGE, ..asked });
     }

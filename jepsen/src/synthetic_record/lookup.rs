@@ -50,10 +50,10 @@ impl Simulation {
                 (Request::Expand { mode, kind: desk, id: names("a"), permission: names("use") }, answer)
             }
             _ => {
-                let questions = ["desk:a#use@user:fay", "desk:b#use@user:fay"].map(Relationship::of).to_vec();
-                let rules = |question| Rules::version(active_schemas.of_check(question));
-                let allowed = questions.iter().map(|asked| is_allowed(&state, rules(asked), asked)).collect();
-                (Request::Check { mode, questions }, Answer::Decided { index, beside, allowed })
+                let queries = ["desk:a#use@user:fay", "desk:b#use@user:fay"].map(Relationship::of).to_vec();
+                let rules = |query| Rules::version(active_schemas.of_check(query));
+                let allowed = queries.iter().map(|asked| is_allowed(&state, rules(asked), asked)).collect();
+                (Request::Check { mode, queries }, Answer::Decided { index, beside, allowed })
             }
         };
         self.push(slot, Workload::Lookup, request, Outcome::Ok(answer));

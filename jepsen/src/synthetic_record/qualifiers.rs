@@ -33,8 +33,8 @@ impl Simulation {
         let mode = self.any_mode(slot);
         let ask = |relation: &str, level: &str| format!("door:{name}#{relation}@user:u{level}");
         let level = format!("[level:{level}]");
-        let questions = [ask("guest", &level), ask("enter", &level), ask("guest", ""), ask("enter", "")];
-        self.check(slot, Workload::Caveat, mode, &questions.each_ref().map(String::as_str));
+        let queries = [ask("guest", &level), ask("enter", &level), ask("guest", ""), ask("enter", "")];
+        self.check(slot, Workload::Caveat, mode, &queries.each_ref().map(String::as_str));
     }
 
     pub(super) fn expiration(&mut self, slot: Slot) {
@@ -102,13 +102,13 @@ impl Simulation {
             return;
         }
         let mode = self.any_mode(slot);
-        let question = format!("till:v{}#view@user:u", slot.process);
+        let query = format!("till:v{}#view@user:u", slot.process);
         if matches!(mode, Mode::Exact(_)) && !self.floors_of(&["till"]).is_empty() {
             let failure = Failure { reason: Failure::BELOW_FLOOR.to_owned(), message: String::new() };
-            let request = Request::Check { mode, questions: vec![Relationship::of(&question)] };
+            let request = Request::Check { mode, queries: vec![Relationship::of(&query)] };
             return self.push(slot, Workload::Floor, request, Outcome::Fail(failure));
         }
-        self.check(slot, Workload::Floor, mode, &[&question]);
+        self.check(slot, Workload::Floor, mode, &[&query]);
     }
 
     /// Asks after an idle time, writes the last pass, and removes all passes.

@@ -12,7 +12,7 @@ use crate::history::{
 use crate::oracle::{ActiveSchemas, Rollout, Rules, VERSIONS, is_allowed};
 
 const NAME: &str = "77-0a0b0c0d";
-const QUESTIONS: [&str; 2] = ["memo:m#see@user:ann", "memo:m#see@user:bob"];
+const QUERIES: [&str; 2] = ["memo:m#see@user:ann", "memo:m#see@user:bob"];
 
 /// The version, and the indexes from which requests may name it, or may not any more.
 struct Kept {
@@ -59,7 +59,7 @@ impl Simulation {
             self.change_version(next(), change, active_schemas, &mut kept);
             let slot = next();
             let mode = self.any_mode(slot);
-            self.check(slot, Workload::Schema, mode, &QUESTIONS);
+            self.check(slot, Workload::Schema, mode, &QUERIES);
             self.lookup(next());
             self.ask_by(next(), &kept);
             if self.latest().3.rollout.is_some() {
@@ -102,16 +102,16 @@ impl Simulation {
         } else {
             Some((last, latest)).filter(|_| !matches!(mode, Mode::Exact(_)) && kept.is_released(last))
         };
-        let questions = QUESTIONS.map(Relationship::of).to_vec();
+        let queries = QUERIES.map(Relationship::of).to_vec();
         let outcome = match found {
             Some((index, state)) => {
                 let rules = Rules::version(kept.version);
-                let allowed = questions.iter().map(|question| is_allowed(&state, rules, question)).collect();
+                let allowed = queries.iter().map(|query| is_allowed(&state, rules, query)).collect();
                 Outcome::Ok(Answer::Decided { index, beside: ReadMetadata::default(), allowed })
             }
             None => Outcome::Fail(Failure { reason: Failure::UNKNOWN_VERSION.to_owned(), message: String::new() }),
         };
-        let request = Request::Pinned { mode, version: NAME.to_owned(), questions };
+        let request = Request::Pinned { mode, version: NAME.to_owned(), queries };
         self.push(slot, Workload::Schema, request, outcome);
     }
 

@@ -40,12 +40,12 @@ impl Simulation {
             let (writer, reader) = if turn % 2 == 0 { (&mut tenant, &mut *self) } else { (&mut *self, &mut tenant) };
             let step = |n: u64| slot(10 * (turn + 1) + n);
             let granted = Relationship::of(&format!("document:store{turn}#viewer@user:u"));
-            let question = format!("document:store{turn}#view@user:u");
+            let query = format!("document:store{turn}#view@user:u");
             writer.follow(reader, step(0).at);
             writer.write(step(0), Workload::Store, vec![], vec![Update::Touch(granted)], None);
             reader.follow(writer, step(0).at);
-            writer.check(step(1), Workload::Store, Mode::Full, &[&question]);
-            reader.check(step(2), Workload::Store, Mode::Full, &[&question]);
+            writer.check(step(1), Workload::Store, Mode::Full, &[&query]);
+            reader.check(step(2), Workload::Store, Mode::Full, &[&query]);
         }
         tenant
     }

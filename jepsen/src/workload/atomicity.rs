@@ -47,9 +47,9 @@ pub(super) async fn run_reader(mut hand: ClientProcess) {
             continue;
         }
         let pairs = SEATS.iter().flat_map(|(seat, _)| SEATS.iter().map(move |(_, item)| (seat, item)));
-        let question = |(seat, item)| Relationship::of(&format!("seat:{seat}#holds@item:{item}"));
-        let questions = pairs.map(question).collect::<Vec<_>>();
-        hand.check(node, mode, &questions).await;
+        let query = |(seat, item)| Relationship::of(&format!("seat:{seat}#holds@item:{item}"));
+        let queries = pairs.map(query).collect::<Vec<_>>();
+        hand.check(node, mode, &queries).await;
     }
 }
 
@@ -79,8 +79,8 @@ pub(super) async fn run_lookup(mut hand: ClientProcess) {
             4 => Request::Expand { mode, kind: of_desk, id: desk, permission: used },
             5 => Request::Expand { mode, kind: of_memo, id: memo, permission: seen },
             _ => {
-                let question = |(desk, _): &(&str, &str)| Relationship::of(&format!("desk:{desk}#use@user:{user}"));
-                Request::Check { mode, questions: DESKS.iter().map(question).collect() }
+                let query = |(desk, _): &(&str, &str)| Relationship::of(&format!("desk:{desk}#use@user:{user}"));
+                Request::Check { mode, queries: DESKS.iter().map(query).collect() }
             }
         };
         hand.ask(node, request).await;

@@ -12,8 +12,8 @@ use crate::history::{Mode, Outcome, Relationship, Request, Token, Update, Write}
 
 /// Distance of a time that is asked about from the writes before and after it: more than the checkers allow clocks to differ.
 const APART: Duration = Duration::from_millis(40);
-/// Questions after each write.
-const QUESTIONS: usize = 2;
+/// Queries after each write.
+const QUERIES: usize = 2;
 
 /// One record, and the times between its writes.
 struct Episode {
@@ -33,7 +33,7 @@ pub(super) async fn run(mut hand: ClientProcess) {
         episode.change(&mut hand).await;
         for time in &episode.times {
             let node = hand.any_member();
-            hand.check(node, Mode::Past(*time), &episode.questions()).await;
+            hand.check(node, Mode::Past(*time), &episode.queries()).await;
         }
     }
 }
@@ -51,7 +51,7 @@ impl Episode {
         Update::Delete(self.relationship(text))
     }
 
-    fn questions(&self) -> Vec<Relationship> {
+    fn queries(&self) -> Vec<Relationship> {
         ["low", "old", "new"].iter().map(|user| self.relationship(&format!("record:*#read@user:*-{user}"))).collect()
     }
 
@@ -103,10 +103,10 @@ impl Episode {
         let node = hand.any_member();
         let (from, Outcome::Ok(answer)) = hand.ask(node, Request::Write(write)).await else { return None };
         let written = Token { index: answer.index()?, from };
-        for _ in 0..QUESTIONS {
+        for _ in 0..QUERIES {
             let mode = if hand.random.random_bool(0.5) { Mode::Fresh(written) } else { Mode::Minimal };
             let asked = hand.any_node();
-            hand.check(asked, mode, &self.questions()).await;
+            hand.check(asked, mode, &self.queries()).await;
         }
         tokio::time::sleep(APART).await;
         self.times.push(hand.stage.recorder.wall_ms());

@@ -31,13 +31,13 @@ pub(super) async fn run(mut hand: ClientProcess) {
                 let relation = if hand.random.random_bool(0.5) { "guest" } else { "enter" };
                 let levels = [low - 1, low, high - 1, high, 99].map(|level| door(relation, level));
                 let unsaid = Relationship::of(&format!("door:{name}#{relation}@user:{name}"));
-                let questions: Vec<Relationship> = levels.into_iter().chain([unsaid]).collect();
+                let queries: Vec<Relationship> = levels.into_iter().chain([unsaid]).collect();
                 let node = hand.any_node();
                 if hand.random.random_bool(0.7) {
-                    hand.check(node, mode, &questions).await;
+                    hand.check(node, mode, &queries).await;
                 } else {
-                    let one = hand.random.random_range(0..questions.len());
-                    hand.check(node, mode, &questions[one..=one]).await;
+                    let one = hand.random.random_range(0..queries.len());
+                    hand.check(node, mode, &queries[one..=one]).await;
                 }
             }
         }

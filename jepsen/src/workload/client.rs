@@ -18,7 +18,7 @@ use crate::history::{Relationship, SharedEntries, Store, WatchSession};
 
 /// Zookies that are kept for readers of exact snapshots.
 const TOKENS_KEPT: usize = 200;
-/// Questions that edges are asked repeatedly. Some are about users who were let in when an edge wrote its copy.
+/// Queries that edges are asked repeatedly. Some are about users who were let in when an edge wrote its copy.
 const SUSPECTS_KEPT: usize = 200;
 /// Versions of the schema that requests name: the last one, and one that is mostly retired.
 const VERSIONS_KEPT: usize = 2;
@@ -56,7 +56,7 @@ pub struct RunContext {
     pub tokens: Arc<Mutex<VecDeque<Token>>>,
     /// The cluster's names for the last versions of the schema that it was given to keep.
     pub versions: Arc<Mutex<VecDeque<String>>>,
-    /// Questions about users who were let in lately, for clients that ask edges.
+    /// Queries about users who were let in lately, for clients that ask edges.
     pub suspects: Arc<Mutex<VecDeque<Relationship>>>,
     /// The sessions of watchers.
     pub watches: Arc<Mutex<Vec<WatchSession>>>,
@@ -199,16 +199,16 @@ impl ClientProcess {
         (!tokens.is_empty()).then(|| tokens[self.random.random_range(0..tokens.len())])
     }
 
-    /// Makes others ask edges this question.
-    pub(super) fn suspect(&self, question: Relationship) {
+    /// Makes others ask edges this query.
+    pub(super) fn suspect(&self, query: Relationship) {
         let mut suspects = self.stage.suspects.lock().expect("nothing panics while it holds the suspects");
-        suspects.push_back(question);
+        suspects.push_back(query);
         if suspects.len() > SUSPECTS_KEPT {
             suspects.pop_front();
         }
     }
 
-    /// Questions for edges: the newest half in the order in which they came, after some older ones.
+    /// Queries for edges: the newest half in the order in which they came, after some older ones.
     pub(super) fn suspects(&mut self, most: usize) -> Vec<Relationship> {
         let suspects = self.stage.suspects.lock().expect("nothing panics while it holds the suspects");
         let older = suspects.len().saturating_sub(most / 2);
@@ -255,8 +255,8 @@ impl ClientProcess {
     }
 
     /// Checks. Returns the zookie, if the check was answered.
-    pub(super) async fn check(&mut self, node: usize, mode: Mode, questions: &[Relationship]) -> Option<Token> {
-        let (from, outcome) = self.ask(node, Request::Check { mode, questions: questions.to_vec() }).await;
+    pub(super) async fn check(&mut self, node: usize, mode: Mode, queries: &[Relationship]) -> Option<Token> {
+        let (from, outcome) = self.ask(node, Request::Check { mode, queries: queries.to_vec() }).await;
         token_of(from, &outcome)
     }
 
@@ -266,8 +266,8 @@ impl ClientProcess {
     }
 
     /// Asks whether content may be changed. Returns the zookie to store with it, if there was an answer.
-    pub(super) async fn content_check(&mut self, node: usize, question: &Relationship) -> Option<Token> {
-        let (from, outcome) = self.ask(node, Request::ContentCheck { question: question.clone() }).await;
+    pub(super) async fn content_check(&mut self, node: usize, query: &Relationship) -> Option<Token> {
+        let (from, outcome) = self.ask(node, Request::ContentCheck { query: query.clone() }).await;
         token_of(from, &outcome)
     }
 }

@@ -11,11 +11,11 @@ use super::client::{ClientProcess, OF_FAULTS, RunContext};
 use super::initial_data::MEMOS;
 use crate::history::{Mode, Relationship, Request, Update, Workload};
 
-/// Questions in one check: an edge that comes back gets many in its first moment.
-const QUESTIONS: usize = 8;
+/// Queries in one check: an edge that comes back gets many in its first moment.
+const QUERIES: usize = 8;
 /// How long a user stays let in at most, in milliseconds.
 const STAYS_MS: u64 = 400;
-/// Pause of a client between two questions to an edge.
+/// Pause of a client between two queries to an edge.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Time for a write to reach all edges.
 const SPREADS: Duration = Duration::from_millis(300);
@@ -39,7 +39,7 @@ fn way(name: &str, which: usize) -> (Vec<Update>, Update) {
     }
 }
 
-fn question(name: &str) -> Relationship {
+fn query(name: &str) -> Relationship {
     Relationship::of(&format!("document:{name}#view@user:{name}"))
 }
 
@@ -79,7 +79,7 @@ impl Revocation {
 
     /// Asks this node or edge about the user.
     pub async fn ask(&mut self, at: usize) {
-        self.hand.check(at, Mode::Minimal, &[question(&self.name)]).await;
+        self.hand.check(at, Mode::Minimal, &[query(&self.name)]).await;
     }
 }
 
@@ -92,23 +92,23 @@ pub(super) async fn run_writer([mut hand, mut enforcing]: [ClientProcess; 2]) {
         if hand.write(node, grants).await.is_none() {
             continue;
         }
-        hand.suspect(question(&name));
+        hand.suspect(query(&name));
         let stays = hand.random.random_range(0..STAYS_MS);
         tokio::time::sleep(Duration::from_millis(stays)).await;
         let node = hand.any_node();
         enforcing.write(node, vec![revokes]).await;
         let node = hand.other_node(node);
-        hand.check(node, Mode::Minimal, &[question(&name)]).await;
+        hand.check(node, Mode::Minimal, &[query(&name)]).await;
     }
 }
 
 /// Asks the nodes.
 pub(super) async fn run_node_reader(mut hand: ClientProcess) {
     while !hand.is_over() {
-        let questions = hand.suspects(QUESTIONS);
-        if !questions.is_empty() {
+        let queries = hand.suspects(QUERIES);
+        if !queries.is_empty() {
             let node = hand.any_node();
-            hand.check(node, Mode::Minimal, &questions).await;
+            hand.check(node, Mode::Minimal, &queries).await;
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -117,8 +117,8 @@ pub(super) async fn run_node_reader(mut hand: ClientProcess) {
 /// Asks one edge.
 pub(super) async fn run_reader(mut hand: ClientProcess, edge: usize) {
     while !hand.is_over() {
-        let questions = hand.suspects(QUESTIONS);
-        let Some(newest) = questions.last().cloned() else {
+        let queries = hand.suspects(QUERIES);
+        let Some(newest) = queries.last().cloned() else {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
@@ -138,11 +138,11 @@ pub(super) async fn run_reader(mut hand: ClientProcess, edge: usize) {
                 // Answered by whichever version of the schema answers there.
                 let memo = hand.random.random_range(0..MEMOS);
                 let users = ["r", "w", "both"].map(|user| Relationship::of(&format!("memo:m{memo}#see@user:{user}")));
-                Request::Check { mode, questions: users.to_vec() }
+                Request::Check { mode, queries: users.to_vec() }
             }
             // A single check and a bulk check are different requests.
-            3 => Request::Check { mode, questions: vec![newest] },
-            _ => Request::Check { mode, questions },
+            3 => Request::Check { mode, queries: vec![newest] },
+            _ => Request::Check { mode, queries },
         };
         hand.ask(edge, request).await;
         tokio::time::sleep(PAUSE).await;

@@ -14,7 +14,7 @@ pub(super) async fn run_exact(mut hand: ClientProcess) {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let questions = [
+        let queries = [
             "seat:a#holds@item:w",
             "seat:b#holds@item:w",
             "memo:m0#see@user:r",
@@ -24,7 +24,7 @@ pub(super) async fn run_exact(mut hand: ClientProcess) {
         .map(Relationship::of);
         for _ in 0..2 {
             let node = hand.any_node();
-            hand.check(node, Mode::Exact(token), &questions).await;
+            hand.check(node, Mode::Exact(token), &queries).await;
         }
         if hand.random.random_bool(0.2) {
             let node = hand.any_node();
@@ -53,7 +53,7 @@ pub(super) async fn run_stale(mut hand: ClientProcess) {
     while !hand.is_over() {
         let name = hand.name();
         let granted = Relationship::of(&format!("document:{name}#viewer@user:{name}"));
-        let question = Relationship::of(&format!("document:{name}#view@user:{name}"));
+        let query = Relationship::of(&format!("document:{name}#view@user:{name}"));
         let node = hand.any_node();
         if hand.write(node, vec![Update::Touch(granted.clone())]).await.is_none()
             || hand.write(node, vec![Update::Delete(granted)]).await.is_none()
@@ -63,7 +63,7 @@ pub(super) async fn run_stale(mut hand: ClientProcess) {
         let in_time = [0, 20, 100, 300, 1000].map(Mode::Stale);
         for mode in in_time.into_iter().chain([0, 3, 30].map(Mode::Lag)) {
             let node = hand.other_node(node);
-            hand.check(node, mode, std::slice::from_ref(&question)).await;
+            hand.check(node, mode, std::slice::from_ref(&query)).await;
         }
     }
 }

@@ -18,7 +18,7 @@ const APART_MS: u64 = 60;
 /// Passes are renewed within this time from when the last of them may be removed, in milliseconds.
 const RENEWED_WITHIN_MS: u64 = 200;
 /// How often a pass is asked about before its end, and after it.
-const QUESTIONS: usize = 3;
+const QUERIES: usize = 3;
 
 fn pass(name: &str, ends: Option<u64>) -> Relationship {
     let ends = ends.map(|ends| format!("[time:{ends}]")).unwrap_or_default();
@@ -60,15 +60,15 @@ async fn issue(hand: &mut ClientProcess, names: &[String]) -> Option<(Token, u64
 }
 
 async fn ask(hand: &mut ClientProcess, names: &[String], written: Option<Token>) {
-    let questions: Vec<Relationship> = names.iter().map(|name| pass(name, None)).collect();
-    for _ in 0..QUESTIONS {
+    let queries: Vec<Relationship> = names.iter().map(|name| pass(name, None)).collect();
+    for _ in 0..QUERIES {
         let mode = match (hand.random.random_range(0..4), written) {
             (0 | 1, Some(token)) => Mode::Fresh(token),
             (2, _) => Mode::Minimal,
             (_, _) => Mode::Full,
         };
         let node = hand.any_node();
-        hand.check(node, mode, &questions).await;
+        hand.check(node, mode, &queries).await;
     }
 }
 

@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use super::ClientProcess;
 use crate::history::{Floor, Floors, Mode, Relationship, Request, Update};
 
-/// Pause between questions: some come before the bound of a floor, and some after.
+/// Pause between queries: some come before the bound of a floor, and some after.
 const BETWEEN: Duration = Duration::from_millis(60);
 
 /// Types with a lasting floor.
@@ -30,7 +30,7 @@ pub(super) async fn run(mut hand: ClientProcess) {
         let name = hand.name();
         let kind = FLOORS.get(hand.random.random_range(0..=FLOORS.len())).map_or(CHANGING, |(kind, _)| *kind);
         let granted = Relationship::of(&format!("{kind}:{name}#viewer@user:{name}"));
-        let question = Relationship::of(&format!("{kind}:{name}#view@user:{name}"));
+        let query = Relationship::of(&format!("{kind}:{name}#view@user:{name}"));
         let node = hand.any_node();
         let Some(before) = hand.write(node, vec![Update::Touch(granted.clone())]).await else { continue };
         if hand.write(node, vec![Update::Delete(granted)]).await.is_none() {
@@ -40,12 +40,12 @@ pub(super) async fn run(mut hand: ClientProcess) {
         let modes = [Mode::Minimal, Mode::Fresh(before), Mode::Stale(1_000), Mode::Lag(1_000), Mode::Minimal];
         for mode in modes {
             let node = hand.any_node();
-            hand.check(node, mode, std::slice::from_ref(&question)).await;
+            hand.check(node, mode, std::slice::from_ref(&query)).await;
             tokio::time::sleep(BETWEEN).await;
         }
         if hand.random.random_bool(0.3) {
             let node = hand.any_node();
-            hand.check(node, Mode::Exact(before), std::slice::from_ref(&question)).await;
+            hand.check(node, Mode::Exact(before), std::slice::from_ref(&query)).await;
         }
     }
 }

@@ -19,7 +19,7 @@ pub async fn idle(stage: &RunContext, turn: u64, lasts: Duration) {
         let updates = vec![Update::Touch(granted.clone())];
         // The write may be sent more than once.
         let write = Write { op: name.clone(), only_if: vec![], updates, idempotency_key: Some(name), undoes: None };
-        let check = Request::Check { mode: Mode::Full, questions: vec![granted] };
+        let check = Request::Check { mode: Mode::Full, queries: vec![granted] };
         for request in [Request::Write(write), check] {
             ask(&mut hand, node, &request).await;
         }
@@ -28,9 +28,9 @@ pub async fn idle(stage: &RunContext, turn: u64, lasts: Duration) {
         let number = IDLE + turn * 100 + edge as u64;
         let mut hand = ClientProcess::new(stage, Workload::Idle, number).at_edges().patient();
         let name = hand.name();
-        let questions = vec![Relationship::of(&format!("document:{name}#view@user:{name}"))];
+        let queries = vec![Relationship::of(&format!("document:{name}#view@user:{name}"))];
         // An edge answers this from its copy. For fresher answers it would ask a node.
-        ask(&mut hand, edge, &Request::Check { mode: Mode::Minimal, questions }).await;
+        ask(&mut hand, edge, &Request::Check { mode: Mode::Minimal, queries }).await;
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn run_a(mut hand: ClientProcess) {
         let user = format!("user:{name}");
         let member = Relationship::of(&format!("{folder}#viewer@{user}"));
         let parent = Relationship::of(&format!("{document}#parent@{folder}"));
-        let question = Relationship::of(&format!("{document}#view@{user}"));
+        let query = Relationship::of(&format!("{document}#view@{user}"));
         let node = hand.any_node();
         if hand.write(node, vec![Update::Touch(member.clone())]).await.is_none() {
             continue;
@@ -36,7 +36,7 @@ pub(super) async fn run_a(mut hand: ClientProcess) {
                 (2, _) => Mode::Full,
                 (_, _) => Mode::Minimal,
             };
-            hand.check(node, mode, std::slice::from_ref(&question)).await;
+            hand.check(node, mode, std::slice::from_ref(&query)).await;
         }
     }
 }
@@ -49,23 +49,23 @@ pub(super) async fn run_b(mut hand: ClientProcess) {
         let document = format!("document:{name}");
         let user = format!("user:{name}");
         let granted = Relationship::of(&format!("{document}#viewer@{user}"));
-        let question = Relationship::of(&format!("{document}#view@{user}"));
+        let query = Relationship::of(&format!("{document}#view@{user}"));
         let node = hand.any_node();
         if hand.write(node, vec![Update::Touch(granted.clone())]).await.is_none() {
             continue;
         }
         // The answer, which nodes may keep, is soon wrong.
         let reader = hand.any_node();
-        hand.check(reader, Mode::Minimal, std::slice::from_ref(&question)).await;
+        hand.check(reader, Mode::Minimal, std::slice::from_ref(&query)).await;
         if hand.write(node, vec![Update::Delete(granted)]).await.is_none() {
             continue;
         }
         let checker = hand.other_node(node);
-        let Some(content) = hand.content_check(checker, &question).await else { continue };
+        let Some(content) = hand.content_check(checker, &query).await else { continue };
         let mut reader = checker;
         for _ in 0..READERS {
             reader = hand.other_node(reader);
-            hand.check(reader, Mode::Fresh(content), std::slice::from_ref(&question)).await;
+            hand.check(reader, Mode::Fresh(content), std::slice::from_ref(&query)).await;
         }
     }
 }

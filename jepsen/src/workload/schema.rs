@@ -86,17 +86,17 @@ fn is_settled(outcome: &Outcome) -> bool {
 pub(super) async fn run_reader(mut hand: ClientProcess) {
     while !hand.is_over() {
         let memo = hand.random.random_range(0..MEMOS);
-        let question = |user| Relationship::of(&format!("memo:m{memo}#see@user:{user}"));
-        let questions = ["r", "w", "both"].map(question);
+        let query = |user| Relationship::of(&format!("memo:m{memo}#see@user:{user}"));
+        let queries = ["r", "w", "both"].map(query);
         let mode = hand.any_mode();
         let node = hand.any_node();
         let version = hand.any_version().filter(|_| hand.random.random_bool(0.5));
         match version {
             Some(version) => {
-                hand.ask(node, Request::Pinned { mode, version, questions: questions.to_vec() }).await;
+                hand.ask(node, Request::Pinned { mode, version, queries: queries.to_vec() }).await;
             }
             None => {
-                hand.check(node, mode, &questions).await;
+                hand.check(node, mode, &queries).await;
             }
         }
     }

@@ -9,8 +9,8 @@ use rand::RngExt as _;
 use super::ClientProcess;
 use crate::history::{Mode, Outcome, Relationship, Request, Token, Update};
 
-/// Questions after each change.
-const QUESTIONS: usize = 12;
+/// Queries after each change.
+const QUERIES: usize = 12;
 /// Suspended users that are asked about again: a node or an edge may have started anew since.
 const KEPT: usize = 20;
 
@@ -35,7 +35,7 @@ pub(super) async fn run([mut hand, mut enforcing]: [ClientProcess; 2]) {
         if !matches!(outcome, Outcome::Ok(_)) {
             continue;
         }
-        for _ in 0..QUESTIONS {
+        for _ in 0..QUERIES {
             ask(&mut hand, nodes, &suspect).await;
         }
         if hand.random.random_bool(0.5) {
@@ -45,7 +45,7 @@ pub(super) async fn run([mut hand, mut enforcing]: [ClientProcess; 2]) {
         if suspended.len() > KEPT {
             suspended.pop_front();
         }
-        for _ in 0..QUESTIONS {
+        for _ in 0..QUERIES {
             let earlier = &suspended[hand.random.random_range(0..suspended.len())];
             ask(&mut hand, nodes, earlier).await;
         }
@@ -65,17 +65,17 @@ async fn ask(hand: &mut ClientProcess, nodes: usize, (user, before): &Suspect) {
         2 if is_node => hand.any_mode(),
         _ => Mode::Minimal,
     };
-    let question = |user: &str, of: &str| Relationship::of(&format!("document:{of}#view@user:{user}"));
+    let query = |user: &str, of: &str| Relationship::of(&format!("document:{of}#view@user:{user}"));
     let kind = "document".to_owned();
     let id = user.clone();
     let permission = "view".to_owned();
     let request = match hand.random.random_range(0..6) {
-        0 => Request::Check { mode, questions: vec![question(user, user), question(&format!("{user}-other"), user)] },
+        0 => Request::Check { mode, queries: vec![query(user, user), query(&format!("{user}-other"), user)] },
         1 => Request::Resources { mode, kind, permission, user: id, page: None },
         2 => Request::Subjects { mode, kind, id, permission },
         3 if is_node => Request::Expand { mode, kind, id, permission: "edit".to_owned() },
-        4 if is_node => Request::ContentCheck { question: question(user, user) },
-        _ => Request::Check { mode, questions: vec![question(user, user)] },
+        4 if is_node => Request::ContentCheck { query: query(user, user) },
+        _ => Request::Check { mode, queries: vec![query(user, user)] },
     };
     hand.ask(asked, request).await;
 }

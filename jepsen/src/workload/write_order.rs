@@ -44,9 +44,9 @@ async fn read(hand: &mut ClientProcess, chain: &str, writing: &AtomicUsize) {
         last_look = writing.load(Ordering::Relaxed) == 0;
         let mode = hand.any_mode();
         let node = hand.any_node();
-        let questions = || ["a", "b"].iter().flat_map(|writer| (0..LINKS).map(|number| link(chain, writer, number)));
+        let queries = || ["a", "b"].iter().flat_map(|writer| (0..LINKS).map(|number| link(chain, writer, number)));
         let request = if hand.random.random_bool(0.5) {
-            Request::Check { mode, questions: questions().collect() }
+            Request::Check { mode, queries: queries().collect() }
         } else {
             Request::list(mode, "chain", Some(chain))
         };

@@ -23,9 +23,9 @@ pub(crate) struct Route {
 pub(crate) struct Routes {
     claims: Mutex<BTreeMap<NodeId, BTreeSet<String>>>,
     verified: Mutex<BTreeMap<NodeId, Route>>,
-    /// By member: the process that answered the latest message, and when that message was sent.
     /// The routes that wait for an operator's word, since each may lead to a copy.
     withheld: Mutex<BTreeMap<NodeId, Route>>,
+    /// By member: the process that answered the latest message, and when that message was sent.
     processes: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
     /// The processes, this one too, of which an operator has said that their originals have ended.
     confirmed: Mutex<BTreeMap<NodeId, u64>>,
