@@ -21,15 +21,18 @@ pub struct FairLimit(Arc<Mutex<Ledger>>);
 #[derive(Debug, Default)]
 struct Ledger {
     limit: usize,
-    total: Holding,
-    held_by_changes: usize,
-    stores: HashMap<Group, StoreHolding>,
-    keys: HashMap<(Group, Arc<str>), Holding>,
+    /// Reads and changes together. A read's share is measured by these.
+    all: Holdings,
+    /// A change's share is measured by these alone, so that reads do not use it up.
+    changes: Holdings,
 }
 
-/// A store, and whether these are its changes. A client's reads do not count against its changes, but its changes do count
-/// against its reads.
-type Group = (Arc<str>, bool);
+#[derive(Debug, Default)]
+struct Holdings {
+    total: Holding,
+    stores: HashMap<Arc<str>, StoreHolding>,
+    keys: HashMap<(Arc<str>, Arc<str>), Holding>,
+}
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Holding {
@@ -59,65 +62,71 @@ impl Holding {
 impl Ledger {
     /// What `client` would get of `amount`; `None` if it is refused.
     fn grant(&self, client: &Client, amount: usize, has_room: bool) -> Option<Holding> {
-        if has_room || (client.is_change && self.held_by_changes.saturating_add(amount) <= self.limit.div_ceil(4)) {
+        if has_room || (client.is_change && self.changes.total.held.saturating_add(amount) <= self.limit.div_ceil(4)) {
             return Some(Holding { held: amount, borrowed: 0 });
         }
-        let key = self.keys.get(&key_of(client)).copied().unwrap_or_default();
-        let store = self.stores.get(&group_of(client)).copied().unwrap_or_default();
-        let stores = self.stores.len() + usize::from(store.keys == 0);
+        let holdings = if client.is_change { &self.changes } else { &self.all };
+        let key = holdings.keys.get(&key_of(client)).copied().unwrap_or_default();
+        let store = holdings.stores.get(&client.store).copied().unwrap_or_default();
+        let stores = holdings.stores.len() + usize::from(store.keys == 0);
         let keys = store.keys + usize::from(key.held == 0);
         let share = (self.limit / stores / keys).max(1);
-        let of_reserve = (self.limit - self.total.borrowed).div_ceil(2).saturating_sub(store.borrowed);
-        let used = key.held + if client.is_change { 0 } else { self.held_by_changes_of(client) };
-        let is_below_share = used < self.total.held && used.saturating_add(amount) <= share;
+        let of_reserve = (self.limit - self.all.total.borrowed).div_ceil(2).saturating_sub(store.borrowed);
+        let is_below_share = key.held < self.all.total.held && key.held.saturating_add(amount) <= share;
         (is_below_share && key.borrowed + amount <= of_reserve).then_some(Holding { held: amount, borrowed: amount })
     }
 
-    fn held_by_changes_of(&self, client: &Client) -> usize {
-        self.keys.get(&((Arc::clone(&client.store), true), Arc::clone(&client.key))).map_or(0, |key| key.held)
-    }
-
     fn has_room(&self, amount: usize) -> bool {
-        self.total.held.saturating_add(amount) <= self.limit
+        self.all.total.held.saturating_add(amount) <= self.limit
     }
 
     fn add(&mut self, client: &Client, more: Holding) {
         if more.held == 0 {
             return;
         }
+        self.all.add(client, more);
+        if client.is_change {
+            self.changes.add(client, more);
+        }
+    }
+
+    fn remove(&mut self, client: &Client, less: Holding) {
+        self.all.remove(client, less);
+        if client.is_change {
+            self.changes.remove(client, less);
+        }
+    }
+}
+
+impl Holdings {
+    fn add(&mut self, client: &Client, more: Holding) {
         let key = self.keys.entry(key_of(client)).or_default();
-        let store = self.stores.entry(group_of(client)).or_default();
+        let store = self.stores.entry(Arc::clone(&client.store)).or_default();
         store.keys += usize::from(key.held == 0);
         store.borrowed += more.borrowed;
         key.add(more);
         self.total.add(more);
-        self.held_by_changes += if client.is_change { more.held } else { 0 };
     }
 
     fn remove(&mut self, client: &Client, less: Holding) {
         let name = key_of(client);
         let key = self.keys.get_mut(&name).expect("a claim has an entry");
-        let store = self.stores.get_mut(&name.0).expect("a claim has an entry");
+        let store = self.stores.get_mut(&client.store).expect("a claim has an entry");
         key.remove(less);
         store.borrowed -= less.borrowed;
         self.total.remove(less);
-        self.held_by_changes -= if client.is_change { less.held } else { 0 };
         if key.held == 0 {
             self.keys.remove(&name);
             store.keys -= 1;
             if store.keys == 0 {
-                self.stores.remove(&name.0);
+                self.stores.remove(&client.store);
             }
         }
     }
 }
 
-fn group_of(client: &Client) -> Group {
-    (Arc::clone(&client.store), client.is_change)
-}
-
-fn key_of(client: &Client) -> (Group, Arc<str>) {
-    (group_of(client), Arc::clone(&client.key))
+fn key_of(client: &Client) -> (Arc<str>, Arc<str>) {
+    (Arc::clone(&client.store), Arc::clone(&client.key))
 }
 
 impl FairLimit {
@@ -159,7 +168,7 @@ impl FairLimit {
 
     /// The sum of all claims.
     pub fn held(&self) -> usize {
-        self.0.lock().total.held
+        self.0.lock().all.total.held
     }
 }
 
@@ -251,6 +260,14 @@ mod tests {
     }
 
     #[test]
+    fn a_store_with_reads_and_changes_counts_once() {
+        let (limit, noisy, quiet) = (FairLimit::new(100), Client::new("noisy", "app"), Client::new("quiet", "app"));
+        let _writes = [&noisy, &quiet].map(|it| limit.force_claim(Client { is_change: true, ..it.clone() }, 25));
+        let _reads = limit.force_claim(noisy.clone(), 50);
+        assert!(limit.admits(&quiet, 25) && !limit.admits(&quiet, 26) && !limit.admits(&noisy, 1));
+    }
+
+    #[test]
     fn many_keys_gain_a_store_little() {
         let limit = FairLimit::new(1_000);
         let held: Vec<_> =
@@ -268,8 +285,10 @@ mod tests {
         assert_eq!(take_all(&limit, &Client { is_change: true, ..Client::new("0", "app") }).len(), 250);
         drop(held);
         let ledger = limit.0.lock();
-        assert!(ledger.stores.is_empty() && ledger.keys.is_empty());
-        assert_eq!((ledger.total.held, ledger.total.borrowed, ledger.held_by_changes), (0, 0, 0));
+        for holdings in [&ledger.all, &ledger.changes] {
+            assert!(holdings.stores.is_empty() && holdings.keys.is_empty());
+            assert_eq!((holdings.total.held, holdings.total.borrowed), (0, 0));
+        }
     }
 
     #[test]
@@ -279,7 +298,7 @@ mod tests {
         let mut claim = limit.try_claim(&Client::new("quiet", "app"), 20).expect("below its share");
         for (amount, borrowed) in [(60, 20), (30, 20), (5, 5), (0, 0)] {
             claim.resize(amount);
-            assert_eq!((limit.held(), limit.0.lock().total.borrowed), (150 + amount, borrowed));
+            assert_eq!((limit.held(), limit.0.lock().all.total.borrowed), (150 + amount, borrowed));
         }
     }
 }
