@@ -23,8 +23,8 @@ use crate::state_machine::metrics_of;
 
 /// For how many timeouts of a probe the reason for a takeover must hold.
 const PATIENCE: u32 = 2;
-/// The same while a voter needs a snapshot, doubled with each recent takeover. The transfer itself may delay the leader's
-/// answers, and each new leader starts another transfer.
+/// The same while a voter needs a snapshot, doubled with each recent takeover of that kind. The transfer itself may delay the
+/// leader's answers, and each new leader starts another transfer.
 const SNAPSHOT_PATIENCE: u32 = 8;
 const MAX_SNAPSHOT_PATIENCE: u32 = 512;
 
@@ -39,9 +39,6 @@ impl Elections {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let now = monotonic();
             let needs_snapshot = self.has_voter_that_needs_snapshot();
-            if !needs_snapshot {
-                during_snapshot = RecentHandovers::default();
-            }
             let Some((leader, vote)) = self.leader_to_challenge() else {
                 found = None;
                 continue;
@@ -54,7 +51,9 @@ impl Elections {
             if now.duration_since(since) < patience {
                 continue;
             }
-            during_snapshot.note(now);
+            if needs_snapshot {
+                during_snapshot.note(now);
+            }
             found = None;
             let me = self.peers.node_id();
             let detail = format!("node {leader} did not answer a quorum of the voters in time");

@@ -24,7 +24,9 @@ async fn a_slow_leader_hands_over_and_reports_it_in_status_log_and_metric() {
             tokio::time::sleep(RUNNING).await;
             let mut statuses = cluster.statuses(&[0, 1, 2]).await.into_iter();
             let was_slow = |status: &StatusResponse| status.last_handover.iter().any(|it| it.reason == "slow_leader");
-            if let Some(found) = statuses.find(|(_, status)| was_slow(status)) {
+            if let Some(found) = statuses.find(|(_, status)| was_slow(status))
+                && cluster.leader().await != found.0
+            {
                 return found;
             }
         }
