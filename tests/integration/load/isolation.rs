@@ -127,8 +127,14 @@ async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
         }
     }));
     let node = &tenants.cluster.nodes[0];
+    let recent = async |what: &str, tenant: &str| {
+        metric(node, &format!("quorate_client_recent_{what}{{store=\"{tenant}\",key=\"{tenant}\"}}")).await
+    };
     let serve_others = async {
-        while metric(node, "quorate_client_recent_refusals{store=\"noisy\",key=\"noisy\"}").await < 400.0 {
+        // An evaluation's CPU time counts when it ends, which on a busy machine can be after many refusals.
+        while recent("refusals", "noisy").await < 400.0
+            || recent("cpu_seconds", "noisy").await <= 2.0 * recent("cpu_seconds", "quiet").await
+        {
             tenants.assert_others_are_served().await;
         }
         tenants.assert_others_are_served().await;
