@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
+use quorate_wire::quorate::peer::SnapshotPart;
+use quorate_wire::quorate::peer::snapshot_part::Part;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use tokio::sync::{mpsc, oneshot};
 
-use crate::net::Net;
+use crate::net::{Answered, Net, Packet};
 
 /// TCP's first retransmission timeout. Each further one is twice as long.
 const RETRANSMISSION_MS: u64 = 200;
 const MAX_RETRANSMISSIONS: u32 = 3;
+/// How often a chunk of a slow snapshot is sent.
+const CHUNK_INTERVAL_MS: u64 = 250;
 /// The size of a message other than a snapshot.
 pub const MESSAGE_BYTES: u64 = 100;
 
@@ -50,25 +55,40 @@ impl LinkFault {
     }
 }
 
-/// Waits while a snapshot crosses a narrow link, whose queue it fills. The snapshots of the simulation are smaller than one
-/// message, so nothing arrives of a transfer that is cancelled.
-pub async fn carry_snapshot(net: &Net, from: usize, to: usize) {
+/// Sends a snapshot, and returns the call. On a narrow link, this takes time, and fills the link's queue. The snapshots of the
+/// simulation are smaller than one message, so only empty chunks arrive meanwhile, and a cancelled transfer leaves nothing.
+pub async fn carry_snapshot(
+    net: &Net,
+    from: usize,
+    to: usize,
+    mut parts: Vec<SnapshotPart>,
+) -> oneshot::Receiver<Answered> {
     struct FullQueue<'a>(&'a Net, (usize, usize));
     impl Drop for FullQueue<'_> {
         fn drop(&mut self) {
             self.0.conditions(|conditions| _ = conditions.links.remove(&self.1));
         }
     }
-    let (mut takes, mut queue) = (None, None);
+    let (transfer, later) = mpsc::unbounded_channel();
+    let mut takes = None;
+    net.conditions(|conditions| takes = conditions.snapshot_ms.get(&to).copied());
+    let Some(takes) = takes else { return net.call(from, to, |call| Packet::Snapshot { call, parts, later }) };
+
+    let chunks = parts.split_off(parts.len().min(1));
+    let answered = net.call(from, to, |call| Packet::Snapshot { call, parts, later });
+    let mut queue = None;
     net.conditions(|conditions| {
-        takes = conditions.snapshot_ms.get(&to).copied();
-        if takes.is_some() && !conditions.links.contains_key(&(from, to)) {
+        if !conditions.links.contains_key(&(from, to)) {
             let queued = conditions.snapshot_queue_ms;
             conditions.links.insert((from, to), LinkFault::Delay(queued, queued));
             queue = Some(FullQueue(net, (from, to)));
         }
     });
-    if let Some(ms) = takes {
-        tokio::time::sleep(Duration::from_millis(ms)).await;
+    let send = |parts| net.send(from, to, Packet::SnapshotParts { parts, transfer: transfer.clone() });
+    for _ in 0..takes / CHUNK_INTERVAL_MS {
+        send(vec![SnapshotPart { part: Some(Part::Chunk(Default::default())) }]);
+        tokio::time::sleep(Duration::from_millis(CHUNK_INTERVAL_MS)).await;
     }
+    send(chunks);
+    answered
 }

@@ -215,7 +215,9 @@ impl World {
             // Once from the faulty leader, and once from its successor.
             recovery_ms += 2 * SNAPSHOT_MS;
         }
-        let faults = self.begin_permanent_faults(&quorum);
+        // Two voters that cannot reach each other, and a third that needs a snapshot, is the hardest case.
+        let partial_chance = if recovery_ms > RECOVERY_MS { 0.6 } else { 0.25 };
+        let faults = self.begin_permanent_faults(&quorum, partial_chance);
         let is_idle = self.net.random(|rng| rng.random_bool(0.3));
         let (clients, end) = (clients.clone(), self.net.now() + recovery_ms);
         if !is_idle {
@@ -252,12 +254,12 @@ impl World {
         Some(())
     }
 
-    /// Returns the faults that concern all links of a node. In some runs, one voter has its fault on one link only.
-    fn begin_permanent_faults(&mut self, quorum: &[usize]) -> BTreeMap<usize, Fault> {
+    /// Returns the faults that concern all links of a node. With `partial_chance`, one has its fault on one link only.
+    fn begin_permanent_faults(&mut self, quorum: &[usize], partial_chance: f64) -> BTreeMap<usize, Fault> {
         let count = self.nodes.len();
         let mut faults = BTreeMap::new();
         // With several such voters, each node may miss another one, and no leader could serve all.
-        let mut may_be_partial = self.net.random(|rng| rng.random_bool(0.25));
+        let mut may_be_partial = self.net.random(|rng| rng.random_bool(partial_chance));
         for node in (1..=count).filter(|node| !quorum.contains(node)) {
             let fault = self.net.random(Fault::any);
             let is_of_links = matches!(fault, Fault::Deaf | Fault::Mute | Fault::Isolated | Fault::Links(_));

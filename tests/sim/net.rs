@@ -39,11 +39,33 @@ pub type Request = Box<dyn FnOnce(Arc<Services>) -> BoxFuture<'static, Result<An
 
 /// A message on its way.
 pub enum Packet {
-    Peer { call: u64, rpc: Rpc, envelope: Envelope },
-    Snapshot { call: u64, parts: Vec<SnapshotPart> },
-    Client { call: u64, request: Request },
-    Answer { call: u64, answer: Answered },
-    Event { stream: u64, event: Option<Result<Event, Error>> },
+    Peer {
+        call: u64,
+        rpc: Rpc,
+        envelope: Envelope,
+    },
+    /// `later` has the parts of a slow transfer that follow, as they arrive in packets of their own.
+    Snapshot {
+        call: u64,
+        parts: Vec<SnapshotPart>,
+        later: mpsc::UnboundedReceiver<SnapshotPart>,
+    },
+    SnapshotParts {
+        parts: Vec<SnapshotPart>,
+        transfer: mpsc::UnboundedSender<SnapshotPart>,
+    },
+    Client {
+        call: u64,
+        request: Request,
+    },
+    Answer {
+        call: u64,
+        answer: Answered,
+    },
+    Event {
+        stream: u64,
+        event: Option<Result<Event, Error>>,
+    },
     Frame(Frame),
 }
 
@@ -247,7 +269,7 @@ impl Net {
         self.inner.lock().queue.keys().next().map(|(at, _)| *at)
     }
 
-    fn send(&self, from: usize, to: usize, packet: Packet) {
+    pub fn send(&self, from: usize, to: usize, packet: Packet) {
         let mut inner = self.inner.lock();
         let at = inner.arrival(from, to);
         inner.enqueue(at, Delivery { from, to, packet });
@@ -449,7 +471,7 @@ impl Inner {
                 frame.is_broken.store(true, Ordering::Relaxed);
                 (frame.caller, frame.call)
             }
-            Packet::Client { .. } | Packet::Event { .. } => return,
+            Packet::Client { .. } | Packet::Event { .. } | Packet::SnapshotParts { .. } => return,
         };
         let packet = Packet::Answer { call, answer: Answered::Broken { sent: true } };
         self.enqueue(self.now + KEEPALIVE_MS, Delivery { from: caller, to: caller, packet });
@@ -472,6 +494,7 @@ fn describe(packet: &Packet) -> String {
             format!("{rpc:?} kind {} {}", envelope.kind, short_hash(&envelope.payload))
         }
         Packet::Snapshot { parts, .. } => format!("a snapshot in {} parts", parts.len()),
+        Packet::SnapshotParts { parts, .. } => format!("{} more parts of a snapshot", parts.len()),
         Packet::Client { call, .. } => format!("request {call}"),
         Packet::Answer { call, answer } => match answer {
             Answered::Peer(Ok(reply)) => format!("reply to {call} {}", short_hash(&reply.payload)),
@@ -577,8 +600,7 @@ impl Transport for Wire {
         let address = address.to_owned();
         async move {
             let parts: Vec<SnapshotPart> = parts.collect().await;
-            links::carry_snapshot(&self.net, self.me, to).await;
-            let answered = self.net.call(self.me, to, |call| Packet::Snapshot { call, parts });
+            let answered = links::carry_snapshot(&self.net, self.me, to, parts).await;
             Self::reply(address, answered).await
         }
         .boxed()

@@ -28,6 +28,7 @@ use rand::RngExt;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Status};
 
 use crate::disk::Disk;
@@ -382,7 +383,7 @@ impl Node {
         let call = match packet {
             Packet::Peer { call, .. } | Packet::Snapshot { call, .. } | Packet::Client { call, .. } => call,
             Packet::Frame(frame) => frame.call,
-            Packet::Answer { .. } | Packet::Event { .. } => return,
+            Packet::Answer { .. } | Packet::Event { .. } | Packet::SnapshotParts { .. } => return,
         };
         let to = self.net.caller(call);
         self.net.answer(self.id, to, call, Answered::Broken { sent: false });
@@ -430,12 +431,14 @@ impl Node {
                     }
                 });
             }
-            Packet::Snapshot { call, parts } => {
+            Packet::SnapshotParts { parts, transfer } => parts.into_iter().for_each(|part| _ = transfer.send(part)),
+            Packet::Snapshot { call, parts, later } => {
                 let peers = running.peers.clone();
                 let to = net.caller(call);
                 tokio::spawn(async move {
                     // The parts arrive over some time, so a crash may leave half of a snapshot.
-                    let slowly = tokio_stream::iter(parts).then(|part| async {
+                    let parts = tokio_stream::iter(parts).chain(UnboundedReceiverStream::new(later));
+                    let slowly = parts.then(|part| async {
                         tokio::time::sleep(Duration::from_millis(3)).await;
                         Ok(part)
                     });

@@ -161,7 +161,11 @@ impl World {
                 match packet {
                     Packet::Answer { call, answer } => self.net.answered(call, answer),
                     Packet::Event { stream, event } => self.net.streamed(stream, event),
-                    Packet::Peer { .. } | Packet::Snapshot { .. } | Packet::Client { .. } | Packet::Frame(_) => {}
+                    Packet::Peer { .. }
+                    | Packet::Snapshot { .. }
+                    | Packet::SnapshotParts { .. }
+                    | Packet::Client { .. }
+                    | Packet::Frame(_) => {}
                 }
             }
             tokio::time::sleep_until(self.begun + Duration::from_millis(self.net.now())).await;

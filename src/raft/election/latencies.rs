@@ -217,6 +217,11 @@ impl Latencies {
         first.map(|(id, _)| id)
     }
 
+    /// Whether the link from a possible leader to another voter has failed, or has become slow.
+    pub(crate) fn candidate_misses(&self, candidate: NodeId, voter: NodeId) -> bool {
+        self.link(candidate, voter).is_degraded(Subject::Candidate)
+    }
+
     pub(crate) fn has_slow_disk(&self, voter: NodeId) -> bool {
         self.reports.get(&voter).is_some_and(|report| report.has_slow_disk)
     }

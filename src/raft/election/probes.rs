@@ -130,6 +130,13 @@ impl Probes {
         Latencies { voters, reports: recent.chain([own]).collect() }
     }
 
+    /// The voters whose recent reports show that they lack entries which this node has purged.
+    pub(crate) fn voters_that_need_snapshot(&self) -> Vec<NodeId> {
+        let purged = metrics_of(&self.raft).purged.map_or(0, |purged| purged.index);
+        let reports = self.latencies().reports.into_iter();
+        reports.filter(|(_, report)| report.last_log_index < purged).map(|(id, _)| id).collect()
+    }
+
     /// Probes the other voters while this node is a voter, for as long as the replica lives.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut leader = self.leader.clone();

@@ -19,7 +19,6 @@ use super::Elections;
 use super::probes::PROBE_INTERVAL;
 use crate::handover::{HandoverReason, RecentHandovers};
 use crate::openraft_types::Vote;
-use crate::state_machine::metrics_of;
 
 /// For how many timeouts of a probe the reason for a takeover must hold.
 const PATIENCE: u32 = 2;
@@ -38,7 +37,7 @@ impl Elections {
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let now = monotonic();
-            let needs_snapshot = self.has_voter_that_needs_snapshot();
+            let needs_snapshot = !self.probes.voters_that_need_snapshot().is_empty();
             let Some((leader, vote)) = self.leader_to_challenge() else {
                 found = None;
                 continue;
@@ -62,11 +61,6 @@ impl Elections {
                 return;
             }
         }
-    }
-
-    fn has_voter_that_needs_snapshot(&self) -> bool {
-        let purged = metrics_of(&self.raft).purged.map_or(0, |purged| purged.index);
-        self.probes.latencies().reports.values().any(|report| report.last_log_index < purged)
     }
 
     fn leader_to_challenge(&self) -> Option<(NodeId, Vote)> {

@@ -5,7 +5,7 @@
 //! Leadership must not move back and forth when a fault comes and goes. So a leader waits before it hands over, twice as long
 //! after each recent handover.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -90,6 +90,7 @@ impl PlacementTask {
         let (mut homeward, mut away) = (RecentHandovers::default(), RecentHandovers::default());
         let mut planned = None;
         let mut appended = VecDeque::new();
+        let mut lagging = BTreeMap::new();
         loop {
             if !leader.leads_others() {
                 planned = None;
@@ -98,7 +99,9 @@ impl PlacementTask {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
             let now = monotonic();
-            let Some(plan) = self.plan(self.subject(&mut appended, now)) else {
+            lagging.extend(self.probes.voters_that_need_snapshot().into_iter().map(|voter| (voter, now)));
+            lagging.retain(|_, at| now.saturating_duration_since(*at) < self.probes.window() * 2);
+            let Some(plan) = self.plan(self.subject(&mut appended, now), &lagging) else {
                 planned = None;
                 continue;
             };
@@ -125,7 +128,8 @@ impl PlacementTask {
         if recent > BUSY_BYTES_PER_SECOND * window.as_secs() { Subject::BusyLeader } else { Subject::Leader }
     }
 
-    fn plan(&self, subject: Subject) -> Option<Plan> {
+    /// `lagging` has the voters that recently needed a snapshot, each with the time when that was last seen.
+    fn plan(&self, subject: Subject, lagging: &BTreeMap<NodeId, Instant>) -> Option<Plan> {
         let (membership, settings) = (self.members.membership(), self.members.tables.settings());
         let latencies = if self.hands_over_when_slow { self.probes.latencies() } else { Latencies::default() };
         let me = membership.me;
@@ -135,7 +139,9 @@ impl PlacementTask {
             if Mutant::HomeIgnoresLatency.is_on() {
                 return true;
             }
-            !latencies.has_slow_disk(id)
+            // This node's snapshot slows its own link to a lagging voter, so a home voter's failed link would seem no worse.
+            !lagging.keys().any(|voter| latencies.candidate_misses(id, *voter))
+                && !latencies.has_slow_disk(id)
                 && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
         };
         if !membership.leads {

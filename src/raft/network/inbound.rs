@@ -353,6 +353,17 @@ async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequ
     Ok(request)
 }
 
+/// Makes a pre-vote lose while the leader's snapshot arrives; every voter refuses a candidate with an empty log.
+///
+/// A leader that needs this node for its quorum falls silent now and then, if the transfer delays its heartbeats. Another voter
+/// would be elected and start its own transfer, and so on for ever. A `takeover` has no pre-vote, and so stays possible.
+fn screen_during_snapshot(replica: &Replica, request: &mut VoteRequest<TypeConfig>) {
+    let sender = replica.snapshots.directory.sender_heard_within(replica.elections.probes.timeout() * 2);
+    if replica.leader.followed().is_some_and(|(leader, ..)| sender == Some(leader)) {
+        request.last_log_id = None;
+    }
+}
+
 /// Refuses a node whose binary does not support the cluster's level, as far as this node has applied.
 fn check_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String> {
     let level = replica.settings().level;
@@ -408,7 +419,8 @@ impl PeerService for PeerServer {
                 Ok(Response::new(reply(replica, &VoteResponse::from(raft.vote(vote).await.map_err(stopped)?))))
             }
             MessageKind::PreVote => {
-                let vote = vote_request(replica, &envelope).await?;
+                let mut vote = vote_request(replica, &envelope).await?;
+                screen_during_snapshot(replica, &mut vote);
                 Ok(Response::new(reply(replica, &VoteResponse::from(raft.pre_vote(vote).await.map_err(stopped)?))))
             }
             MessageKind::TransferLeader => {

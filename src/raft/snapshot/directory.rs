@@ -9,11 +9,12 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use openraft::storage::Snapshot as RaftSnapshot;
 use parking_lot::Mutex;
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::{log_debug, log_warn};
 use quorate_state_machine::apply::AppliedState;
@@ -184,6 +185,11 @@ impl SnapshotDirectory {
     /// The received part of the snapshot that is arriving now.
     pub(crate) fn arrival(&self) -> Option<SnapshotProgress> {
         self.incoming.arrival()
+    }
+
+    /// The node whose snapshot is arriving now, if data has come within `duration`.
+    pub(crate) fn sender_heard_within(&self, duration: Duration) -> Option<NodeId> {
+        self.incoming.sender_heard_within(duration)
     }
 
     /// Makes a received snapshot the current one.

@@ -10,10 +10,12 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_core::mutant::Mutant;
+use quorate_runtime::clock::monotonic;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;
@@ -34,8 +36,8 @@ pub(super) struct IncomingDirectory {
     directory: PathBuf,
     /// The transfer that may write: the last one that began.
     turn: Arc<AtomicU64>,
-    /// The current transfer.
-    arrival: Arc<Mutex<Option<SnapshotProgress>>>,
+    /// The current transfer, and when its last data arrived.
+    arrival: Arc<Mutex<Option<(SnapshotProgress, Instant)>>>,
     /// Whether the last snapshot was refused. The cause may be a file that this node contributed from its own.
     was_refused: Arc<AtomicBool>,
     damage: Arc<DamageStatus>,
@@ -47,7 +49,12 @@ impl IncomingDirectory {
     }
 
     pub(super) fn arrival(&self) -> Option<SnapshotProgress> {
-        *self.arrival.lock()
+        self.arrival.lock().map(|(progress, _)| progress)
+    }
+
+    pub(super) fn sender_heard_within(&self, duration: Duration) -> Option<NodeId> {
+        let (progress, at) = (*self.arrival.lock())?;
+        (monotonic().saturating_duration_since(at) < duration).then_some(progress.from)
     }
 
     fn whole(&self, file: &FileEntry) -> PathBuf {
@@ -132,13 +139,13 @@ impl IncomingDirectory {
 
 /// Publishes the progress of a transfer, until it ends.
 struct ProgressPublisher {
-    arrival: Arc<Mutex<Option<SnapshotProgress>>>,
+    arrival: Arc<Mutex<Option<(SnapshotProgress, Instant)>>>,
     now: SnapshotProgress,
 }
 
 impl ProgressPublisher {
     fn publish_progress(&self) {
-        *self.arrival.lock() = Some(self.now);
+        *self.arrival.lock() = Some((self.now, monotonic()));
     }
 }
 
@@ -283,8 +290,11 @@ mod tests {
         assert!(error.contains("replaced by another one"), "{error}");
         overtaken.write(b"ond").unwrap();
         assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: NodeId(3), bytes: 11, total: 17 }));
+        assert_eq!(incoming.sender_heard_within(Duration::MAX), Some(NodeId(3)));
+        assert_eq!(incoming.sender_heard_within(Duration::ZERO), None);
         drop(overtaken);
         assert_eq!(incoming.arrival(), None);
+        assert_eq!(incoming.sender_heard_within(Duration::MAX), None);
 
         let later = vec![entry("b", b"second"), entry("d", b"new")];
         let have = incoming.have(&later, None).unwrap();
