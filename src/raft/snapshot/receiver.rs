@@ -118,8 +118,8 @@ impl IncomingDirectory {
         have.resize(files.len(), 0);
         fs::create_dir_all(&self.directory)?;
         let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
-        let bytes = have.iter().sum();
-        let total = files.iter().map(|file| file.bytes).sum();
+        let bytes = have.iter().copied().fold(0, u64::saturating_add);
+        let total = files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);
         let publisher = ProgressPublisher {
             arrival: Arc::clone(&self.arrival),
             now: SnapshotProgress { from: NodeId::NONE, bytes, total },
@@ -180,7 +180,7 @@ impl SnapshotReceiver {
         if self.incoming.turn.load(Ordering::Acquire) != self.turn {
             return Err(io::Error::other("this transfer of a snapshot was replaced by another one"));
         }
-        self.publisher.now.bytes += chunk.len() as u64;
+        self.publisher.now.bytes = self.publisher.now.bytes.saturating_add(chunk.len() as u64);
         self.publisher.publish_progress();
         while !chunk.is_empty() {
             if self.open.is_none() {
