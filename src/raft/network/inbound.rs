@@ -353,13 +353,16 @@ async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequ
     Ok(request)
 }
 
-/// Makes a pre-vote lose while the leader's snapshot arrives; every voter refuses a candidate with an empty log.
+/// Makes a pre-vote lose at both ends of a snapshot from the leader to a voter; every voter refuses a candidate with an empty log.
 ///
-/// A leader that needs this node for its quorum falls silent now and then, if the transfer delays its heartbeats. Another voter
+/// A leader that needs the receiver for its quorum falls silent now and then, if the transfer delays its heartbeats. Another voter
 /// would be elected and start its own transfer, and so on for ever. A `takeover` has no pre-vote, and so stays possible.
 fn screen_during_snapshot(replica: &Replica, request: &mut VoteRequest<TypeConfig>) {
     let sender = replica.snapshots.directory.sender_heard_within(replica.elections.probes.timeout() * 2);
-    if replica.leader.followed().is_some_and(|(leader, ..)| sender == Some(leader)) {
+    let receives = replica.leader.followed().is_some_and(|(leader, ..)| sender == Some(leader));
+    let mut voters = replica.leader.voters().into_iter().flatten();
+    let sends = replica.leader.leads() && voters.any(|voter| replica.peers.snapshot_streams.has(voter));
+    if receives || sends {
         request.last_log_id = None;
     }
 }

@@ -27,6 +27,7 @@ use super::routes::Routes;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::disk::MemberDisks;
 use crate::fencing::Standing;
+use crate::log_retention::SnapshotTransfers;
 use crate::peer_clocks::PeerClocks;
 
 /// Largest message between nodes: a record and its envelope.
@@ -81,6 +82,8 @@ pub(crate) struct Peers {
     measured: Mutex<BTreeMap<NodeId, PeerMeasurements>>,
     /// Whether another node has reported that this one was removed. That never changes back.
     removed: watch::Sender<bool>,
+    /// The snapshots that this node is sending itself, to receivers that have answered.
+    pub(super) snapshot_streams: Arc<SnapshotTransfers>,
 }
 
 impl Peers {
@@ -104,6 +107,7 @@ impl Peers {
             routes: Routes::default(),
             measured: Mutex::default(),
             removed: watch::Sender::new(false),
+            snapshot_streams: Arc::default(),
         }
     }
 

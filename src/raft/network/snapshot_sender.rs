@@ -66,6 +66,7 @@ pub(crate) async fn send_snapshot(
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
     log_info!(target_node = to.0, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
+    let _stream = peers.snapshot_streams.begin(to, snapshot.meta.last_log_id.map_or(0, |id| id.index));
     let header = peers.envelope(to, kind, header);
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
