@@ -16,7 +16,7 @@ use quorate_jepsen::cluster::{Capabilities, Regions, sweep, system};
 use quorate_jepsen::history::FaultKind;
 use quorate_jepsen::nemesis::{least, least_faults, schedule, spaced};
 use quorate_jepsen::report;
-use quorate_jepsen::runner::{Options, RunError, SourceKind, run};
+use quorate_jepsen::runner::{CEILING_MS, Options, RunError, SourceKind, run};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -278,6 +278,7 @@ async fn start(arguments: Run) -> ExitCode {
         regions,
         idle: Duration::from_secs(arguments.idle),
         snapshot_after: 1_000,
+        ceiling_ms: CEILING_MS,
         thresholds: expected,
         command: std::env::args().collect::<Vec<_>>().join(" "),
         versions: vec![

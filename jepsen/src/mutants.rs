@@ -173,7 +173,7 @@ impl Hunt {
             Some(mutant) => mutant.name.to_owned(),
             None => {
                 let faults: Vec<&str> = plan.faults.iter().map(|kind| kind.name()).collect();
-                let beside = format!("{}-{}", plan.edges, plan.connectors);
+                let beside = format!("{}-{}-{}", plan.edges, plan.connectors, plan.ceiling_ms);
                 ["control", &faults.join("-"), &plan.snapshot_after.to_string(), &beside].join("-")
             }
         };
@@ -219,6 +219,7 @@ impl Hunt {
             },
             idle: Duration::ZERO,
             snapshot_after: plan.snapshot_after,
+            ceiling_ms: plan.ceiling_ms,
             thresholds,
             command: self.table.command.clone(),
             versions: vec![("commit".to_owned(), self.table.commit.clone())],

@@ -41,7 +41,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(15);
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
 /// How many watchers there are. The last of them watches the other store.
 const WATCHERS: u64 = 4;
-const CEILING_MS: u64 = 3_000;
+/// The usual `reads.max_staleness_ms` of a run.
+pub const CEILING_MS: u64 = 3_000;
 /// How long an expired relationship is kept: short enough that a run sees removals, and long enough that some are
 /// renewed before.
 const EXPIRED_GRACE_MS: u64 = 1_500;
@@ -104,6 +105,8 @@ pub struct Options {
     pub idle: Duration,
     /// Log entries between snapshots.
     pub snapshot_after: u64,
+    /// The nodes' `reads.max_staleness_ms`.
+    pub ceiling_ms: u64,
     /// What must be seen.
     pub thresholds: Thresholds,
     /// The command line.
@@ -161,7 +164,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         connectors: options.connectors,
         folder: options.folder.clone(),
         snapshot_after: options.snapshot_after,
-        ceiling_ms: CEILING_MS,
+        ceiling_ms: options.ceiling_ms,
         expired_grace_ms: EXPIRED_GRACE_MS,
         regions: options.regions.clone(),
         mutant: options.mutant.clone(),
@@ -336,7 +339,7 @@ fn settings(options: &Options) -> Settings {
         learners: options.learners,
         seconds: options.seconds,
         overtime_seconds: 0,
-        ceiling_ms: CEILING_MS,
+        ceiling_ms: options.ceiling_ms,
         begun_ms: 0,
         clock_error_ms: 0,
         expired_grace_ms: EXPIRED_GRACE_MS,

@@ -3,6 +3,7 @@
 
 use quorate_jepsen::check::Property;
 use quorate_jepsen::history::FaultKind;
+use quorate_jepsen::runner::CEILING_MS;
 
 /// Log entries between snapshots, unless a plan says otherwise.
 const SNAPSHOT_AFTER: u64 = 1_000;
@@ -13,6 +14,8 @@ pub(super) struct Plan {
     pub(super) faults: &'static [FaultKind],
     pub(super) seconds: u64,
     pub(super) snapshot_after: u64,
+    /// The nodes' `reads.max_staleness_ms`.
+    pub(super) ceiling_ms: u64,
     /// How many edges and connectors there are.
     pub(super) edges: usize,
     pub(super) connectors: usize,
@@ -32,8 +35,15 @@ pub(super) struct Mutant {
     pub(super) is_quick: bool,
 }
 
-const CALM: Plan =
-    Plan { faults: &[], seconds: 20, snapshot_after: SNAPSHOT_AFTER, edges: 0, connectors: 0, has_local_reads: false };
+const CALM: Plan = Plan {
+    faults: &[],
+    seconds: 20,
+    snapshot_after: SNAPSHOT_AFTER,
+    ceiling_ms: CEILING_MS,
+    edges: 0,
+    connectors: 0,
+    has_local_reads: false,
+};
 /// For bugs that need two events at the same moment, or a rare sequence.
 const CALM_FOR_LONG: Plan = Plan { seconds: 60, ..CALM };
 const LAGGING: Plan = Plan { faults: &[FaultKind::Lagging], seconds: 20, ..CALM };
@@ -44,6 +54,8 @@ const LEFT_ALONE: Plan = Plan { faults: &[FaultKind::LeaderAlone, FaultKind::Pau
 const SNAPSHOTS: Plan = Plan { faults: &[FaultKind::Install], seconds: 30, snapshot_after: 40, ..CALM };
 /// An edge hears of nothing, or missed something, and still gets queries.
 const EDGES_CUT: Plan = Plan { faults: &[FaultKind::EdgeCut, FaultKind::EdgePause], seconds: 40, edges: 2, ..CALM };
+/// The usual maximum staleness ends with an edge's lease, and would hide that the edge ignores the lease.
+const EDGES_CUT_AND_STALE: Plan = Plan { ceiling_ms: 30_000, ..EDGES_CUT };
 const EDGES_RESTARTED: Plan = Plan { faults: &[FaultKind::EdgeKill], seconds: 60, edges: 2, ..CALM };
 /// A leader dies while an edge hears no node.
 const EDGES_AND_LEADERS: Plan = Plan { faults: &[FaultKind::EdgeCut, FaultKind::Kill], seconds: 90, edges: 3, ..CALM };
@@ -223,7 +235,7 @@ pub(super) const MUTANTS: [Mutant; 46] = [
         id: "M20",
         name: "lease-without-end",
         bug: "an edge answers when its lease is over",
-        plan: EDGES_CUT,
+        plan: EDGES_CUT_AND_STALE,
         meant: &[Property::Enforced],
         is_quick: true,
     },
