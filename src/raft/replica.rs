@@ -222,7 +222,7 @@ impl Replica {
                 lineage: options.membership.lineage, clock: Arc::clone(&clock) as _
             }),
             snapshots: Arc::new(assemble!(Snapshots {
-                raft, peers, tables, directory, kept_log, stopping; checkpoints: state, delegations: ActiveDelegations::default()
+                raft, peers, tables, directory, kept_log, disk, stopping; checkpoints: state, delegations: ActiveDelegations::default()
             })),
             clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
             time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),

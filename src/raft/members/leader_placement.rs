@@ -134,7 +134,8 @@ impl PlacementTask {
         let latencies = if self.hands_over_when_slow { self.probes.latencies() } else { Latencies::default() };
         let me = membership.me;
         let is_home = |id| settings.is_home(id);
-        let can_lead = |id| safety_rules::ready(&membership, id).is_ok();
+        let needs_snapshot = self.probes.voters_that_need_snapshot();
+        let can_lead = |id| safety_rules::ready(&membership, id).is_ok() && !needs_snapshot.contains(&id);
         let would_stay = |id| {
             if Mutant::HomeIgnoresLatency.is_on() {
                 return true;

@@ -29,7 +29,7 @@ use super::append_limits::{AppendSizeLimits, NearNodes};
 use super::append_pipeline::{AppendOutcome, Target, decode_reply};
 use super::envelope::MessageKind;
 use super::peers::Peers;
-use super::snapshot_delegation::{Delegation, delegate};
+use super::snapshot_delegation::{Delegation, DelegationError, delegate};
 use super::snapshot_sender::send_snapshot;
 use super::transport::{CallError, Rpc};
 use crate::formats::{self, TransferRefusal, TransferRequest};
@@ -236,13 +236,13 @@ impl RaftPeerClient {
         let delegation = Delegation { to, vote, covering: last.map_or(0, |id| id.index) };
         let _kept_log = self.transfers.begin(to, delegation.covering);
         let sending = async move {
-            // If nearby members fail to reach the node this often, they may not be able to reach it at all.
             let is_asked = interruptions.load(Ordering::Relaxed) < INTERRUPTIONS;
-            let delegated = if is_asked { delegate(&peers, &delegation).await } else { Ok(None) };
+            let delegated = if is_asked { delegate(&peers, &address, &delegation).await } else { Ok(None) };
             match delegated {
                 Ok(Some(reply)) => Ok(reply),
                 Ok(None) => send_snapshot(&peers, to, &address, vote, &snapshot).await,
-                Err(reason) => {
+                Err(DelegationError::Unable(reason)) => Err(CallError::NotSent { address, reason }),
+                Err(DelegationError::Interrupted(reason)) => {
                     interruptions.fetch_add(1, Ordering::Relaxed);
                     Err(CallError::Lost { address, reason })
                 }

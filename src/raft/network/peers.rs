@@ -362,7 +362,7 @@ impl Peers {
         self.transport.interrupted(address).await;
     }
 
-    async fn status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
+    pub(super) async fn status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
         self.ask(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await
     }
 

@@ -4,9 +4,9 @@
 //! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
 //! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
 //! leader's name, and the receiver verifies it like any other. No guarantee of Raft depends on the sender: what a
-//! member has applied was committed. If no nearby member can send one, the leader does. An interrupted transfer is
-//! resumed by the same member: each member has files of its own, so the received part of one snapshot is useless for
-//! another.
+//! member has applied was committed. A member whose disk or link to the receiver is slow declines, since a quorum may wait
+//! for the receiver. If no nearby member can send a snapshot, the leader does. An interrupted transfer is resumed by the same
+//! member: each member has files of its own, so the received part of one snapshot is useless for another.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,16 +58,28 @@ pub(crate) enum DelegationError {
 }
 
 /// Asks a member near the receiver to send it a snapshot. Returns the receiver's answer; `None` if no nearby member can
-/// send a snapshot, and an error if a transfer began and was interrupted.
-pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<Option<Vec<u8>>, String> {
-    for node_id in near(peers, delegation.to) {
+/// send a snapshot, and an error if the receiver is down, or if a transfer began and was interrupted.
+pub(super) async fn delegate(
+    peers: &Peers,
+    receiver_address: &str,
+    delegation: &Delegation,
+) -> Result<Option<Vec<u8>>, DelegationError> {
+    let near = near(peers, delegation.to);
+    if !near.is_empty() {
+        // All members would decline while the receiver is down, and this node would be sending when the receiver returns.
+        let status = peers.status(receiver_address, delegation.to, PROGRESS_TIMEOUT).await;
+        status.map_err(|error| DelegationError::Unable(error.to_string()))?;
+    }
+    for node_id in near {
         let Some(address) = peers.address(node_id) else { continue };
         log_info!(target_node = delegation.to.0, delegate = node_id.0, "a nearby member will send a snapshot");
         match ask(peers, node_id, &address, delegation).await {
             Ok(reply) => return Ok(Some(reply)),
-            Err(DelegationError::Interrupted(why)) => return Err(format!("node {node_id} was interrupted: {why}")),
+            Err(DelegationError::Interrupted(why)) => {
+                return Err(DelegationError::Interrupted(format!("node {node_id} was interrupted: {why}")));
+            }
             Err(DelegationError::Unable(why)) => {
-                log_info!(target_node = delegation.to.0, delegate = node_id.0, %why, "it does not");
+                log_info!(target_node = delegation.to.0, delegate = node_id.0, %why, "the nearby member sends no snapshot");
             }
         }
     }
@@ -127,6 +139,22 @@ async fn ask(
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for this node to apply the entry that a snapshot must include.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+/// A member with a longer round trip to the receiver is not near, or has a faulty link.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
+/// The round trips that a member tries: the first ones may have to connect.
+const ROUND_TRIPS: usize = 5;
+
+/// Whether the receiver answers this node as quickly as a nearby node should.
+async fn reaches_quickly(peers: &Peers, address: &str, receiver: NodeId) -> bool {
+    let mut attempts = tokio::time::interval(MAX_ROUND_TRIP);
+    for _ in 0..ROUND_TRIPS {
+        attempts.tick().await;
+        if peers.status(address, receiver, MAX_ROUND_TRIP).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
 
 impl Snapshots {
     /// Sends a snapshot as the leader asks, unless that is already in progress. Returns the result so far.
@@ -162,6 +190,12 @@ impl Snapshots {
         }
         let address = self.peers.others().remove(&wanted.to);
         let address = address.ok_or_else(|| unable("this node does not know this member".to_owned()))?;
+        if !self.disk.is_prompt(monotonic()) {
+            return Err(unable("this node's disk is slow".to_owned()));
+        }
+        if !reaches_quickly(&self.peers, &address, wanted.to).await {
+            return Err(unable(format!("the receiver does not answer this node within {MAX_ROUND_TRIP:?}")));
+        }
         let mut applied = self.tables.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision.index() >= wanted.covering);
         if !matches!(tokio::time::timeout(APPLIED_WITHIN, reached).await, Ok(Ok(_))) {
@@ -233,7 +267,7 @@ mod tests {
     use parking_lot::Mutex;
     use quorate_core::model::{Lineage, Locality, LocalityName, NodeIdentity};
     use quorate_state_machine::SupportedLevels;
-    use quorate_wire::quorate::peer::Reply;
+    use quorate_wire::quorate::peer::{Envelope, Reply};
 
     use super::super::announcement::Announcement;
     use super::super::transport::CallError;
@@ -252,7 +286,7 @@ mod tests {
     async fn a_member_of_the_receivers_region_is_asked_until_it_is_done() {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&asked);
-        let transport = Answers(move |_, address: String, envelope: quorate_wire::quorate::peer::Envelope| {
+        let transport = Answers(move |_, address: String, envelope: Envelope| {
             // Each says with its reply where it is.
             let announcement = Some(announced("south").to_message());
             let ended = match envelope.to {
@@ -279,14 +313,56 @@ mod tests {
             peers.record_answer(NodeId(node_id), monotonic(), announced(region));
         }
         let delegation = |to| Delegation { to: NodeId(to), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
-        delegate(&peers, &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
-        assert_eq!(delegate(&peers, &delegation(5)).await, Ok(Some(b"installed".to_vec())));
-        assert_eq!(*asked.lock(), [3, 4, 4, 3, 4, 4, 4]);
+        delegate(&peers, "", &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
+        assert_eq!(delegate(&peers, "", &delegation(5)).await, Ok(Some(b"installed".to_vec())));
+        assert_eq!(*asked.lock(), [5, 3, 4, 4, 5, 3, 4, 4, 4]);
         asked.lock().clear();
         for to in [2, 6] {
-            assert_eq!(delegate(&peers, &delegation(to)).await, Ok(None), "it is in the leader's region, or in none");
+            assert_eq!(
+                delegate(&peers, "", &delegation(to)).await,
+                Ok(None),
+                "it is in the leader's region, or in none"
+            );
         }
         assert!(asked.lock().is_empty());
+    }
+
+    /// Node 1 in the north. Its calls take `round_trip`, and the first `failures` of them fail. Also returns who was called.
+    fn peers_with_link(round_trip: Duration, failures: usize) -> (Peers, Arc<Mutex<Vec<u64>>>) {
+        let called = Arc::new(Mutex::new(Vec::new()));
+        let noted = Arc::clone(&called);
+        let transport = Answers(move |_, address: String, envelope: Envelope| {
+            noted.lock().push(envelope.to);
+            let refused = CallError::NobodyListens { address, reason: String::new() };
+            let reply = if noted.lock().len() > failures { Ok(Reply::default()) } else { Err(refused) };
+            tokio::time::sleep(round_trip).map(|()| reply).boxed()
+        });
+        let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) };
+        (Peers::new(me, announced("north"), Arc::new(transport)), called)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_with_a_slow_or_failed_link_to_the_receiver_declines() {
+        for (round_trip_ms, failures, expected) in [(1, 0, true), (300, 4, true), (500, 0, false), (1, 5, false)] {
+            let (peers, _) = peers_with_link(Duration::from_millis(round_trip_ms), failures);
+            assert_eq!(
+                reaches_quickly(&peers, "", NodeId(2)).await,
+                expected,
+                "{round_trip_ms} ms, {failures} failures"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_sends_while_the_receiver_is_down() {
+        let (peers, called) = peers_with_link(Duration::ZERO, usize::MAX);
+        peers.learn((1..=3).map(|node_id| (NodeId(node_id), format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
+        for node_id in [2, 3] {
+            peers.record_answer(NodeId(node_id), monotonic(), announced("south"));
+        }
+        let delegation = Delegation { to: NodeId(3), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
+        assert!(matches!(delegate(&peers, "", &delegation).await, Err(DelegationError::Unable(_))));
+        assert_eq!(*called.lock(), [3]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub use receiver::SnapshotProgress;
 use quorate_storage::store::CheckpointStore;
 use tokio_util::sync::CancellationToken;
 
+use crate::disk_health::DiskHealth;
 use crate::log_retention::LogRetention;
 use crate::network::{ActiveDelegations, Peers};
 use crate::state_machine::{AppliedTables, Raft};
@@ -29,6 +30,7 @@ pub struct Snapshots {
     pub(crate) directory: Arc<SnapshotDirectory>,
     pub(crate) checkpoints: Arc<dyn CheckpointStore>,
     pub(crate) kept_log: Arc<LogRetention>,
+    pub(crate) disk: Arc<DiskHealth>,
     pub(crate) delegations: ActiveDelegations,
     pub(crate) stopping: CancellationToken,
 }
