@@ -35,6 +35,15 @@ impl LinkFault {
         Self::Narrow { rate, queue_ms, idle_at: 0 }
     }
 
+    /// How much of its usual throughput the link has left for a snapshot.
+    fn throughput_percent(&self) -> u64 {
+        match self {
+            Self::Delay(..) => 100,
+            Self::Flapping { up, down } => 100 * up / (up + down),
+            Self::Loss(_) | Self::Narrow { .. } => 10,
+        }
+    }
+
     /// By how many milliseconds a message of this size is late, if it is sent `now`.
     pub fn delay(&mut self, now: u64, bytes: u64, rng: &mut StdRng) -> u64 {
         match self {
@@ -85,9 +94,15 @@ pub async fn carry_snapshot(
         }
     });
     let send = |parts| net.send(from, to, Packet::SnapshotParts { parts, transfer: transfer.clone() });
-    for _ in 0..takes / CHUNK_INTERVAL_MS {
+    let mut left = takes;
+    while left > 0 {
         send(vec![SnapshotPart { part: Some(Part::Chunk(Default::default())) }]);
         tokio::time::sleep(Duration::from_millis(CHUNK_INTERVAL_MS)).await;
+        let mut percent = 100;
+        net.conditions(|conditions| {
+            percent = conditions.links.get(&(from, to)).map_or(100, LinkFault::throughput_percent)
+        });
+        left = left.saturating_sub(CHUNK_INTERVAL_MS * percent / 100);
     }
     send(chunks);
     answered

@@ -16,7 +16,7 @@ use quorate_state_machine::codec;
 use super::latencies::{FAILED, Latencies, LinkLatency, PERIODS, VoterReport};
 use crate::disk_health::DiskHealth;
 use crate::leader::LeaderWatch;
-use crate::network::{CallError, MessageKind, Peers, Rpc};
+use crate::network::{CallError, MessageKind, Peers};
 use crate::state_machine::{Raft, metrics_of};
 
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -174,10 +174,7 @@ impl Probes {
     async fn keep_probing(&self, voter: NodeId, address: &str) {
         loop {
             let sent = monotonic();
-            let answer = self
-                .peers
-                .ask(Rpc::Status, address, voter, MessageKind::Status, codec::encode(&()), self.timeout)
-                .await;
+            let answer = self.peers.probe(address, voter, self.timeout).await;
             let now = monotonic();
             let report = answer.as_ref().ok().and_then(|reply| codec::decode::<VoterReport>(&reply.voter_report).ok());
             let interval = if answer.is_ok() && report.is_none() { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };

@@ -141,7 +141,8 @@ impl PlacementTask {
                 return true;
             }
             // This node's snapshot slows its own link to a lagging voter, so a home voter's failed link would seem no worse.
-            !lagging.keys().any(|voter| latencies.candidate_misses(id, *voter))
+            // The lagging voter's reports may be lost too, and only this node then sees that the home voter is often stopped.
+            !lagging.keys().any(|voter| latencies.candidate_misses(id, *voter) || latencies.candidate_misses(id, me))
                 && !latencies.has_slow_disk(id)
                 && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
         };
@@ -149,7 +150,8 @@ impl PlacementTask {
             return None;
         }
         if !is_home(me)
-            && let Some(to) = safety_rules::successor_at_home(&membership, |id| is_home(id) && would_stay(id))
+            && let Some(to) =
+                safety_rules::successor_at_home(&membership, |id| is_home(id) && can_lead(id) && would_stay(id))
         {
             let detail = format!("node {to} is in the home region");
             return Some(Plan { reason: HandoverReason::HomeRegion, to, detail });

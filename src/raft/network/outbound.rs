@@ -29,7 +29,7 @@ use super::append_limits::{AppendSizeLimits, NearNodes};
 use super::append_pipeline::{AppendOutcome, Target, decode_reply};
 use super::envelope::MessageKind;
 use super::peers::Peers;
-use super::snapshot_delegation::{Delegation, DelegationError, delegate};
+use super::snapshot_delegation::{Delegation, delegate};
 use super::snapshot_sender::send_snapshot;
 use super::transport::{CallError, Rpc};
 use crate::formats::{self, TransferRefusal, TransferRequest};
@@ -37,9 +37,6 @@ use crate::log_retention::{SnapshotTransfer, SnapshotTransfers};
 use crate::openraft_types::{LogId, Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
 use crate::tasks;
-
-/// The number of interruptions of a snapshot from a nearby member after which the leader sends one itself.
-const INTERRUPTIONS: u32 = 5;
 
 /// Makes connections for openraft.
 pub(crate) struct Network {
@@ -83,7 +80,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct RaftPeerClient {
     target: Target,
     transfers: Arc<SnapshotTransfers>,
-    /// How often a nearby member began to send a snapshot to the node and failed.
+    /// How often nearby members have failed to deliver the snapshot that the node needs now.
     interruptions: Arc<AtomicU32>,
     transfer: Option<RunningTransfer>,
 }
@@ -225,6 +222,7 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
             }
         }
         self.transfer = None;
+        self.interruptions.store(0, Ordering::Relaxed);
         Ok(SnapshotResponse::new(receivers_vote))
     }
 }
@@ -236,16 +234,9 @@ impl RaftPeerClient {
         let delegation = Delegation { to, vote, covering: last.map_or(0, |id| id.index) };
         let _kept_log = self.transfers.begin(to, delegation.covering);
         let sending = async move {
-            let is_asked = interruptions.load(Ordering::Relaxed) < INTERRUPTIONS;
-            let delegated = if is_asked { delegate(&peers, &address, &delegation).await } else { Ok(None) };
-            match delegated {
-                Ok(Some(reply)) => Ok(reply),
-                Ok(None) => send_snapshot(&peers, to, &address, vote, &snapshot).await,
-                Err(DelegationError::Unable(reason)) => Err(CallError::NotSent { address, reason }),
-                Err(DelegationError::Interrupted(reason)) => {
-                    interruptions.fetch_add(1, Ordering::Relaxed);
-                    Err(CallError::Lost { address, reason })
-                }
+            match delegate(&peers, &address, &delegation, &interruptions).await? {
+                Some(reply) => Ok(reply),
+                None => send_snapshot(&peers, to, &address, vote, &snapshot).await,
             }
         };
         let (reply, ended) = (sending.boxed().shared(), CancellationToken::new());

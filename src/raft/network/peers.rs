@@ -12,7 +12,7 @@ use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{part_of_trace, traceparent};
 use quorate_runtime::{log_error, log_info, log_warn};
 use quorate_state_machine::FeatureLevel;
-use quorate_state_machine::codec::RECORD_BYTES;
+use quorate_state_machine::codec::{self, RECORD_BYTES};
 use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
@@ -362,7 +362,12 @@ impl Peers {
         self.transport.interrupted(address).await;
     }
 
-    pub(super) async fn status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
+    /// The cheapest request that every member answers: see `election::probes`.
+    pub(crate) async fn probe(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
+        self.ask(Rpc::Status, address, to, MessageKind::Status, codec::encode(&()), timeout).await
+    }
+
+    async fn status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
         self.ask(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await
     }
 

@@ -4,13 +4,15 @@
 //! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
 //! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
 //! leader's name, and the receiver verifies it like any other. No guarantee of Raft depends on the sender: what a
-//! member has applied was committed. A member whose disk or link to the receiver is slow declines, since a quorum may wait
-//! for the receiver. If no nearby member can send a snapshot, the leader does. An interrupted transfer is resumed by the same
-//! member: each member has files of its own, so the received part of one snapshot is useless for another.
+//! member has applied was committed. If no nearby member can send a snapshot, the leader does. An interrupted transfer is
+//! resumed by the same node: each member has files of its own, so the received part of one snapshot is useless for another.
+//!
+//! A quorum may be waiting for a receiver that is a voter. So a member sends to a voter only while that member is healthy.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -20,19 +22,24 @@ use quorate_runtime::log_info;
 use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::envelope::MessageKind;
 use super::peers::Peers;
-use super::transport::Rpc;
+use super::transport::{CallError, Rpc};
+use crate::election::probes::PROBE_INTERVAL;
 use crate::network::send_snapshot;
 use crate::openraft_types::{Snapshot, Vote, meta_of};
 use crate::snapshot::Snapshots;
+use crate::state_machine::metrics_of;
 use crate::{blocking, tasks};
 
 /// A member that has not answered within this time is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// Time limit for a member to report its progress, which it does every two seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this many interrupted transfers from nearby members, the leader sends the snapshot itself.
+const MAX_INTERRUPTIONS: u32 = 5;
 
 /// A leader's request to a member near the receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +58,7 @@ pub(crate) type DelegationResult = Option<Result<Vec<u8>, DelegationError>>;
 /// Why a member could not deliver a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DelegationError {
-    /// The member cannot send one, or not to this node.
+    /// The member cannot send a snapshot to this node, or has given up.
     Unable(String),
     /// The transfer began. The receiver keeps the received part, and the same member may resume.
     Interrupted(String),
@@ -63,26 +70,31 @@ pub(super) async fn delegate(
     peers: &Peers,
     receiver_address: &str,
     delegation: &Delegation,
-) -> Result<Option<Vec<u8>>, DelegationError> {
+    interruptions: &AtomicU32,
+) -> Result<Option<Vec<u8>>, CallError> {
     let near = near(peers, delegation.to);
-    if !near.is_empty() {
-        // All members would decline while the receiver is down, and this node would be sending when the receiver returns.
-        let status = peers.status(receiver_address, delegation.to, PROGRESS_TIMEOUT).await;
-        status.map_err(|error| DelegationError::Unable(error.to_string()))?;
+    if near.is_empty() || interruptions.load(Ordering::Relaxed) >= MAX_INTERRUPTIONS {
+        return Ok(None);
     }
+    // If the receiver is down, every member would decline, and this node would send across regions once the receiver returns.
+    peers.probe(receiver_address, delegation.to, PROGRESS_TIMEOUT).await?;
     for node_id in near {
         let Some(address) = peers.address(node_id) else { continue };
         log_info!(target_node = delegation.to.0, delegate = node_id.0, "a nearby member will send a snapshot");
         match ask(peers, node_id, &address, delegation).await {
             Ok(reply) => return Ok(Some(reply)),
             Err(DelegationError::Interrupted(why)) => {
-                return Err(DelegationError::Interrupted(format!("node {node_id} was interrupted: {why}")));
+                interruptions.fetch_add(1, Ordering::Relaxed);
+                let reason = format!("node {node_id} was interrupted: {why}");
+                return Err(CallError::Lost { address: receiver_address.to_owned(), reason });
             }
             Err(DelegationError::Unable(why)) => {
                 log_info!(target_node = delegation.to.0, delegate = node_id.0, %why, "the nearby member sends no snapshot");
             }
         }
     }
+    // This node sends now, and resumes its own transfer: another sender would make the receiver discard what has arrived.
+    interruptions.store(MAX_INTERRUPTIONS, Ordering::Relaxed);
     Ok(None)
 }
 
@@ -138,22 +150,34 @@ async fn ask(
 /// The interval at which the leader gets a progress report.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for this node to apply the entry that a snapshot must include.
-const APPLIED_WITHIN: Duration = Duration::from_secs(10);
-/// A member with a longer round trip to the receiver is not near, or has a faulty link.
-const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
-/// The round trips that a member tries: the first ones may have to connect.
-const ROUND_TRIPS: usize = 5;
+const APPLIED_WITHIN: Duration = Duration::from_secs(4);
+/// More than the round trip in a region and the queue that a transfer may cause, and less than a lost packet costs.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
+/// How many of ten probes must be answered within [`MAX_ROUND_TRIP`].
+const TIMELY_PROBES: u32 = 9;
 
-/// Whether the receiver answers this node as quickly as a nearby node should.
+/// Probes the receiver for about two seconds. Fails if the link is slow or loses packets, or if this process is stopped meanwhile.
 async fn reaches_quickly(peers: &Peers, address: &str, receiver: NodeId) -> bool {
-    let mut attempts = tokio::time::interval(MAX_ROUND_TRIP);
-    for _ in 0..ROUND_TRIPS {
-        attempts.tick().await;
-        if peers.status(address, receiver, MAX_ROUND_TRIP).await.is_ok() {
-            return true;
+    let probing = async {
+        let mut timely = 0;
+        while timely < TIMELY_PROBES {
+            let (answer, ()) = tokio::join!(peers.probe(address, receiver, MAX_ROUND_TRIP), sleep(PROBE_INTERVAL));
+            timely += u32::from(answer.is_ok());
         }
+    };
+    timeout(PROBE_INTERVAL * 10 + MAX_ROUND_TRIP, probing).await.is_ok()
+}
+
+/// Runs `transfer` if a check of `is_healthy` passes, and until two checks in a row fail: a hiccup must not discard what was sent.
+async fn while_healthy<T, Check: Future<Output = bool>>(
+    is_healthy: impl Fn() -> Check,
+    transfer: impl Future<Output = T>,
+) -> Option<T> {
+    is_healthy().await.then_some(())?;
+    tokio::select! {
+        outcome = transfer => Some(outcome),
+        () = async { while is_healthy().await || is_healthy().await {} } => None,
     }
-    false
 }
 
 impl Snapshots {
@@ -162,7 +186,7 @@ impl Snapshots {
         let to = asked.to;
         let start_transfer = self.start_transfer(asked);
         let mut outcome = start_transfer.clone();
-        let ended = tokio::time::timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
+        let ended = timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
         let ended = match ended {
             Err(_) => return None,
             Ok(Ok(ended)) => ended.clone(),
@@ -177,32 +201,37 @@ impl Snapshots {
         if let Some(outcome_sender) = new {
             let snapshots = Arc::clone(self);
             tasks::spawn_until(&self.stopping, async move {
-                outcome_sender.send_replace(Some(snapshots.send_covering(&asked).await));
+                outcome_sender.send_replace(Some(snapshots.send_if_able(&asked).await));
             });
         }
         outcome
     }
 
-    async fn send_covering(&self, wanted: &Delegation) -> Result<Vec<u8>, DelegationError> {
+    async fn send_if_able(&self, wanted: &Delegation) -> Result<Vec<u8>, DelegationError> {
         let unable = DelegationError::Unable;
         if let Some(damage) = self.directory.damage().get() {
             return Err(unable(damage.to_string()));
         }
         let address = self.peers.others().remove(&wanted.to);
         let address = address.ok_or_else(|| unable("this node does not know this member".to_owned()))?;
-        if !self.disk.is_prompt(monotonic()) {
-            return Err(unable("this node's disk is slow".to_owned()));
+        if !metrics_of(&self.raft).membership_config.membership().voter_ids().any(|voter| voter == wanted.to) {
+            return self.send_covering(wanted, &address).await;
         }
-        if !reaches_quickly(&self.peers, &address, wanted.to).await {
-            return Err(unable(format!("the receiver does not answer this node within {MAX_ROUND_TRIP:?}")));
-        }
+        let is_healthy =
+            || async { reaches_quickly(&self.peers, &address, wanted.to).await && self.disk.is_prompt(monotonic()) };
+        let sent = while_healthy(is_healthy, self.send_covering(wanted, &address)).await;
+        sent.unwrap_or_else(|| Err(unable("this node, its disk or its link to the receiver is slow".to_owned())))
+    }
+
+    async fn send_covering(&self, wanted: &Delegation, address: &str) -> Result<Vec<u8>, DelegationError> {
+        let unable = DelegationError::Unable;
         let mut applied = self.tables.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision.index() >= wanted.covering);
-        if !matches!(tokio::time::timeout(APPLIED_WITHIN, reached).await, Ok(Ok(_))) {
+        if !matches!(timeout(APPLIED_WITHIN, reached).await, Ok(Ok(_))) {
             return Err(unable(format!("this node has not applied entry {}", wanted.covering)));
         }
         let snapshot = self.snapshot_covering(wanted.covering).await.map_err(|error| unable(error.to_string()))?;
-        let sent = send_snapshot(&self.peers, wanted.to, &address, wanted.vote, &snapshot).await;
+        let sent = send_snapshot(&self.peers, wanted.to, address, wanted.vote, &snapshot).await;
         sent.map_err(|error| {
             if error.is_refusal() { unable(error.to_string()) } else { DelegationError::Interrupted(error.to_string()) }
         })
@@ -270,7 +299,6 @@ mod tests {
     use quorate_wire::quorate::peer::{Envelope, Reply};
 
     use super::super::announcement::Announcement;
-    use super::super::transport::CallError;
     use super::*;
     use crate::openraft_types::Vote;
     use crate::testing::Answers;
@@ -278,6 +306,10 @@ mod tests {
     fn announced(region: &str) -> Announcement {
         let locality = Locality { region: LocalityName::new(region).ok(), zone: None };
         Announcement { levels: SupportedLevels::OURS, locality }
+    }
+
+    fn delegation(to: u64) -> Delegation {
+        Delegation { to: NodeId(to), vote: Vote::new_committed(1, NodeId(1)), covering: 9 }
     }
 
     /// Members 1 and 2 are in the north, 3 to 5 in the south, and 6 reports no region. 3 cannot send a snapshot, and 4
@@ -312,14 +344,16 @@ mod tests {
             let region = ["north", "south", "south", "south", ""][node_id as usize - 2];
             peers.record_answer(NodeId(node_id), monotonic(), announced(region));
         }
-        let delegation = |to| Delegation { to: NodeId(to), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
-        delegate(&peers, "", &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
-        assert_eq!(delegate(&peers, "", &delegation(5)).await, Ok(Some(b"installed".to_vec())));
+        let interruptions = AtomicU32::new(0);
+        delegate(&peers, "", &delegation(5), &interruptions)
+            .await
+            .expect_err("to be asked again, and not to be done by another");
+        assert_eq!(delegate(&peers, "", &delegation(5), &interruptions).await, Ok(Some(b"installed".to_vec())));
         assert_eq!(*asked.lock(), [5, 3, 4, 4, 5, 3, 4, 4, 4]);
         asked.lock().clear();
         for to in [2, 6] {
             assert_eq!(
-                delegate(&peers, "", &delegation(to)).await,
+                delegate(&peers, "", &delegation(to), &interruptions).await,
                 Ok(None),
                 "it is in the leader's region, or in none"
             );
@@ -327,23 +361,30 @@ mod tests {
         assert!(asked.lock().is_empty());
     }
 
-    /// Node 1 in the north. Its calls take `round_trip`, and the first `failures` of them fail. Also returns who was called.
+    /// Node 1 in the north, with nodes 2 and 3 in the south. Its calls take `round_trip`, and the first `failures` of them fail.
+    /// Also returns who was called.
     fn peers_with_link(round_trip: Duration, failures: usize) -> (Peers, Arc<Mutex<Vec<u64>>>) {
         let called = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&called);
         let transport = Answers(move |_, address: String, envelope: Envelope| {
             noted.lock().push(envelope.to);
             let refused = CallError::NobodyListens { address, reason: String::new() };
-            let reply = if noted.lock().len() > failures { Ok(Reply::default()) } else { Err(refused) };
-            tokio::time::sleep(round_trip).map(|()| reply).boxed()
+            let reply = Reply { announcement: Some(announced("south").to_message()), ..Reply::default() };
+            let reply = if noted.lock().len() > failures { Ok(reply) } else { Err(refused) };
+            sleep(round_trip).map(|()| reply).boxed()
         });
         let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) };
-        (Peers::new(me, announced("north"), Arc::new(transport)), called)
+        let peers = Peers::new(me, announced("north"), Arc::new(transport));
+        peers.learn((1..=3).map(|node_id| (NodeId(node_id), format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
+        for node_id in [2, 3] {
+            peers.record_answer(NodeId(node_id), monotonic(), announced("south"));
+        }
+        (peers, called)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_with_a_slow_or_failed_link_to_the_receiver_declines() {
-        for (round_trip_ms, failures, expected) in [(1, 0, true), (300, 4, true), (500, 0, false), (1, 5, false)] {
+    async fn a_link_is_quick_if_at_most_one_probe_in_ten_is_late() {
+        for (round_trip_ms, failures, expected) in [(1, 0, true), (140, 1, true), (160, 0, false), (1, 2, false)] {
             let (peers, _) = peers_with_link(Duration::from_millis(round_trip_ms), failures);
             assert_eq!(
                 reaches_quickly(&peers, "", NodeId(2)).await,
@@ -354,15 +395,41 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_stopped_process_is_not_quick() {
+        let (peers, _) = peers_with_link(Duration::ZERO, 0);
+        let stop = tokio::time::advance(Duration::from_millis(600));
+        assert!(!tokio::join!(reaches_quickly(&peers, "", NodeId(2)), stop).0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_needs_a_passed_check_and_survives_a_single_failed_one() {
+        for (checks, expected) in [("++++++", true), ("+-+-+-", true), ("-+++++", false), ("++--++", false)] {
+            let results = Mutex::new(checks.chars());
+            let is_healthy = || sleep(Duration::from_secs(2)).map(|()| results.lock().next() == Some('+'));
+            assert_eq!(while_healthy(is_healthy, sleep(Duration::from_secs(9))).await.is_some(), expected, "{checks}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_that_have_declined_are_not_asked_again() {
+        // An empty reply cannot be read, which counts as declining.
+        let (peers, called) = peers_with_link(Duration::ZERO, 0);
+        let interruptions = AtomicU32::new(0);
+        for _ in 0..2 {
+            assert_eq!(delegate(&peers, "", &delegation(3), &interruptions).await, Ok(None));
+        }
+        assert_eq!(*called.lock(), [3, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn nobody_sends_while_the_receiver_is_down() {
         let (peers, called) = peers_with_link(Duration::ZERO, usize::MAX);
-        peers.learn((1..=3).map(|node_id| (NodeId(node_id), format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
-        for node_id in [2, 3] {
-            peers.record_answer(NodeId(node_id), monotonic(), announced("south"));
-        }
-        let delegation = Delegation { to: NodeId(3), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
-        assert!(matches!(delegate(&peers, "", &delegation).await, Err(DelegationError::Unable(_))));
-        assert_eq!(*called.lock(), [3]);
+        let interruptions = AtomicU32::new(0);
+        assert!(matches!(
+            delegate(&peers, "", &delegation(3), &interruptions).await,
+            Err(CallError::NobodyListens { .. })
+        ));
+        assert_eq!((called.lock().clone(), interruptions.into_inner()), (vec![3], 0));
     }
 
     #[test]
