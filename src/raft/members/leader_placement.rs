@@ -102,7 +102,8 @@ impl PlacementTask {
             lagging.extend(self.probes.voters_that_need_snapshot().into_iter().map(|voter| (voter, now)));
             lagging.retain(|_, at| now.saturating_duration_since(*at) < self.probes.window() * 2);
             let Some(plan) = self.plan(self.subject(&mut appended, now), &lagging) else {
-                planned = None;
+                // While its links are down, or just after a pause, a leader finds no successor. That is no sign of recovery.
+                planned = planned.filter(|_| !self.members.membership().has_answering_quorum());
                 continue;
             };
             let since = planned.filter(|(reason, _)| *reason == plan.reason).map_or(now, |(_, since)| since);

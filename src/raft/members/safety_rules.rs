@@ -212,6 +212,10 @@ impl MembershipView {
         }
     }
 
+    pub(super) fn has_answering_quorum(&self) -> bool {
+        self.voters.iter().filter(|id| answers(self, **id).is_ok()).count() * 2 > self.voters.len()
+    }
+
     /// How many log entries `node_id` lacks.
     pub(super) fn behind(&self, node_id: NodeId) -> u64 {
         let matched = self.members.get(&node_id).map_or(0, |health| health.matched);

@@ -185,8 +185,12 @@ impl PeerServer {
         };
         let meta = meta.into_meta().map_err(malformed)?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
-        let mut receiving =
-            replica.snapshots.directory.receive(files, have).map_err(failed)?.sent_by(NodeId(header.from));
+        let mut receiving = replica
+            .snapshots
+            .directory
+            .receive(files, have)
+            .map_err(failed)?
+            .sent_by(NodeId(header.from), vote.leader_id.voted_for);
         while let Some(part) = parts.try_next().await? {
             let Some(snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(Status::invalid_argument("a snapshot has one header"));
@@ -353,13 +357,14 @@ async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequ
     Ok(request)
 }
 
-/// Makes a pre-vote lose at both ends of a snapshot from the leader to a voter; every voter refuses a candidate with an empty log.
+/// Makes a pre-vote lose at the leader and at the receiver during a snapshot for a voter. Every voter refuses a candidate with an
+/// empty log.
 ///
 /// A leader that needs the receiver for its quorum falls silent now and then, if the transfer delays its heartbeats. Another voter
 /// would be elected and start its own transfer, and so on for ever. A `takeover` has no pre-vote, and so stays possible.
 fn screen_during_snapshot(replica: &Replica, request: &mut VoteRequest<TypeConfig>) {
-    let sender = replica.snapshots.directory.sender_heard_within(replica.elections.probes.timeout() * 2);
-    let receives = replica.leader.followed().is_some_and(|(leader, ..)| sender == Some(leader));
+    let sent_for = replica.snapshots.directory.leader_heard_within(replica.elections.probes.timeout() * 2);
+    let receives = replica.leader.followed().is_some_and(|(leader, ..)| sent_for == Some(leader));
     let mut voters = replica.leader.voters().into_iter().flatten();
     let sends = replica.leader.leads() && voters.any(|voter| replica.peers.snapshot_streams.has(voter));
     if receives || sends {

@@ -82,7 +82,7 @@ pub(crate) struct Peers {
     measured: Mutex<BTreeMap<NodeId, PeerMeasurements>>,
     /// Whether another node has reported that this one was removed. That never changes back.
     removed: watch::Sender<bool>,
-    /// The snapshots that this node is sending itself, to receivers that have answered.
+    /// The snapshots that this node or a nearby member is sending, to receivers that have answered.
     pub(super) snapshot_streams: Arc<SnapshotTransfers>,
 }
 

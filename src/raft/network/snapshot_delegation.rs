@@ -119,7 +119,7 @@ async fn ask(
     delegation: &Delegation,
 ) -> Result<Vec<u8>, DelegationError> {
     let payload = codec::encode(delegation);
-    let mut is_under_way = false;
+    let mut stream = None;
     loop {
         let asked = peers.call(
             Rpc::Snapshot,
@@ -130,7 +130,7 @@ async fn ask(
             PROGRESS_TIMEOUT,
         );
         let reply = asked.await.map_err(|error| {
-            if is_under_way {
+            if stream.is_some() {
                 DelegationError::Interrupted(error.to_string())
             } else {
                 DelegationError::Unable(error.to_string())
@@ -141,7 +141,7 @@ async fn ask(
         if let Some(outcome) = delegated {
             return outcome;
         }
-        is_under_way = true;
+        stream.get_or_insert_with(|| peers.snapshot_streams.begin(delegation.to, delegation.covering));
     }
 }
 
@@ -201,7 +201,11 @@ impl Snapshots {
         if let Some(outcome_sender) = new {
             let snapshots = Arc::clone(self);
             tasks::spawn_until(&self.stopping, async move {
-                outcome_sender.send_replace(Some(snapshots.send_if_able(&asked).await));
+                tokio::select! {
+                    sent = snapshots.send_if_able(&asked) => drop(outcome_sender.send_replace(Some(sent))),
+                    // Another delegation has replaced this one. Two transfers would interrupt each other.
+                    () = outcome_sender.closed() => {}
+                }
             });
         }
         outcome
@@ -272,6 +276,11 @@ impl ActiveDelegations {
         let mut delegations = self.0.lock();
         if let Some(known) = delegations.get(&asked.to).filter(|known| known.asked == *asked) {
             return (known.outcome.clone(), None);
+        }
+        // The last request of a former leader may arrive after the first one of its successor.
+        if delegations.get(&asked.to).is_some_and(|known| known.asked.vote.leader_id.term > asked.vote.leader_id.term) {
+            let outdated = DelegationError::Interrupted("a later leader has asked for a snapshot".to_owned());
+            return (watch::channel(Some(Err(outdated))).1, None);
         }
         let (outcome_sender, outcome) = watch::channel(None);
         delegations.insert(asked.to, ActiveDelegation { asked: asked.clone(), outcome: outcome.clone() });
@@ -430,6 +439,18 @@ mod tests {
             Err(CallError::NobodyListens { .. })
         ));
         assert_eq!((called.lock().clone(), interruptions.into_inner()), (vec![3], 0));
+    }
+
+    #[test]
+    fn only_a_later_leader_replaces_a_delegation() {
+        let delegations = ActiveDelegations::default();
+        let begin =
+            |term| delegations.begin(&Delegation { vote: Vote::new_committed(term, NodeId(1)), ..delegation(3) });
+        let running = begin(2).1.unwrap();
+        let (outcome, transfer) = begin(1);
+        assert!(matches!(*outcome.borrow(), Some(Err(DelegationError::Interrupted(_)))));
+        assert!(transfer.is_none() && !running.is_closed());
+        assert!(begin(3).1.is_some() && running.is_closed());
     }
 
     #[test]

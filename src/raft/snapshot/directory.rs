@@ -187,9 +187,9 @@ impl SnapshotDirectory {
         self.incoming.arrival()
     }
 
-    /// The node whose snapshot is arriving now, if data has come within `duration`.
-    pub(crate) fn sender_heard_within(&self, duration: Duration) -> Option<NodeId> {
-        self.incoming.sender_heard_within(duration)
+    /// The leader in whose name a snapshot is arriving, if data has come within `duration`.
+    pub(crate) fn leader_heard_within(&self, duration: Duration) -> Option<NodeId> {
+        self.incoming.leader_heard_within(duration)
     }
 
     /// Makes a received snapshot the current one.

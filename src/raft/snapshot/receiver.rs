@@ -31,13 +31,22 @@ pub struct SnapshotProgress {
     pub total: u64,
 }
 
+/// The state of a transfer when its last data arrived.
+#[derive(Clone, Copy)]
+struct Arrival {
+    progress: SnapshotProgress,
+    /// The leader in whose name the snapshot is sent.
+    leader: NodeId,
+    at: Instant,
+}
+
 #[derive(Clone)]
 pub(super) struct IncomingDirectory {
     directory: PathBuf,
     /// The transfer that may write: the last one that began.
     turn: Arc<AtomicU64>,
-    /// The current transfer, and when its last data arrived.
-    arrival: Arc<Mutex<Option<(SnapshotProgress, Instant)>>>,
+    /// The current transfer.
+    arrival: Arc<Mutex<Option<Arrival>>>,
     /// Whether the last snapshot was refused. The cause may be a file that this node contributed from its own.
     was_refused: Arc<AtomicBool>,
     damage: Arc<DamageStatus>,
@@ -49,12 +58,12 @@ impl IncomingDirectory {
     }
 
     pub(super) fn arrival(&self) -> Option<SnapshotProgress> {
-        self.arrival.lock().map(|(progress, _)| progress)
+        self.arrival.lock().map(|arrival| arrival.progress)
     }
 
-    pub(super) fn sender_heard_within(&self, duration: Duration) -> Option<NodeId> {
-        let (progress, at) = (*self.arrival.lock())?;
-        (monotonic().saturating_duration_since(at) < duration).then_some(progress.from)
+    pub(super) fn leader_heard_within(&self, duration: Duration) -> Option<NodeId> {
+        let Arrival { leader, at, .. } = (*self.arrival.lock())?;
+        (monotonic().saturating_duration_since(at) < duration).then_some(leader)
     }
 
     fn whole(&self, file: &FileEntry) -> PathBuf {
@@ -123,6 +132,7 @@ impl IncomingDirectory {
         let publisher = ProgressPublisher {
             arrival: Arc::clone(&self.arrival),
             now: SnapshotProgress { from: NodeId::NONE, bytes, total },
+            leader: NodeId::NONE,
         };
         publisher.publish_progress();
         Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, publisher })
@@ -139,13 +149,14 @@ impl IncomingDirectory {
 
 /// Publishes the progress of a transfer, until it ends.
 struct ProgressPublisher {
-    arrival: Arc<Mutex<Option<(SnapshotProgress, Instant)>>>,
+    arrival: Arc<Mutex<Option<Arrival>>>,
     now: SnapshotProgress,
+    leader: NodeId,
 }
 
 impl ProgressPublisher {
     fn publish_progress(&self) {
-        *self.arrival.lock() = Some((self.now, monotonic()));
+        *self.arrival.lock() = Some(Arrival { progress: self.now, leader: self.leader, at: monotonic() });
     }
 }
 
@@ -169,8 +180,8 @@ pub(crate) struct SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn sent_by(mut self, node_id: NodeId) -> Self {
-        self.publisher.now.from = node_id;
+    pub(crate) fn sent_by(mut self, sender: NodeId, leader: NodeId) -> Self {
+        (self.publisher.now.from, self.publisher.leader) = (sender, leader);
         self.publisher.publish_progress();
         self
     }
@@ -285,16 +296,17 @@ mod tests {
         assert_eq!(have, [5, 0, 3, 0]);
         let mut rest = incoming.receive(files.clone(), have.clone(), at("rest")).unwrap();
         assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: NodeId::NONE, bytes: 8, total: 17 }));
-        let mut overtaken = incoming.receive(files.clone(), have, at("overtaken")).unwrap().sent_by(NodeId(3));
+        let mut overtaken =
+            incoming.receive(files.clone(), have, at("overtaken")).unwrap().sent_by(NodeId(3), NodeId(1));
         let error = rest.write(b"ond").expect_err("a later transfer writes now").to_string();
         assert!(error.contains("replaced by another one"), "{error}");
         overtaken.write(b"ond").unwrap();
         assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: NodeId(3), bytes: 11, total: 17 }));
-        assert_eq!(incoming.sender_heard_within(Duration::MAX), Some(NodeId(3)));
-        assert_eq!(incoming.sender_heard_within(Duration::ZERO), None);
+        assert_eq!(incoming.leader_heard_within(Duration::MAX), Some(NodeId(1)));
+        assert_eq!(incoming.leader_heard_within(Duration::ZERO), None);
         drop(overtaken);
         assert_eq!(incoming.arrival(), None);
-        assert_eq!(incoming.sender_heard_within(Duration::MAX), None);
+        assert_eq!(incoming.leader_heard_within(Duration::MAX), None);
 
         let later = vec![entry("b", b"second"), entry("d", b"new")];
         let have = incoming.have(&later, None).unwrap();
