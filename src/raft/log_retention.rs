@@ -49,10 +49,6 @@ impl SnapshotTransfers {
         self.0.lock().insert(node_id, index);
         SnapshotTransfer { all: Arc::clone(self), node_id }
     }
-
-    pub(crate) fn has(&self, node_id: NodeId) -> bool {
-        self.0.lock().contains_key(&node_id)
-    }
 }
 
 /// A snapshot that is being sent.

@@ -24,10 +24,10 @@ use super::commit_demand::CommitDemand;
 use super::envelope::MessageKind;
 use super::foreign_calls::ForeignCalls;
 use super::routes::Routes;
+use super::snapshot_sender::SnapshotStreams;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::disk::MemberDisks;
 use crate::fencing::Standing;
-use crate::log_retention::SnapshotTransfers;
 use crate::peer_clocks::PeerClocks;
 
 /// Largest message between nodes: a record and its envelope.
@@ -83,7 +83,7 @@ pub(crate) struct Peers {
     /// Whether another node has reported that this one was removed. That never changes back.
     removed: watch::Sender<bool>,
     /// The snapshots that this node or a nearby member is sending, to receivers that have answered.
-    pub(super) snapshot_streams: Arc<SnapshotTransfers>,
+    pub(super) snapshot_streams: SnapshotStreams,
 }
 
 impl Peers {
@@ -107,7 +107,7 @@ impl Peers {
             routes: Routes::default(),
             measured: Mutex::default(),
             removed: watch::Sender::new(false),
-            snapshot_streams: Arc::default(),
+            snapshot_streams: SnapshotStreams::default(),
         }
     }
 

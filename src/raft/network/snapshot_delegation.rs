@@ -4,8 +4,8 @@
 //! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
 //! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
 //! leader's name, and the receiver verifies it like any other. No guarantee of Raft depends on the sender: what a
-//! member has applied was committed. If no nearby member can send a snapshot, the leader does. An interrupted transfer is
-//! resumed by the same node: each member has files of its own, so the received part of one snapshot is useless for another.
+//! member has applied was committed. If no nearby member can send a snapshot, the leader does. An interrupted transfer should
+//! be resumed by the same node: each member has files of its own, so the received part of one snapshot is useless for another.
 //!
 //! A quorum may be waiting for a receiver that is a voter. So a member sends to a voter only while that member is healthy.
 
@@ -38,6 +38,8 @@ use crate::{blocking, tasks};
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// Time limit for a member to report its progress, which it does every two seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A receiver that does not answer the leader within this time is the reason why nearby members have declined.
+const RECEIVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this many interrupted transfers from nearby members, the leader sends the snapshot itself.
 const MAX_INTERRUPTIONS: u32 = 5;
 
@@ -93,6 +95,9 @@ pub(super) async fn delegate(
             }
         }
     }
+    // The members may have declined because the receiver has failed meanwhile.
+    let answer = peers.probe(receiver_address, delegation.to, RECEIVER_TIMEOUT).await;
+    answer.inspect_err(|_| _ = interruptions.fetch_add(1, Ordering::Relaxed))?;
     // This node sends now, and resumes its own transfer: another sender would make the receiver discard what has arrived.
     interruptions.store(MAX_INTERRUPTIONS, Ordering::Relaxed);
     Ok(None)
@@ -141,7 +146,7 @@ async fn ask(
         if let Some(outcome) = delegated {
             return outcome;
         }
-        stream.get_or_insert_with(|| peers.snapshot_streams.begin(delegation.to, delegation.covering));
+        stream.get_or_insert_with(|| peers.snapshot_streams.begin(delegation.to));
     }
 }
 
@@ -221,10 +226,13 @@ impl Snapshots {
         if !metrics_of(&self.raft).membership_config.membership().voter_ids().any(|voter| voter == wanted.to) {
             return self.send_covering(wanted, &address).await;
         }
-        let is_healthy =
-            || async { reaches_quickly(&self.peers, &address, wanted.to).await && self.disk.is_prompt(monotonic()) };
+        let is_healthy = || async {
+            reaches_quickly(&self.peers, &address, wanted.to).await && self.disk.stall(monotonic()).is_none()
+        };
         let sent = while_healthy(is_healthy, self.send_covering(wanted, &address)).await;
-        sent.unwrap_or_else(|| Err(unable("this node, its disk or its link to the receiver is slow".to_owned())))
+        sent.unwrap_or_else(|| {
+            Err(unable("the receiver answers this node late, or this node's disk stalls".to_owned()))
+        })
     }
 
     async fn send_covering(&self, wanted: &Delegation, address: &str) -> Result<Vec<u8>, DelegationError> {
@@ -420,14 +428,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn members_that_have_declined_are_not_asked_again() {
+    async fn once_all_members_have_declined_none_is_asked_again() {
         // An empty reply cannot be read, which counts as declining.
         let (peers, called) = peers_with_link(Duration::ZERO, 0);
         let interruptions = AtomicU32::new(0);
         for _ in 0..2 {
             assert_eq!(delegate(&peers, "", &delegation(3), &interruptions).await, Ok(None));
         }
-        assert_eq!(*called.lock(), [3, 2]);
+        assert_eq!(*called.lock(), [3, 2, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_that_declined_beside_a_slow_receiver_are_asked_again_for_a_while() {
+        let (peers, _) = peers_with_link(RECEIVER_TIMEOUT * 2, 0);
+        let interruptions = AtomicU32::new(0);
+        for _ in 0..MAX_INTERRUPTIONS {
+            peers.record_answer(NodeId(2), monotonic(), announced("south"));
+            assert!(matches!(delegate(&peers, "", &delegation(3), &interruptions).await, Err(CallError::Lost { .. })));
+        }
+        assert_eq!(delegate(&peers, "", &delegation(3), &interruptions).await, Ok(None));
     }
 
     #[tokio::test(start_paused = true)]
@@ -442,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_leader_replaces_a_delegation() {
+    fn an_earlier_leader_does_not_replace_a_delegation() {
         let delegations = ActiveDelegations::default();
         let begin =
             |term| delegations.begin(&Delegation { vote: Vote::new_committed(term, NodeId(1)), ..delegation(3) });

@@ -4,12 +4,14 @@
 //! snapshot, is not sent again. A node with a damaged file sends nothing, and a node whose snapshot is not taken checks
 //! that snapshot's files for damage at once.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_core::mutant::Mutant;
 use quorate_runtime::{log_info, log_warn};
@@ -45,6 +47,23 @@ enum Progress {
     ReceiverGone,
 }
 
+/// The nodes to which a snapshot is on its way. For a moment, an old transfer and its replacement may both exist.
+#[derive(Default)]
+pub(super) struct SnapshotStreams(Mutex<BTreeMap<NodeId, Arc<()>>>);
+
+impl SnapshotStreams {
+    /// The transfer counts until the returned value is dropped.
+    pub(super) fn begin(&self, receiver: NodeId) -> Arc<()> {
+        let mut streams = self.0.lock();
+        streams.retain(|_, holders| Arc::strong_count(holders) > 1);
+        Arc::clone(streams.entry(receiver).or_default())
+    }
+
+    pub(super) fn has(&self, receiver: NodeId) -> bool {
+        self.0.lock().get(&receiver).is_some_and(|holders| Arc::strong_count(holders) > 1)
+    }
+}
+
 /// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
 pub(crate) async fn send_snapshot(
     peers: &Arc<Peers>,
@@ -66,7 +85,7 @@ pub(crate) async fn send_snapshot(
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
     log_info!(target_node = to.0, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
-    let _stream = peers.snapshot_streams.begin(to, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+    let _stream = peers.snapshot_streams.begin(to);
     let header = peers.envelope(to, kind, header);
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
@@ -193,6 +212,16 @@ async fn stalled(mut progress: watch::Receiver<u64>, installing: Duration) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_replaced_transfer_does_not_hide_its_replacement() {
+        let (streams, receiver) = (SnapshotStreams::default(), NodeId(3));
+        let (replaced, replacement) = (streams.begin(receiver), streams.begin(receiver));
+        drop(replaced);
+        assert!(streams.has(receiver) && !streams.has(NodeId(2)));
+        drop(replacement);
+        assert!(!streams.has(receiver));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_may_take_as_long_as_bytes_go_out() {
