@@ -36,10 +36,10 @@ use crate::{blocking, tasks};
 
 /// A member that has not answered within this time is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
-/// Time limit for a member to report its progress, which it does every two seconds.
+/// Time limit for a member to report its progress, which it does every three seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// A receiver that does not answer the leader within this time is the reason why nearby members have declined.
-const RECEIVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node that does not answer the leader's probe within this time has failed, or has a faulty link.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this many interrupted transfers from nearby members, the leader sends the snapshot itself.
 const MAX_INTERRUPTIONS: u32 = 5;
 
@@ -82,6 +82,9 @@ pub(super) async fn delegate(
     peers.probe(receiver_address, delegation.to, PROGRESS_TIMEOUT).await?;
     for node_id in near {
         let Some(address) = peers.address(node_id) else { continue };
+        if peers.probe(&address, node_id, ANSWER_TIMEOUT).await.is_err() {
+            continue;
+        }
         log_info!(target_node = delegation.to.0, delegate = node_id.0, "a nearby member will send a snapshot");
         match ask(peers, node_id, &address, delegation).await {
             Ok(reply) => return Ok(Some(reply)),
@@ -96,7 +99,7 @@ pub(super) async fn delegate(
         }
     }
     // The members may have declined because the receiver has failed meanwhile.
-    let answer = peers.probe(receiver_address, delegation.to, RECEIVER_TIMEOUT).await;
+    let answer = peers.probe(receiver_address, delegation.to, ANSWER_TIMEOUT).await;
     answer.inspect_err(|_| _ = interruptions.fetch_add(1, Ordering::Relaxed))?;
     // This node sends now, and resumes its own transfer: another sender would make the receiver discard what has arrived.
     interruptions.store(MAX_INTERRUPTIONS, Ordering::Relaxed);
@@ -152,8 +155,8 @@ async fn ask(
 
 // Sends a snapshot to a nearby node on behalf of the leader.
 
-/// The interval at which the leader gets a progress report.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which the leader gets a progress report. The first report must come after the first check of health.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 /// Time limit for this node to apply the entry that a snapshot must include.
 const APPLIED_WITHIN: Duration = Duration::from_secs(4);
 /// More than the round trip in a region and the queue that a transfer may cause, and less than a lost packet costs.
@@ -346,7 +349,9 @@ mod tests {
                     _ => None,
                 },
             };
-            noted.lock().push(envelope.to);
+            if MessageKind::of(&envelope).is_ok_and(|kind| kind == MessageKind::DelegateSnapshot) {
+                noted.lock().push(envelope.to);
+            }
             let reply = Reply { payload: codec::encode::<DelegationResult>(&ended), announcement, ..Reply::default() };
             let unknown = CallError::NotSent { address, reason: String::new() };
             std::future::ready(if envelope.to == 6 { Err(unknown) } else { Ok(reply) }).boxed()
@@ -366,7 +371,7 @@ mod tests {
             .await
             .expect_err("to be asked again, and not to be done by another");
         assert_eq!(delegate(&peers, "", &delegation(5), &interruptions).await, Ok(Some(b"installed".to_vec())));
-        assert_eq!(*asked.lock(), [5, 3, 4, 4, 5, 3, 4, 4, 4]);
+        assert_eq!(*asked.lock(), [3, 4, 4, 3, 4, 4, 4]);
         asked.lock().clear();
         for to in [2, 6] {
             assert_eq!(
@@ -435,18 +440,19 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(delegate(&peers, "", &delegation(3), &interruptions).await, Ok(None));
         }
-        assert_eq!(*called.lock(), [3, 2, 3]);
+        assert_eq!(*called.lock(), [3, 2, 2, 3]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn members_that_declined_beside_a_slow_receiver_are_asked_again_for_a_while() {
-        let (peers, _) = peers_with_link(RECEIVER_TIMEOUT * 2, 0);
+    async fn the_leader_waits_a_while_for_a_slow_region_before_it_sends() {
+        let (peers, called) = peers_with_link(ANSWER_TIMEOUT * 2, 0);
         let interruptions = AtomicU32::new(0);
         for _ in 0..MAX_INTERRUPTIONS {
             peers.record_answer(NodeId(2), monotonic(), announced("south"));
             assert!(matches!(delegate(&peers, "", &delegation(3), &interruptions).await, Err(CallError::Lost { .. })));
         }
         assert_eq!(delegate(&peers, "", &delegation(3), &interruptions).await, Ok(None));
+        assert_eq!(*called.lock(), [3, 2, 3].repeat(MAX_INTERRUPTIONS as usize), "node 2 is only probed");
     }
 
     #[tokio::test(start_paused = true)]
