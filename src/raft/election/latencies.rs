@@ -218,8 +218,8 @@ impl Latencies {
     }
 
     /// Whether the link from a possible leader to another voter has failed, or has become slow.
-    pub(crate) fn candidate_misses(&self, candidate: NodeId, voter: NodeId) -> bool {
-        self.link(candidate, voter).is_degraded(Subject::Candidate)
+    pub(crate) fn misses(&self, leader: NodeId, voter: NodeId, subject: Subject) -> bool {
+        self.link(leader, voter).is_degraded(subject)
     }
 
     pub(crate) fn has_slow_disk(&self, voter: NodeId) -> bool {

@@ -143,9 +143,16 @@ impl PlacementTask {
             }
             // This node's snapshot slows its own link to a lagging voter, so a home voter's failed link would seem no worse.
             // The lagging voter's reports may be lost too, and only this node then sees that the home voter is often stopped.
-            !lagging.keys().any(|voter| latencies.candidate_misses(id, *voter) || latencies.candidate_misses(id, me))
-                && !latencies.has_slow_disk(id)
-                && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
+            let misses = |voter| latencies.misses(id, voter, Subject::Candidate);
+            let would_delay_snapshot = lagging.keys().any(|voter| *voter != id && (misses(*voter) || misses(me)));
+            let would_hand_over = match latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead) {
+                // The home voter's own snapshot has just slowed one of its links, so only a lasting fault counts.
+                Some((_, Advantage::Reaches(voter))) if lagging.contains_key(&id) => {
+                    latencies.misses(id, voter, Subject::Leader)
+                }
+                better => better.is_some(),
+            };
+            !would_delay_snapshot && !would_hand_over && !latencies.has_slow_disk(id)
         };
         if !membership.leads {
             return None;
