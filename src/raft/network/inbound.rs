@@ -46,6 +46,7 @@ use crate::members::JoinRequest;
 use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFiles;
+use crate::state_machine::metrics_of;
 use crate::{MemberChange, MemberChangeError, blocking};
 
 /// Time limit for the first message of a stream, which decides whether the stream is accepted.
@@ -185,6 +186,12 @@ impl PeerServer {
         };
         let meta = meta.into_meta().map_err(malformed)?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
+        // A nearby member may start sending for a former leader after the new leader has started its own transfer.
+        if replica.snapshots.directory.arrival().is_some()
+            && vote.leader_id.term < metrics_of(&replica.raft).current_term
+        {
+            return Err(failed(std::io::Error::other("a later term has begun, and another snapshot is arriving")));
+        }
         let mut receiving = replica
             .snapshots
             .directory
