@@ -643,7 +643,6 @@ mod tests {
     use quorate_state_machine::{FeatureLevel, NodeAddress};
 
     use super::*;
-    use crate::state_machine::metrics_of;
     use crate::testing::lone_member;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
