@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use openraft::Instant as _;
@@ -41,25 +41,23 @@ const MAX_READERS: usize = 32;
 
 /// The snapshots that are being sent to other nodes, by receiver, with their last index.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<NodeId, u64>>);
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<NodeId, Weak<u64>>>);
+
+/// A snapshot that is being sent, with its last index.
+pub(crate) type SnapshotTransfer = Arc<u64>;
 
 impl SnapshotTransfers {
-    /// Records that a snapshot up to `index` is being sent to `node_id`, until the returned value is dropped.
-    pub(crate) fn begin(self: &Arc<Self>, node_id: NodeId, index: u64) -> SnapshotTransfer {
-        self.0.lock().insert(node_id, index);
-        SnapshotTransfer { all: Arc::clone(self), node_id }
+    /// Records that a snapshot up to `index` is being sent to `node_id`, until the returned value is dropped. An earlier transfer
+    /// to that node no longer counts, and may end later.
+    pub(crate) fn begin(&self, node_id: NodeId, index: u64) -> SnapshotTransfer {
+        let (transfer, mut all) = (Arc::new(index), self.0.lock());
+        all.retain(|_, transfer| transfer.strong_count() > 0);
+        all.insert(node_id, Arc::downgrade(&transfer));
+        transfer
     }
-}
 
-/// A snapshot that is being sent.
-pub(crate) struct SnapshotTransfer {
-    all: Arc<SnapshotTransfers>,
-    node_id: NodeId,
-}
-
-impl Drop for SnapshotTransfer {
-    fn drop(&mut self) {
-        self.all.0.lock().remove(&self.node_id);
+    fn last_indexes(&self) -> BTreeMap<NodeId, u64> {
+        self.0.lock().iter().filter_map(|(id, transfer)| Some((*id, *transfer.upgrade()?))).collect()
     }
 }
 
@@ -144,7 +142,7 @@ impl LogRetention {
     /// The member that needs the most of the log now; `None` if the log has exceeded its budget.
     pub(crate) fn need(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<CatchUpNeed> {
         let purged = metrics.purged.as_ref().map_or(0, |id| id.index);
-        let (node_id, after) = needed(&catching_up(metrics), &self.transfers.0.lock(), purged)?;
+        let (node_id, after) = needed(&catching_up(metrics), &self.transfers.last_indexes(), purged)?;
         let need = CatchUpNeed { after, silence: silence(metrics, node_id)? };
         (size_of(&self.dir) <= self.budget).then_some(need)
     }
@@ -189,7 +187,7 @@ impl LogPurger {
                     }
                     None => ends.forget(),
                 }
-                let needed = needed(&catching_up(&metrics), &self.log.transfers.0.lock(), purged);
+                let needed = needed(&catching_up(&metrics), &self.log.transfers.last_indexes(), purged);
                 (snapshot.saturating_sub(self.entries), purged, needed.filter(|(_, after)| *after < snapshot))
             };
             let kept = needed.filter(|(_, after)| *after < ordinary);
@@ -282,9 +280,9 @@ mod tests {
 
     #[test]
     fn the_log_after_a_snapshot_in_transfer_is_kept() {
-        let transfers = Arc::new(SnapshotTransfers::default());
+        let transfers = SnapshotTransfers::default();
         let members = |matched: &[(u64, u64)]| BTreeMap::from_iter(matched.iter().map(|&(id, at)| (NodeId(id), at)));
-        let needed = |matched: &[(u64, u64)], purged| needed(&members(matched), &transfers.0.lock(), purged);
+        let needed = |matched: &[(u64, u64)], purged| needed(&members(matched), &transfers.last_indexes(), purged);
         assert_eq!(needed(&[], 0), None);
         assert_eq!(needed(&[(2, 900), (3, 500)], 100), Some((NodeId(3), 500)));
         assert_eq!(
@@ -292,7 +290,9 @@ mod tests {
             Some((NodeId(2), 900)),
             "what it needs is gone, and a snapshot comes"
         );
+        let replaced = transfers.begin(NodeId(3), 600);
         let under_way = transfers.begin(NodeId(3), 700);
+        drop(replaced);
         assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((NodeId(3), 700)));
         assert_eq!(needed(&[(2, 900), (3, 800)], 100), Some((NodeId(3), 800)), "it went on since");
         assert_eq!(needed(&[(2, 900)], 100), Some((NodeId(2), 900)), "it does not answer any more");
