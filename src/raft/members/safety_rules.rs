@@ -2,6 +2,7 @@
 //! values, so that every case can be tested.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::time::{Duration, Instant};
 
 use openraft::metrics::RaftMetrics;
@@ -11,6 +12,7 @@ use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{FeatureLevel, SupportedLevels};
 
 use super::change::MemberChangeError;
+use crate::leader_confirmation::is_quorum;
 use crate::network::Announcement;
 use crate::openraft_types::TypeConfig;
 
@@ -105,7 +107,7 @@ pub(super) fn keeps_quorum(
     for voters in [&membership.voters, next] {
         let answering: BTreeSet<NodeId> =
             voters.iter().copied().filter(|id| answers_since(membership, *id, since)).collect();
-        if answering.len() * 2 <= voters.len() {
+        if !is_quorum(slice::from_ref(voters), &answering) {
             return Err(MemberChangeError::QuorumAtRisk { voters: voters.clone(), answering });
         }
     }
@@ -213,7 +215,8 @@ impl MembershipView {
     }
 
     pub(super) fn has_answering_quorum(&self) -> bool {
-        self.voters.iter().filter(|id| answers(self, **id).is_ok()).count() * 2 > self.voters.len()
+        let answering = self.voters.iter().copied().filter(|id| answers(self, *id).is_ok()).collect();
+        is_quorum(slice::from_ref(&self.voters), &answering)
     }
 
     /// How many log entries `node_id` lacks.

@@ -82,7 +82,8 @@ pub(super) async fn delegate(
     peers.probe(receiver_address, delegation.to, PROGRESS_TIMEOUT).await?;
     for node_id in near {
         let Some(address) = peers.address(node_id) else { continue };
-        if peers.probe(&address, node_id, ANSWER_TIMEOUT).await.is_err() {
+        if let Err(error) = peers.probe(&address, node_id, ANSWER_TIMEOUT).await {
+            log_info!(target_node = delegation.to.0, delegate = node_id.0, %error, "a nearby member is not asked for a snapshot");
             continue;
         }
         log_info!(target_node = delegation.to.0, delegate = node_id.0, "a nearby member will send a snapshot");
