@@ -1,5 +1,5 @@
 //! Tells the operator why the cluster moved its leadership by itself: in the log, in a metric, and in the status. Also
-//! counts recent handovers, since each lengthens the wait before the next.
+//! measures the wait before a handover, and counts recent handovers, since each lengthens that wait.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -87,6 +87,36 @@ impl Handovers {
     }
 }
 
+/// For how long a leader has had a reason to hand over.
+///
+/// Example: a leader loses 15% of its packets. By chance, one link has no slow probe for a few seconds, and the reason is missing
+/// at some checks, or changes from a slow quorum to one slow link. That must not restart the wait. The return to the home
+/// region is not urgent, so a gap does restart that wait.
+#[derive(Debug, Default)]
+pub(crate) struct HandoverWait(Option<Evidence>);
+
+#[derive(Debug, Clone, Copy)]
+struct Evidence {
+    is_homeward: bool,
+    first_seen: Instant,
+    last_seen: Instant,
+}
+
+impl HandoverWait {
+    /// Notes a check that found `reason`, and returns how long the leader has waited.
+    pub(crate) fn found(&mut self, reason: HandoverReason, now: Instant) -> Duration {
+        let is_homeward = reason == HandoverReason::HomeRegion;
+        let first_seen = self.0.filter(|known| known.is_homeward == is_homeward).map_or(now, |known| known.first_seen);
+        self.0 = Some(Evidence { is_homeward, first_seen, last_seen: now });
+        now.saturating_duration_since(first_seen)
+    }
+
+    /// Notes a check that found no reason. A slow leader has recovered if the last reason is `max_gap` old.
+    pub(crate) fn found_none(&mut self, now: Instant, max_gap: Duration) {
+        self.0.take_if(|known| known.is_homeward || now.saturating_duration_since(known.last_seen) >= max_gap);
+    }
+}
+
 /// The times of recent handovers. Each doubles the wait before the next one, until it is forgotten.
 #[derive(Debug, Default)]
 pub(crate) struct RecentHandovers(VecDeque<Instant>);
@@ -110,6 +140,26 @@ mod tests {
     use quorate_core::model::Backoff;
 
     use super::*;
+
+    #[test]
+    fn a_short_gap_restarts_the_wait_for_the_home_region_but_not_that_of_a_slow_leader() {
+        // One check a second: H, S and U are the reasons, and a dash is none.
+        for (checks, expected) in
+            [("S--S", 3), ("S---S", 0), ("SU-S", 3), ("HHH", 2), ("H-H", 0), ("SSH", 0), ("HHS", 0)]
+        {
+            let (start, mut wait, mut waited) = (Instant::now(), HandoverWait::default(), Duration::MAX);
+            for (second, check) in (0..).zip(checks.chars()) {
+                let now = start + Duration::from_secs(second);
+                match check {
+                    'H' => waited = wait.found(HandoverReason::HomeRegion, now),
+                    'S' => waited = wait.found(HandoverReason::SlowLeader, now),
+                    'U' => waited = wait.found(HandoverReason::UnreachableVoter, now),
+                    _ => wait.found_none(now, Duration::from_secs(3)),
+                }
+            }
+            assert_eq!(waited.as_secs(), expected, "{checks}");
+        }
+    }
 
     #[test]
     fn each_handover_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {

@@ -5,8 +5,8 @@
 //!
 //! Voters are compared with each other, so a cluster in which all are slow keeps its leader. The evidence is a window of
 //! [`PERIODS`] periods, and is read in favor of the leader. A link of a successor counts with its mean latency. A link of the
-//! leader does so only if every period had a slow probe, and otherwise counts with its fastest probe: so a hiccup moves
-//! nothing.
+//! leader does so only if slow probes recur throughout the window, and otherwise counts with its fastest probe: so a hiccup
+//! moves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,21 +40,24 @@ pub(crate) struct LinkLatency {
 }
 
 impl LinkLatency {
-    /// The measurements of both ends together.
+    /// The measurements of both ends together. The higher mean counts: the leader's probes share a connection with its
+    /// heartbeats, which make TCP repair a lost packet sooner than for a write or a forwarded request.
     fn merge(self, other: Self) -> Self {
         let least = |one: Option<Duration>, other| one.into_iter().chain(other).min();
         Self {
             slowest: std::array::from_fn(|period| self.slowest[period].max(other.slowest[period])),
-            mean: self.mean.zip(other.mean).map(|(one, other)| one / 2 + other / 2).or(self.mean).or(other.mean),
+            mean: self.mean.max(other.mean),
             fastest: least(self.fastest, other.fastest),
             baseline: least(self.baseline, other.baseline),
             late_for: self.late_for.max(other.late_for),
         }
     }
 
-    /// The latency that every period has seen; `None` until the window is full.
+    /// The latency that the first, the last and one more period have seen; `None` until the window is full. On a link that loses
+    /// 15% of its packets, one period in twenty has no slow probe.
     fn sustained(&self) -> Option<Duration> {
-        self.slowest.into_iter().min().flatten()
+        let [newest, newer, older, oldest] = self.slowest;
+        Some(newest?.min(oldest?).min(newer?.max(older?)))
     }
 
     /// The slowest probe, leaving out the worst period if there are several; `None` without probes.
@@ -295,7 +298,12 @@ mod tests {
 
     #[test]
     fn a_leader_that_is_distant_or_loses_packets_has_a_successor_also_outside_the_home_region() {
-        for links in [link(1, 300, [302; 4]), link(1, 40, [42; 4]), link(1, 1, [210, 630, 205, 400])] {
+        for links in [
+            link(1, 300, [302; 4]),
+            link(1, 40, [42; 4]),
+            link(1, 1, [210, 630, 205, 400]),
+            link(1, 1, [420, 3, 630, 205]),
+        ] {
             for home in [&[][..], &[1]] {
                 assert_eq!(successor(&with_leader(links), Subject::Leader, home), Some(2), "{links:?}");
                 assert_eq!(successor(&with_leader(links), Subject::Candidate, home), Some(2), "{links:?}");
@@ -307,7 +315,9 @@ mod tests {
     #[test]
     fn a_short_hiccup_noise_or_a_window_that_is_not_full_moves_nothing() {
         let young = LinkLatency { slowest: [Some(ms(300)), Some(ms(300)), Some(ms(300)), None], ..steady(300) };
-        for links in [steady(1), steady(15), link(1, 1, [900, 900, 900, 3]), link(1, 1, [80; 4]), young] {
+        let hiccups =
+            [[900, 900, 900, 3], [3, 900, 900, 900], [900, 3, 3, 900], [80; 4]].map(|slowest| link(1, 1, slowest));
+        for links in [steady(1), steady(15), young].into_iter().chain(hiccups) {
             assert_eq!(successor(&with_leader(links), Subject::Leader, &[]), None, "{links:?}");
         }
     }

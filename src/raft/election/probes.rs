@@ -100,9 +100,13 @@ impl Probes {
         self.timeout
     }
 
+    pub(crate) fn period(&self) -> Duration {
+        period(self.timeout)
+    }
+
     /// How long a probe counts.
     pub(crate) fn window(&self) -> Duration {
-        period(self.timeout) * PERIODS as u32
+        self.period() * PERIODS as u32
     }
 
     /// This node's answer to a probe.
@@ -124,7 +128,7 @@ impl Probes {
         let own = (self.peers.node_id(), self.report());
         let (now, links) = (monotonic(), self.links.lock());
         let recent = links.iter().filter_map(|(id, link)| {
-            let (_, report) = link.report.as_ref().filter(|(at, _)| now.duration_since(*at) < period(self.timeout))?;
+            let (_, report) = link.report.as_ref().filter(|(at, _)| now.duration_since(*at) < self.period())?;
             Some((*id, report.clone()))
         });
         Latencies { voters, reports: recent.chain([own]).collect() }
@@ -206,7 +210,59 @@ impl Probes {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
+    use crate::election::latencies::Subject;
+    use crate::handover::{HandoverReason, HandoverWait};
+
+    /// Round trips in milliseconds, with how many of 1,000 probes took about so long. Measured on Linux, with a leader that loses
+    /// 15% of its incoming packets: for the leader's probes, and for those of its followers.
+    const FROM_LOSSY_LEADER: &[(u64, u32)] = &[(1, 815), (10, 22), (35, 45), (70, 44), (110, 11), (205, 47), (420, 16)];
+    const TO_LOSSY_LEADER: &[(u64, u32)] = &[(1, 837), (10, 23), (35, 5), (110, 16), (205, 97), (420, 22)];
+    const HEALTHY: &[(u64, u32)] = &[(1, 1000)];
+
+    /// Whether node 1 of three hands over within 20 s of losing packets.
+    fn lossy_leader_hands_over(seed: u64) -> bool {
+        let (mut rng, start, ms) = (StdRng::seed_from_u64(seed), Instant::now(), Duration::from_millis);
+        let (timeout, fault_at) = (MIN_PROBE_TIMEOUT, start + ms(12_000));
+        // Each link has the time at which its next probe ends, and that probe's round trip.
+        let pairs = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
+        let mut links =
+            pairs.map(|pair| (pair, Link::new(String::new(), start), start + ms(rng.random_range(1..200)), ms(1)));
+        let mut wait = HandoverWait::default();
+        (0..80).map(|check| fault_at + ms(250 * check)).any(|now| {
+            let mut latencies = Latencies { voters: (1..=3).map(NodeId).collect(), ..Latencies::default() };
+            for ((from, to), link, ends, round_trip) in &mut links {
+                while *ends <= now {
+                    link.record(*ends, *round_trip, timeout);
+                    let sent = *ends + PROBE_INTERVAL.saturating_sub(*round_trip);
+                    let round_trips = match (*from, *to) {
+                        (1, _) if sent >= fault_at => FROM_LOSSY_LEADER,
+                        (_, 1) if sent >= fault_at => TO_LOSSY_LEADER,
+                        _ => HEALTHY,
+                    };
+                    *round_trip = ms(round_trips.choose_weighted(&mut rng, |(_, count)| *count).unwrap().0);
+                    *ends = sent + *round_trip;
+                }
+                let report = latencies.reports.entry(NodeId(*from)).or_default();
+                report.links.insert(NodeId(*to), link.latency(now, timeout));
+            }
+            if latencies.better_leader(NodeId(1), Subject::Leader, &|_| true, &|_| true).is_none() {
+                wait.found_none(now, period(timeout));
+                return false;
+            }
+            wait.found(HandoverReason::SlowLeader, now) >= ms(2_000)
+        })
+    }
+
+    #[test]
+    fn a_leader_that_loses_packets_hands_over_in_time_although_its_probes_are_sometimes_fast() {
+        let late: Vec<u64> = (0..1000).filter(|seed| !lossy_leader_hands_over(*seed)).collect();
+        assert!(late.len() <= 2, "of 1,000 leaders, those with the seeds {late:?} were late");
+    }
 
     #[test]
     fn a_link_reports_the_slowest_probe_of_each_period_and_keeps_its_baseline() {

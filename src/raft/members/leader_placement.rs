@@ -21,7 +21,7 @@ use crate::Propose;
 use crate::authors::authored;
 use crate::election::latencies::{Advantage, Latencies, Subject};
 use crate::election::probes::Probes;
-use crate::handover::{HandoverReason, Handovers, RecentHandovers};
+use crate::handover::{HandoverReason, HandoverWait, Handovers, RecentHandovers};
 use crate::log::LogCounters;
 
 /// The reason for a handover must have held for this long.
@@ -86,14 +86,14 @@ impl PlacementTask {
     /// Hands over whenever this node leads and another voter should, for as long as the replica lives.
     pub(crate) async fn run(self) {
         let mut leader = self.members.leader.clone();
-        // Earlier returns to the home region must not delay the handover of a slow leader.
+        // Counted apart: earlier returns to the home region must not delay a handover when no home voter can lead.
         let (mut homeward, mut away) = (RecentHandovers::default(), RecentHandovers::default());
-        let mut planned = None;
+        let mut wait = HandoverWait::default();
         let mut appended = VecDeque::new();
         let mut lagging = BTreeMap::new();
         loop {
             if !leader.leads_others() {
-                planned = None;
+                wait = HandoverWait::default();
                 appended.clear();
                 if leader.changed().await { continue } else { return }
             }
@@ -101,20 +101,23 @@ impl PlacementTask {
             let now = monotonic();
             lagging.extend(self.probes.voters_that_need_snapshot().into_iter().map(|voter| (voter, now)));
             lagging.retain(|_, at| now.saturating_duration_since(*at) < self.probes.window() * 2);
-            let Some(plan) = self.plan(self.subject(&mut appended, now), &lagging) else {
+            let subject = self.subject(&mut appended, now);
+            let Some(plan) = self.plan(subject, &lagging) else {
                 // While its links are down, or just after a pause, a leader finds no successor. That is no sign of recovery.
-                planned = planned.filter(|_| !self.members.membership().has_answering_quorum());
+                if self.members.membership().has_answering_quorum() {
+                    // Between two bursts of writes, a leader may not count as busy, and its own queues then look like a fault.
+                    let max_gap = if subject == Subject::BusyLeader { Duration::ZERO } else { self.probes.period() };
+                    wait.found_none(now, max_gap);
+                }
                 continue;
             };
-            let since = planned.filter(|(reason, _)| *reason == plan.reason).map_or(now, |(_, since)| since);
-            planned = Some((plan.reason, since));
             let earlier = if plan.reason == HandoverReason::HomeRegion { &mut homeward } else { &mut away };
-            if now.saturating_duration_since(since) < BACKOFF.nth(earlier.count(now)) {
+            if wait.found(plan.reason, now) < BACKOFF.nth(earlier.count(now)) {
                 continue;
             }
             // A change to the members holds the lock; the next check is soon.
             let Ok(_turn) = self.members.turn.try_lock() else { continue };
-            planned = None;
+            wait = HandoverWait::default();
             earlier.note(now);
             self.hand_over(plan).await;
         }
@@ -145,10 +148,11 @@ impl PlacementTask {
             // The lagging voter's reports may be lost too, and only this node then sees that the home voter is often stopped.
             let misses = |voter| latencies.misses(id, voter, Subject::Candidate);
             let would_delay_snapshot = lagging.keys().any(|voter| *voter != id && (misses(*voter) || misses(me)));
-            let would_hand_over = match latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead) {
+            let better_leader = |subject| latencies.better_leader(id, subject, &is_home, &can_lead);
+            let would_hand_over = match better_leader(Subject::Candidate) {
                 // The home voter's own snapshot has just slowed one of its links, so only a lasting fault counts.
                 Some((_, Advantage::Reaches(voter))) if lagging.contains_key(&id) => {
-                    latencies.misses(id, voter, Subject::Leader)
+                    latencies.misses(id, voter, Subject::Leader) || better_leader(Subject::Leader).is_some()
                 }
                 better => better.is_some(),
             };
