@@ -206,8 +206,11 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
             reply = reply => reply,
         };
         let answer = reply.map_err(|error| {
-            log_warn!(target_node = node_id.0, %error, bytes, "sending a snapshot was interrupted; the rest of it \
-                                                             is sent again");
+            // A stopped receiver is tried again every second, and the failed heartbeats have already reported it.
+            if !matches!(error, CallError::NobodyListens { .. }) {
+                log_warn!(target_node = node_id.0, %error, bytes, "sending a snapshot was interrupted; the rest of it \
+                                                                 is sent again");
+            }
             StreamingError::Unreachable(Unreachable::new(&error))
         });
         let answer = answer.and_then(|reply| {
