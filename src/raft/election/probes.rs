@@ -100,6 +100,7 @@ impl Probes {
         self.timeout
     }
 
+    /// The length of each of the window's [`PERIODS`] periods.
     pub(crate) fn period(&self) -> Duration {
         period(self.timeout)
     }

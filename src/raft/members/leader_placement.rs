@@ -24,7 +24,7 @@ use crate::election::probes::Probes;
 use crate::handover::{HandoverReason, HandoverWait, Handovers, RecentHandovers};
 use crate::log::LogCounters;
 
-/// The reason for a handover must have held for this long.
+/// How long a leader waits after it has first found a reason to hand over ([`HandoverWait`]).
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
 /// Interval of the leader's checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -105,7 +105,8 @@ impl PlacementTask {
             let Some(plan) = self.plan(subject, &lagging) else {
                 // While its links are down, or just after a pause, a leader finds no successor. That is no sign of recovery.
                 if self.members.membership().has_answering_quorum() {
-                    // Between two bursts of writes, a leader may not count as busy, and its own queues then look like a fault.
+                    // Between bursts of writes, a leader may not count as busy, and its own queues then look like a fault.
+                    // So a check that finds the leader busy and healthy restarts the wait at once.
                     let max_gap = if subject == Subject::BusyLeader { Duration::ZERO } else { self.probes.period() };
                     wait.found_none(now, max_gap);
                 }
