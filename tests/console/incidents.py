@@ -2,15 +2,18 @@
 heaviest clients, connectors and suspended subjects.
 """
 
+import os
 import shlex
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import quote
 
 from browser import Browser, wait
-from pages import BINARY, ENTER, HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
+from harness import call
+from pages import BINARY, ENTER, HOME, KEY, MARKUP, TAB, ask, go, index_of, picture, quorate, texts
 from workbench import address, touch
 
 SCHEMA = """definition user {}
@@ -106,6 +109,49 @@ def a_load_is_one_line_and_hides_nothing(browser: Browser) -> None:
         assert texts(browser, ".change .index")[0] == index_of(gone)
         search("dev wrong", ["delete"])
         search("nobody", [])
+
+
+def the_search_finds_all_that_a_row_shows(browser: Browser) -> None:
+    with store(browser, "search") as flag:
+        schema = """use expiration
+            caveat office(floor string) { floor == "attic" }
+            definition user {}
+            definition document { relation viewer: user | user with office and expiration }"""
+        quorate("schema", "write", "-", *flag, stdin=schema)
+        mail = quorate("relationship", "touch", "document:plan#viewer@user:zo=C3=AB=40example=2Ecom", *flag)
+        qualified = 'document:memo#viewer@user:bob[office:{"floor":"attic"}][expiration:2999-01-01T00:00:00Z]'
+        limited = quorate("relationship", "touch", qualified, *flag)
+        gone = quorate("relationship", "delete", "document:plan#viewer@user:ann", *flag)
+        for write, searches in (
+            (mail, ["Zoë@example.com", "plan#viewer@user:zoë@example.com", "=40example", mail["zookie"]]),
+            (limited, ["if office attic until 2999-01-01"]),
+            (gone, ["delete", f"{index_of(gone)} UTC by dev delete"]),
+        ):
+            for words in searches:
+                go(browser, f"changes?search={quote(words)}")
+                browser.sees("matching writes", "[role=status] .lead")
+                assert texts(browser, ".change .index") == [index_of(write)], words
+
+        browser.run("[...document.querySelectorAll('.change a')].at(-1).focus()")
+        browser.press(TAB)
+        assert browser.run("return getSelection().toString()") == f"quorate relationship undo {gone['zookie']} --store search"
+
+
+def a_store_of_openfga_has_its_display_name(browser: Browser) -> None:
+    name = "Acme Production"
+    status, created = call(int(os.environ["GATEWAY_PORT"]), "POST", "/stores", {"name": name}, key=KEY, timeout=30)
+    assert status == 201, created
+    with store(browser, "globex"):
+        go(browser, "stores")
+        link = f"#stores a[href$='{created['id']}' i]"
+        browser.sees(name, link)
+        browser.click(link)
+        browser.sees(name, "#store")
+        go(browser, "stores")
+        browser.sees(name, "#sources h2")
+        browser.find(link)
+        pictures(browser, "display-name")
+    quorate("store", "delete", created["id"], "--yes")
 
 
 def failed_rows_are_a_problem_with_a_reason(browser: Browser) -> None:
@@ -226,6 +272,8 @@ def colours_follow_the_effect_on_access(browser: Browser) -> None:
 STEPS = (
     changes_open_with_the_last_hour_and_can_be_undone,
     a_load_is_one_line_and_hides_nothing,
+    the_search_finds_all_that_a_row_shows,
+    a_store_of_openfga_has_its_display_name,
     failed_rows_are_a_problem_with_a_reason,
     an_election_is_listed_with_its_reason,
     the_heaviest_clients_are_listed,

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import traceback
 
-import contrast
+import accessibility
 import incidents
 import playground
 import proofs
@@ -138,7 +138,7 @@ def a_type_is_found_among_many(browser):
         browser.size(1280, 900)
         browser.click("#all")
         wait("all again", lambda: browser.run(count) == 40)
-        browser.run("document.querySelector('.zoom [aria-label=\"Show everything\"]').click()")
+        browser.run("document.querySelector('.zoom [aria-label=\"Fit everything\"]').click()")
         hidden = browser.run(
             "const it = document.querySelector('.canvas'); return [it.scrollWidth - it.clientWidth, it.scrollHeight - it.clientHeight]"
         )
@@ -465,13 +465,13 @@ STEPS = (
     another_store_can_be_looked_at,
     an_openfga_model_is_a_graph_too,
     workbench.a_key_of_one_store_sees_all_but_the_cluster,
-    contrast.all_text_has_enough_contrast,
+    accessibility.contrast_labels_and_headings_are_accessible,
 )
 
 
 def main():
     failed = 0
-    browser = Browser("chromedriver", CHROMIUM, HOME, contrast.measure)
+    browser = Browser("chromedriver", CHROMIUM, HOME, accessibility.measure)
     try:
         browser.size(1280, 900)
         for step in STEPS:

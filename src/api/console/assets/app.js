@@ -97,7 +97,7 @@ function enter({ key, store, first }) {
   session = { store, watch: watcher?.watch, leave, stop: () => watcher?.stop() };
   const listed = Object.entries(PAGES).filter(([page, { isUnlisted }]) => mayOpen(page) && !isUnlisted);
   fillWith(at("nav"), listed.map(([page, { name }]) => h("a", { href: linkTo(page), "data-page": page }, name)));
-  Object.assign(at("store"), { textContent: store.name, href: linkTo("stores") });
+  Object.assign(at("store"), { textContent: store.displayName || store.name, href: linkTo("stores") });
   Object.assign(at("pulse"), { hidden: !watcher, href: linkTo("cluster") });
   at("bar").hidden = false;
   watcher?.watch(pulse);

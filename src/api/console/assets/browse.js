@@ -163,7 +163,7 @@ export function browsable(graph, draw, shown) {
   };
   search.addEventListener("input", look);
 
-  const sizes = [button("−", "Smaller", () => zoom(scale / STEP)), button("+", "Larger", () => zoom(scale * STEP)), button("Fit", "Show everything", () => zoom(whole()))];
+  const sizes = [button("−", "Smaller", () => zoom(scale / STEP)), button("+", "Larger", () => zoom(scale * STEP)), button("Fit", "Fit everything", () => zoom(whole()))];
   const tools = h("form", { class: "tools", role: "search", onsubmit: open }, search, h("span", { class: "zoom" }, further, all, sizes), state);
   /** The type with the most to say. */
   const richest = () => graph.boxes.reduce((best, box) => (box.rows.length > best.rows.length ? box : best)).id;

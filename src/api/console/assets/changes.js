@@ -5,8 +5,8 @@ import { keyring, stream } from "./api.js";
 import { alarm, code, count, counted, h, morph, quiet } from "./dom.js";
 import { askAt, definitions } from "./form.js";
 import { remember } from "./link.js";
-import { linked, qualifiers, relationshipText } from "./names.js";
-import { author, timeText } from "./records.js";
+import { linked, qualifiers, relationshipText, searchText } from "./names.js";
+import { author, authorText, timeText } from "./records.js";
 import { indexOf } from "./zookie.js";
 
 const KEPT = 200;
@@ -45,10 +45,18 @@ async function stateAt(time, signal, tries = 3) {
 
 const ago = (minutes) => new Date(Date.now() - minutes * 60_000).toISOString();
 
-/** The updates that concern a search: each of its words is in the relationship, or in the key or the reason of the write. */
-function matching(words, updates, record) {
-  const open = words.filter((word) => !`${record?.key ?? ""} ${record?.reason ?? ""}`.toLowerCase().includes(word));
-  const matches = ({ relationship }) => open.every((word) => relationshipText(relationship).toLowerCase().includes(word));
+const operationText = (operation) => OPERATIONS[operation] ?? "change";
+
+/** The updates that concern a search: each of its words is in what a row shows of the update, or of the whole write. */
+function matching(words, updates, { index, token, record, metadata, schemaUpdated }) {
+  const shown = [record && [timeText(record.time), authorText(record)], metadata && `metadata ${JSON.stringify(metadata)}`, schemaUpdated && "new schema"];
+  const ofWrite = shown.flat().filter(Boolean).join(" ").toLowerCase();
+  // An index or a zookie counts only as a whole: short words occur in these by chance.
+  const open = words.filter((word) => !ofWrite.includes(word) && word !== String(index) && word !== token?.toLowerCase());
+  const matches = ({ operation, relationship }) => {
+    const text = `${operationText(operation)} ${searchText(relationship)}`.toLowerCase();
+    return open.every((word) => text.includes(word));
+  };
   return { found: open.length === 0 ? updates : updates.filter(matches), isWhole: open.length === 0 };
 }
 
@@ -75,10 +83,10 @@ class Feed {
   errors = new Map();
   abort = new AbortController();
 
-  /** Calls `changed` after each message, and `refused` when the key is no longer accepted. */
-  constructor(search, changed, refused) {
+  /** Calls `changed` after each message, and `refused` when the key is no longer accepted. Begins once `schema` is read. */
+  constructor(search, schema, changed, refused) {
     Object.assign(this, { words: search.toLowerCase().split(/\s+/).filter(Boolean), changed, refused });
-    this.retry(() => this.begin());
+    schema.then(() => this.retry(() => this.begin()));
   }
 
   /** Repeats `attempt` until it succeeds, or cannot. */
@@ -155,7 +163,7 @@ class Feed {
     const index = (period.index = Number(indexOf(token) ?? period.index));
     if (period.end === Infinity) this.upTo = index;
     const record = fullRevisionMetadata?.[1];
-    const { found, isWhole } = matching(this.words, updates, record);
+    const { found, isWhole } = matching(this.words, updates, { index, token, record, metadata, schemaUpdated });
     const [schema, isBulk] = [schemaUpdated && isWhole, found.length > SHOWN_UPDATES];
     if ((schema || found.length > 0) && index <= period.end && index > this.cutAt) {
       const deleted = found.filter(({ operation }) => operation === "OPERATION_DELETE").length;
@@ -174,11 +182,13 @@ class Feed {
   }
 }
 
-/** A command for this store. One click selects all of it. */
-const command = (words) => h("code", { class: "command" }, `quorate ${words}${keyring.store() && ` --store ${keyring.store()}`}`);
+const selectAll = ({ target }) => getSelection().selectAllChildren(target);
+
+/** A command for this store. A click or the Tab key selects all of it. */
+const command = (words) => h("code", { class: "command", tabindex: 0, onfocus: selectAll }, `quorate ${words}${keyring.store() && ` --store ${keyring.store()}`}`);
 
 function update({ operation, relationship }) {
-  const word = OPERATIONS[operation] ?? "change";
+  const word = operationText(operation);
   return h("li", { class: word }, h("span", { class: `badge op ${word}` }, word), linked(relationshipText(relationship)), qualifiers(relationship));
 }
 
@@ -220,7 +230,7 @@ function summary({ errors, isReading, since, whyShort, cutAt, writes, words, upT
 export function changesPage(root, { leave, values }) {
   const [state, list] = [h("div", { role: "status" }), h("ol", { class: "changes" })];
   const search = h("input", { id: "search", type: "search", value: values.search, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
-  // How values of attributes are shown depends on the schema.
+  // How values of attributes are shown and found depends on the schema.
   const known = definitions();
   let [feed, rows, waiting] = [undefined, new Map(), false];
   const draw = () => {
@@ -235,12 +245,12 @@ export function changesPage(root, { leave, values }) {
   };
   // Draws once for many messages.
   const changed = () => {
-    if (!waiting) known.then(() => setTimeout(draw, BETWEEN_DRAWS));
+    if (!waiting) setTimeout(draw, BETWEEN_DRAWS);
     waiting = true;
   };
   const read = () => {
     feed?.abort.abort();
-    feed = new Feed(search.value, changed, leave);
+    feed = new Feed(search.value, known, changed, leave);
     draw();
   };
   const submit = (event) => {
@@ -248,7 +258,7 @@ export function changesPage(root, { leave, values }) {
     remember({ search: search.value.trim() });
     read();
   };
-  const form = h("form", { class: "tools", role: "search", onsubmit: submit }, h("label", { for: "search" }, "Object, subject or key"), search, h("button", { type: "submit" }, "Search"));
+  const form = h("form", { class: "tools", role: "search", onsubmit: submit }, h("label", { for: "search" }, "Words in a change"), search, h("button", { type: "submit" }, "Search"));
   root.append(h("h1", {}, "Changes"), form, state, list);
   read();
   return () => feed.abort.abort();

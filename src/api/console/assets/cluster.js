@@ -115,7 +115,7 @@ function map(look) {
     return h(
       "section",
       { class: named ? "region" : "" },
-      named && h("h2", {}, region || "no region", zones.length > 0 && quiet("span", ` ${zones.join(", ")}`)),
+      h("h2", {}, named ? region || "no region" : "Nodes", named && zones.length > 0 && quiet("span", ` ${zones.join(", ")}`)),
       h("div", { class: "nodes" }, here.map((node) => card(node, look))),
     );
   };

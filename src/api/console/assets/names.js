@@ -47,3 +47,10 @@ export function qualifiers({ optionalCaveat: caveat, optionalExpiresAt: end }) {
     end && h("span", { class: "tag" }, `until ${end}`),
   ];
 }
+
+/** A relationship in each spelling that a page shows, for a search: as stored, with unescaped ids, and with plain values. */
+export function searchText(it) {
+  const spelled = (spell) => `${spell(objectText(it.resource))}#${it.relation}@${spell(subjectText(it.subject))}`;
+  const tags = qualifiers(it).filter(Boolean).map((tag) => tag.textContent);
+  return [relationshipText(it), spelled((text) => unescaped(text) ?? text), spelled(plain), ...tags].join(" ");
+}

@@ -12,6 +12,8 @@ export const timeText = (time) => `${new Date(time).toISOString().slice(0, 19).r
 /** The key and the reason of a write. Whoever writes chooses the reason, so its direction of writing ends with it. */
 export const author = ({ key, reason }) => [key ? ["by ", h("b", {}, key)] : "by the cluster", reason && [": ", h("bdi", {}, reason)]];
 
+export const authorText = (record) => h("span", {}, author(record)).textContent;
+
 const examinedIn = (proof) => proof.steps.flatMap((step) => [step.relationship ?? [], step.proof ? examinedIn(step.proof) : []].flat());
 
 function only({ resource, relation, subject }) {

@@ -27,7 +27,7 @@ function block(text) {
   const items = (marker) => text.split(marker).slice(1).map((item) => h("li", {}, inline(item)));
   if (text.startsWith("- ")) return h("ul", {}, items(/^- /m));
   if (/^\d+\. /.test(text)) return h("ol", { start: parseInt(text, 10) }, items(/^\d+\. /m));
-  if (text.startsWith("#")) return h("h3", {}, inline(text.replace(/^#+ /, "")));
+  if (text.startsWith("#")) return h("h2", {}, inline(text.replace(/^#+ /, "")));
   if (!text.startsWith("|")) return h("p", {}, inline(text));
   const [head, , ...rows] = text.split("\n");
   const row = (tag) => (line) => h("tr", {}, line.split(/(?<!\\)\|/).slice(1, -1).map((cell) => h(tag, {}, inline(cell))));

@@ -136,7 +136,7 @@ function drawBox(box, { x, y, w, h: height }) {
   const row = (it, at) =>
     s(
       "g",
-      { class: `row ${it.kind}`, "data-row": it.id, tabindex: 0, role: "button", "aria-label": `${it.kind} ${it.name} of ${box.id}: ${it.says}`, transform: `translate(0 ${HEAD + at * ROW + 2})` },
+      { class: `row ${it.kind}`, "data-row": it.id, tabindex: 0, role: "button", "aria-description": `${it.kind} of ${box.id}: ${it.says}`, transform: `translate(0 ${HEAD + at * ROW + 2})` },
       s("rect", { x: 4, width: w - 8, height: ROW - 2, rx: 5 }),
       s("text", { x: SIDE, y: 16 }, it.name),
       s("text", { class: "says", x: w - SIDE, y: 16, "text-anchor": "end" }, shorten(it.says)),
@@ -147,7 +147,7 @@ function drawBox(box, { x, y, w, h: height }) {
     s("rect", { class: "frame", width: w, height, rx: 9 }),
     s(
       "g",
-      { class: "head", "data-type": box.id, tabindex: 0, role: "button", "aria-label": `type ${box.id}: show its neighbours` },
+      { class: "head", "data-type": box.id, tabindex: 0, role: "button", "aria-description": "type: show its neighbours" },
       s("rect", { x: 4, y: 3, width: w - 8, height: HEAD - 8, rx: 5 }),
       s("text", { class: "title", x: SIDE, y: 22 }, box.id),
       box.omitted > 0 && s("text", { class: "says", x: w - SIDE, y: 22, "text-anchor": "end" }, omission(box)),

@@ -62,9 +62,9 @@ function suspensionsList({ suspensions, nextPageToken }) {
   return [wideTable("Suspensions", ["Subject", "Applies to", "Since", "Until", "Key", "Reason"], rows), nextPageToken && more("quorate subject list")];
 }
 
-function storeRow({ name, id, language, relationships, relationshipLimit: limit, onlyWriter }) {
+function storeRow({ name, displayName, id, language, relationships, relationshipLimit: limit, onlyWriter }) {
   return row(
-    h("a", { href: linkTo("schema", { store: name }) }, name),
+    [h("a", { href: linkTo("schema", { store: name }) }, displayName ? wrapping(h("bdi", {}, displayName)) : name), displayName && quiet("div", name)],
     onlyWriter === undefined ? "accepted" : [tag("open", "read-only"), ` except for the key ${onlyWriter}`],
     [relationships === undefined ? "not counted yet" : count(number(relationships)), limit !== undefined && ` of at most ${count(number(limit))}`],
     language,
@@ -99,6 +99,7 @@ export function storesPage(root, { store }) {
     return { stores: [(await ask("stores/get")).store], isOwn: true };
   };
   const stores = (list) => [storesList(list), list.isOwn && quiet("p", "This key may not list other stores. Open those that it is bound to by name.")];
+  const shownName = () => code(h("bdi", {}, store.displayName || store.name));
   const unapplied = ({ name: source }) =>
     section(undefined, ["Rows of ", code(source), " that are not applied"], ask("sources/rows", { source, onlyUnapplied: true, limit: SHOWN_ROWS }), (rows) => rowsList(rows, source));
   const sources = (list) => [sourcesList(list), list.sources.filter(({ counts }) => number(counts?.dead) + number(counts?.parked) > 0).map(unapplied)];
@@ -106,8 +107,8 @@ export function storesPage(root, { store }) {
     h("h1", {}, "Stores"),
     h("p", { class: "lead" }, `Each store has its own schema, relationships, connectors and suspensions. As of ${timeText(Date.now())}.`),
     h("form", { class: "tools", onsubmit: submit }, h("label", { for: "other-store" }, "Name or id"), name, h("button", { type: "submit" }, "Open")),
-    section("sources", ["Connectors of ", code(store.name)], ask("sources/list"), sources),
-    section("suspensions", ["Suspensions in ", code(store.name)], ask("subjects/suspensions"), suspensionsList),
+    section("sources", ["Connectors of ", shownName()], ask("sources/list"), sources),
+    section("suspensions", ["Suspensions in ", shownName()], ask("subjects/suspensions"), suspensionsList),
     section("stores", "Stores", ask("stores/list", { limit: SHOWN_STORES }).catch(own), stores),
   );
 }
