@@ -22,9 +22,15 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-        with: { persist-credentials: false }
+        # A test upgrades from the chart of an earlier commit.
+        with: { persist-credentials: false, fetch-depth: 0 }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
-      - uses: azure/setup-helm@v4
+      # Debian 12's Node is too old for the tests of filters.
+      - uses: actions/setup-node@v4
+        with: { node-version: 22 }
+      # The tests fetch Helm, a Kubernetes API server and an S3 server with micromamba.
+      - uses: mamba-org/setup-micromamba@v2
+        with: { init-shell: none }
       - run: .ci/run
 
   doc:
@@ -35,3 +41,21 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - run: make doc
+
+  # macOS is for development only: the first steps of the README.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: make run ARGS=--help
+      - timeout-minutes: 10
+        run: |
+          make run > >(tee run.log) &
+          until grep -qs '^cluster ready' run.log; do kill -0 $!; sleep 1; done
+          target/quick/quorate permission check document:budget view user:ivo --key quorate-dev
+          kill $!
+      - run: deploy/make-certificates "$RUNNER_TEMP/certificates" node-1=127.0.0.1
+      - run: make docs
