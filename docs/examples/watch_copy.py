@@ -8,6 +8,7 @@ Environment: QUORATE_ENDPOINT (nodes, with commas), QUORATE_KEY. The defaults ar
 """
 
 import os
+import sys
 import time
 from collections.abc import Iterable
 
@@ -64,6 +65,7 @@ def follow() -> None:
             elif error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED,
                                       grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.CANCELLED):
                 raise
+            print(f"reconnecting after {error.code().name}: {error.details()}", file=sys.stderr)
         time.sleep(1)
 
 

@@ -96,6 +96,15 @@ def check_live(binary, base):
         steps(cluster)
 
 
+def says_why_it_waits(cluster: Cluster, name: str, host: str, variables: dict[str, str], cause: str) -> None:
+    """form-cluster names the cause long before it gives up, and again when it does."""
+    cluster.spawn(name, ["deploy/form-cluster", host], env=cluster.env | variables | {"PATIENCE": "3600"})
+    cluster.await_output(name, cause)
+    cluster.stop(name)
+    code, _, err = run("deploy/form-cluster", host, env=cluster.env | variables | {"PATIENCE": "0"})
+    assert code == 1 and f"gave up waiting for {host}" in err and cause in err, err
+
+
 def steps(cluster):
     for number in range(3):
         cluster.start(number)
@@ -105,6 +114,8 @@ def steps(cluster):
         codes = (cluster.health(number), cluster.health(number, "--live"))
         assert codes == (1, 0), f"a node that waits lives and is not ready: {codes}"
 
+    says_why_it_waits(cluster, "wrong-key", HOSTS[0], {"QUORATE_KEY": "mistyped"}, "key")
+    says_why_it_waits(cluster, "no-node", "127.0.0.4", {}, "refused")
     code, out, err = cluster.form()
     assert code == 0 and "formed" in out and " learner   no " in out, out + err
     assert "home region north" in out and " south " in out, out + err

@@ -104,6 +104,7 @@ spec:
               # DNS remembers deleted pods for a while.
               for _ in $(seq 30); do
                   getent hosts {{ include "quorate.domain" . }} >/dev/null || break
+                  echo "waiting until DNS no longer lists pods of the old cluster"
                   sleep 2
               done
               if getent hosts {{ include "quorate.domain" . }}; then

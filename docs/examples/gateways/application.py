@@ -59,7 +59,8 @@ def revoke(token, command):
 
 
 if sys.argv[1] == "--ask":
-    sys.exit(ask(http.client.HTTPConnection("127.0.0.1", 8080), sys.argv[2]) != 200)
+    status = ask(http.client.HTTPConnection("127.0.0.1", 8080), sys.argv[2])
+    sys.exit(0 if status == 200 else f"nginx answers {status}")
 elif sys.argv[1] == "--revoke":
     revoke(sys.argv[2], sys.argv[3:])
 else:
