@@ -42,6 +42,15 @@ NEEDS_EVENT = {
 }
 
 
+def top_panels() -> list[Any]:
+    """The dashboard's rows, and the panels that are visible when it opens."""
+    return list(json.loads(Path("deploy/grafana/quorate.json").read_text())["panels"])
+
+
+def all_panels() -> list[Any]:
+    return [panel for top in top_panels() for panel in (top, *top.get("panels", []))]
+
+
 class Deployment:
     """Three nodes, an edge with a key, and two each of connectors, outputs and backup processes."""
 
@@ -166,17 +175,31 @@ class Prometheus(Processes):
         return [f"within {MINUTES} minutes: {out}{err}"] if code else []
 
     def empty_panels(self) -> list[str]:
-        panels = json.loads(Path("deploy/grafana/quorate.json").read_text())["panels"]
-        queries = [(panel["title"], target["expr"]) for panel in panels for target in panel["targets"]]
+        queries = [(panel["title"], target["expr"]) for panel in all_panels() for target in panel.get("targets", [])]
         unused = [part for part in NEEDS_EVENT if not any(part in query for _, query in queries)]
         assert not unused, f"the dashboard has no {unused}"
-        empty = []
+        empty, with_data = [], set()
         for title, query in queries:
             # As Grafana fills them in by default.
             filled = re.sub(r"\$(cluster|namespace)", ".*", query).replace("$__rate_interval", "1m")
             has_data = any(each["value"][1] != "NaN" for each in self.query(filled))
             empty += [] if has_data or any(part in query for part in NEEDS_EVENT) else [f"no data in {title}: {filled}"]
-        return empty
+            with_data |= {title} if has_data else set()
+        visible = {panel["title"] for panel in top_panels() if panel["type"] != "row"}
+        return empty + [f"{title} is empty, and not in a collapsed row" for title in visible - with_data]
+
+
+def check_dashboard_begins_with_figures_and_collapses_optional_components(_: str) -> None:
+    assert {panel["type"] for panel in top_panels() if panel["gridPos"]["y"] == 0} == {"stat"}
+    for panel in top_panels():
+        optional = re.search("quorate_(edge|connect|out|backup|audit|read_lease|certificate)_", json.dumps(panel))
+        assert not optional or panel.get("collapsed"), f"{panel['title']} is empty on a plain cluster"
+    places = [panel["gridPos"] for panel in top_panels()]
+    cells = [(at["x"] + x, at["y"] + y) for at in places for x in range(at["w"]) for y in range(at["h"])]
+    assert len(cells) == len(set(cells)), "panels overlap"
+    assert len({panel["id"] for panel in all_panels()}) == len(all_panels()), "two panels have the same id"
+    for panel in all_panels():
+        assert panel["type"] == "row" or panel.get("description"), f"{panel['title']} has no description"
 
 
 def check_healthy_deployment_raises_no_alert(binary: str) -> None:
