@@ -388,7 +388,7 @@ soak: packages-chaos
 	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name soak \
 		--seconds 1800 --clients 2 --faults restart --apart 120 --expect soak $(CHAOS)
 
-## bench: a benchmark on the release binary; most write their table in docs/reference/performance.md, which describes them.
+## bench: a benchmark on the release binary; benches/README.md describes them, and says which write the performance page.
 ## NAME is one of: etcd side_by_side availability failover distance cost edges overload growth backup beyond_memory size
 ## expiring connector scim filter tokens trail. Without NAME, the first two run. BENCH="--help" lists the options of one
 bench: packages-bench
@@ -398,10 +398,10 @@ bench: packages-bench
 
 MEASURED = "$(CARGO_TARGET_DIR)/release/quorate"
 TABLES = --write docs/reference/performance.md
-WITH_TABLES = etcd side_by_side availability failover edges overload growth backup beyond_memory filter
+WITH_TABLES = etcd side_by_side availability failover overload beyond_memory
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)
 benchmark-cost = .ci/packages test && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
-benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover $(TABLES) && \
+benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover && \
 	tests/regions/run $(MEASURED) --away 0 60 150 0 --only latency $(TABLES)
 
 # Aliases for the targets and variables of version 1.0.0.

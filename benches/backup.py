@@ -5,7 +5,7 @@ First, three voters take writes as fast as they can, in turns with and without `
 relationships, a base (a full backup), and an hour's worth of log after the base, and all that is restored. The program
 exits with 1 if a goal is missed.
 
-Usage: benches/run backup QUORATE [--size 10000000] [--entries 360000] [--rounds 9] [--write FILE.md]. Standard library only;
+Usage: benches/run backup QUORATE [--size 10000000] [--entries 360000] [--rounds 9]. Standard library only;
 needs `age-keygen`.
 """
 
@@ -27,7 +27,6 @@ import tables
 from expiring import say
 from harness import Cluster, end_on_signals, scratch_folder, wait_for
 from size import bench
-from tables import write_into
 
 MIN_RATE_RATIO = 0.95
 MAX_RESTORE_S = 300
@@ -114,7 +113,6 @@ def main() -> int:
     parser.add_argument("--size", type=int, default=10_000_000, help="relationships in the base")
     parser.add_argument("--entries", type=int, default=360_000, help="at least so many behind it")
     parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--write", type=Path, metavar="FILE.md")
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
@@ -132,8 +130,6 @@ def main() -> int:
     )
     found = f"{textwrap.fill(setting, tables.WIDTH)}\n\n{tables.lines(['measured'], rows)}"
     print(found)
-    if arguments.write:
-        write_into(arguments.write, found, "backup")
     return 0 if rate[1] >= MIN_RATE_RATIO and seconds <= MAX_RESTORE_S else 1
 
 

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import matplotlib  # type: ignore[import-not-found]
+from excerpts import Row, parse
 from matplotlib.axes import Axes  # type: ignore[import-not-found]
 from matplotlib.figure import Figure  # type: ignore[import-not-found]
 from matplotlib.ticker import FuncFormatter, NullFormatter  # type: ignore[import-not-found]
@@ -17,20 +18,18 @@ BLUE, ORANGE, GREEN, GREY = "#1f6fb2", "#d9730d", "#2e8b57", "#8a8f98"
 MICROSECONDS = {"µs": 1, "ms": 1e3, "s": 1e6}
 # For each other system: its table's marks, and the rows to show.
 COMPARED = {
-    "SpiceDB": ("measured", ["direct viewer", "through 3 groups", "lookup of 10 resources"]),
+    "SpiceDB": ("measured", ["direct viewer", "through 3 groups", "one of 81 groups in a group", "lookup of 10 resources"]),
     "OpenFGA": ("measured", ["direct viewer", "direct viewer, fully consistent", "through 3 groups"]),
-    "etcd": ("etcd", ["a linearizable read, 64 clients", "a write, 1 client", "a write, 64 clients"]),
+    "etcd": ("etcd", ["a linearizable read, 64 clients", "a write, 1 client", "a write, 64 clients", "a write, 1,000 clients"]),
 }
-
-Row = dict[str, str]
 
 
 @contextmanager
-def chart(page: Path, name: str, title: str, panels: int) -> Iterator[list[Axes]]:
+def chart(page: Path, name: str, title: str, panels: int, height: float = 2.7) -> Iterator[list[Axes]]:
     """Panels side by side, which are saved at the end of the block. The same data gives the same file."""
     style = {"svg.fonttype": "none", "svg.hashsalt": name, "font.size": 9, "axes.spines.top": False, "axes.spines.right": False}
-    with matplotlib.rc_context(style):
-        figure = Figure(figsize=(9, 2.7), layout="constrained")
+    with matplotlib.rc_context(style | {"axes.titlesize": 9}):
+        figure = Figure(figsize=(9, height), layout="constrained")
         figure.suptitle(title, x=0.01, ha="left", fontweight="bold")
         yield [figure.add_subplot(1, panels, number + 1) for number in range(panels)]
         (page.parent / "charts").mkdir(exist_ok=True)
@@ -57,8 +56,7 @@ def rows(page: Path, mark: str) -> Iterator[Row]:
     """The rows of the tables between the marks, by the columns' headings. The first column is also called `title`."""
     block = page.read_text().split(f"<!-- {mark}: begin -->")[1].split(f"<!-- {mark}: end -->")[0]
     for table in (part for part in block.strip().split("\n\n") if part.startswith("|")):
-        headings, _, *body = ([cell.strip(" *") for cell in line.split("|")[1:-1]] for line in table.splitlines())
-        yield from (dict(zip(headings, cells)) | {"title": cells[0]} for cells in body)
+        yield from (row | {"title": next(iter(row.values())).strip("*")} for row in parse(table))
 
 
 def microseconds(cell: str) -> float:
@@ -67,7 +65,7 @@ def microseconds(cell: str) -> float:
 
 
 def cpu_time(page: Path) -> None:
-    with chart(page, "cpu", "CPU time for one operation, all servers together (shorter is better)", len(COMPARED)) as panels:
+    with chart(page, "cpu", "CPU time for one operation, all servers together (shorter is better)", len(COMPARED), 3.8) as panels:
         for axes, (other, (mark, titles)) in zip(panels, COMPARED.items()):
             found = {row["title"]: row for row in rows(page, mark) if f"{other} CPU/op" in row}
             for system, offset, colour in (("Quorate", 0.0, BLUE), (other, 0.28, GREY)):
@@ -75,30 +73,30 @@ def cpu_time(page: Path) -> None:
                 bars = axes.barh([at + offset for at in range(len(titles))], list(map(microseconds, cells)), 0.26, color=colour)
                 axes.bar_label(bars, [f"{system} {cell}" for cell in cells], padding=3)
             for at, title in enumerate(titles):
-                axes.text(0, at - 0.19, title)
-            axes.invert_yaxis()
-            axes.margins(x=0.6)
-            axes.set_axis_off()
+                axes.text(0, at - 0.19, f" {title}")
+            axes.set(xlabel="µs", yticks=[], ylim=(3.6, -0.5))
+        longest = max(axes.dataLim.x1 for axes in panels)
+        for axes in panels:
+            axes.set_xlim(0, 1.5 * longest)
 
 
 def overload(page: Path) -> None:
-    answered: dict[str, list[tuple[float, float]]] = {}
-    p99: dict[str, list[tuple[float, float]]] = {}
-    workload, capacity = "", 1.0
-    for row in (row for row in rows(page, "overload") if "requested" in row):
+    """For each workload and load, a bar of all that was sent. A workload's first row has its capacity."""
+    workloads: list[list[Row]] = []
+    for row in rows(page, "overload"):
         if not row["title"].endswith("×"):
-            workload, capacity = row["title"], float(row["answered per second"])
-        # For the cheapest operations, the generator reaches its own limit first.
-        elif row["p99"] != "–" and float(row["sent per second"]) >= 0.9 * float(row["per second"]):
-            load = float(row["sent per second"]) / capacity
-            answered.setdefault(workload, []).append((load, float(row["answered per second"]) / capacity))
-            p99.setdefault(workload, []).append((load, microseconds(row["p99"]) / 1e3))
-    with chart(page, "overload", "A node with one CPU, under more load than it can serve", 2) as (throughput, latency):
-        lines(throughput, answered)
-        throughput.set(xlabel="load, as a multiple of capacity", ylabel="answered, of capacity", ylim=(0, None))
-        lines(latency, p99)
-        latency.set_xlabel("load, as a multiple of capacity")
-        milliseconds(latency, "p99 of answers")
+            workloads.append([])
+        workloads[-1].append(row)
+    with chart(page, "overload", "A node with one CPU under rising load, with the p99 of its answers", len(workloads), 3.2) as panels:
+        for axes, (first, *loads) in zip(panels, workloads):
+            loads.sort(key=lambda row: float(row["sent per second"]))
+            sent, answered = ([float(row[f"{name} per second"]) for row in loads] for name in ("sent", "answered"))
+            bars = axes.bar(range(len(loads)), sent, color=ORANGE, label="refused or late")
+            axes.bar(range(len(loads)), answered, color=BLUE, label="answered")
+            axes.bar_label(bars, [row["p99"] for row in loads], padding=2, fontsize=8)
+            axes.set_xticks(range(len(loads)), [f"{rate / float(first['answered per second']):.1f} ×" for rate in sent])
+            axes.set(title=first["title"], xlabel="sent, as a multiple of capacity", ylabel="calls a second", ylim=(0, 1.4 * max(sent)))
+        panels[0].legend(frameon=False, loc="upper left")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ point; any further latency is the cost of having more points.
 If a figure misses its goal, the program says so and exits with 1.
 
 Usage: benches/run edges QUORATE [--points 1 100 1000] [--seconds 5] [--times 5] [--only writes|dead|checks] [--generator
-QUORATE] [--json FILE] [--write FILE.md]. Standard library only. `--generator` takes another build to generate the load.
+QUORATE] [--json FILE]. Standard library only. `--generator` takes another build to generate the load.
 """
 
 import argparse
@@ -28,7 +28,6 @@ from harness import KEY, end_on_signals, scratch_folder, wait_for
 from overload import TUPLES, Nodes, conclude
 from tables import quantile
 
-MARK = "edges"
 # What so many points may add to a write, in milliseconds; what one that has gone may; and a check, compared with an empty call.
 LIMITS_MS = {100: 10, 1000: 100}
 DEAD_MS = 3100
@@ -191,7 +190,6 @@ def main():
     parser.add_argument("--only", choices=["writes", "dead", "checks"])
     parser.add_argument("--generator", metavar="QUORATE")
     parser.add_argument("--json")
-    parser.add_argument("--write")
     arguments = parser.parse_args()
     end_on_signals()
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -214,7 +212,7 @@ def main():
             results["dead"] = dead(cluster, arguments.times)
         if wanted("checks"):
             results["checks"] = checks(cluster, arguments.times, arguments.seconds)
-    conclude(arguments, results, text(results), MARK, list(complaints(results)))
+    conclude(arguments, results, text(results), list(complaints(results)))
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ from typing import Any
 from connector import Client
 from expiring import say
 from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
-from tables import WIDTH, lines, time_text, write_into
+from tables import WIDTH, lines, time_text
 
 SCHEMA = """definition user {}
 definition folder {
@@ -199,7 +199,6 @@ def main() -> None:
     parser.add_argument("quorate")
     parser.add_argument("--documents", type=int, default=5_000_000, help="a multiple of 1,000")
     parser.add_argument("--times", type=int, default=9)
-    parser.add_argument("--write", type=Path, help="the page whose table is replaced")
     arguments = parser.parse_args()
     if arguments.documents < LEAVES or arguments.documents % LEAVES:
         parser.error("--documents must be a multiple of 1,000")
@@ -208,8 +207,6 @@ def main() -> None:
     with scratch_folder(binary) as folder, Cluster(folder, binary, 1) as node, Postgres() as database:
         text = measure(node, database, folder, arguments.documents, arguments.times)
     print(text)
-    if arguments.write:
-        write_into(arguments.write, text, "filter")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 back up, restart and delete, once for each size. Meanwhile each node gets fully consistent checks and writes at a steady
 pace; latency counts from when a request was due. The program exits with 1 if one of these fails.
 
-Usage: benches/run growth QUORATE [--sizes 1000000 10000000] [--write FILE.md]. Standard library only. Ten million take ten
+Usage: benches/run growth QUORATE [--sizes 1000000 10000000]. Standard library only. Ten million take ten
 minutes on two processors, and 6 GB beside the binary.
 """
 
@@ -23,9 +23,7 @@ import upkeep
 from expiring import Load, a_check, a_write, say
 from harness import KEY, Cluster, end_on_signals, scratch_folder
 from peers import all_healthy
-from tables import write_into
 
-MARK = "growth"
 SCHEMA = """definition user {}
 definition record {
     relation reader: user
@@ -146,7 +144,6 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate")
     parser.add_argument("--sizes", type=int, nargs="+", default=[1_000_000, 10_000_000])
-    parser.add_argument("--write", metavar="FILE.md")
     arguments = parser.parse_args()
     if min(arguments.sizes) < 10 * GUESTS:
         parser.error(f"a size must be at least {10 * GUESTS}")
@@ -157,8 +154,6 @@ def main() -> int:
             results.append(measure(cluster, size))
     found = text(arguments.sizes, results)
     print(found)
-    if arguments.write:
-        write_into(Path(arguments.write), found, MARK)
     failed = [f"{title}: {why}" for costs in results for title, cost in costs.items() for why in cost.failed]
     for line in failed[:10]:
         say(f"a request of another client failed during {line}")

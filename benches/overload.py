@@ -560,13 +560,11 @@ def run(folder, arguments):
     return results
 
 
-def conclude(arguments: argparse.Namespace, results: dict, found: str, mark: str, wrong: list[str]) -> None:
+def conclude(arguments: argparse.Namespace, results: dict, found: str, wrong: list[str]) -> None:
     """Prints what was found, keeps it where that is wanted, and exits with 1 if anything is `wrong`."""
     print(found)
     if arguments.json:
         Path(arguments.json).write_text(json.dumps(results, indent=1))
-    if arguments.write:
-        write_into(Path(arguments.write), found, mark)
     for each in wrong:
         print(f"error: {each}", file=sys.stderr)
     sys.exit(1 if wrong else 0)
@@ -590,7 +588,9 @@ def main():
         "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "tuples": TUPLES,
         "seconds": arguments.seconds, "scale": arguments.scale,
     }
-    conclude(arguments, results, text(results), MARK, list(complaints(results)))
+    if arguments.write:
+        write_into(Path(arguments.write), text(results), MARK)
+    conclude(arguments, results, text(results), list(complaints(results)))
 
 
 if __name__ == "__main__":

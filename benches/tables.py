@@ -5,6 +5,8 @@ import textwrap
 from collections.abc import Iterable
 from pathlib import Path
 
+from excerpts import excerpt
+
 # What fewer operations cost is not known well: those under way at both ends of the time are as many.
 FEW = 20
 WIDTH = 128
@@ -16,11 +18,11 @@ def quantile(values: Iterable[float], part: float) -> float:
 
 
 def write_into(file: Path, found: str, mark: str) -> None:
-    """Replaces what stands in `file` between the marks."""
+    """Replaces what stands in `file` between the marks with an excerpt of the report."""
     begin, end = f"<!-- {mark}: begin -->", f"<!-- {mark}: end -->"
     before, rest = file.read_text().split(begin, 1)
     _, after = rest.split(end, 1)
-    file.write_text(f"{before}{begin}\n{found}\n{end}{after}")
+    file.write_text(f"{before}{begin}\n{excerpt(found, mark)}\n{end}{after}")
 
 
 def keep_logs(folder: Path, into: str | None) -> None:

@@ -1,4 +1,4 @@
-# kubectl apply -k deploy/kubernetes; before and after it come steps of docs/operate/kubernetes.md.
+# kubectl apply -k deploy/kubernetes; before and after it come the steps of README.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: quorate

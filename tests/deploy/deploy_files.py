@@ -18,8 +18,8 @@ from tools import Skip, need, run, succeed
 DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
 KUBERNETES = DEPLOY / "kubernetes"
-GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md"), Path("docs/operate/kubernetes.md")]
-GUIDES.append(Path("docs/operate/compromised-account.md"))
+GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md"), Path("deploy/kubernetes/README.md")]
+GUIDES += [Path("docs/operate/kubernetes.md"), Path("docs/operate/compromised-account.md")]
 CHART = DEPLOY / "helm"
 ROLES = ("client", "gateway", "peer", "metrics")
 
@@ -217,7 +217,7 @@ def check_commands_exist(product):
                 flag = word.split("=")[0]
                 known = not flag.startswith("--") or re.search(rf"{flag}\b(?!-)", shown)
                 assert known, f"{path}: `quorate {' '.join(words[:depth])}` has no {flag}"
-        assert count >= (1 if path == GUIDES[2] else 3), f"{path}: found {count} commands"
+        assert count >= {GUIDES[2]: 1, GUIDES[3]: 0}.get(path, 3), f"{path}: found {count} commands"
     assert list(commands("```\nkubectl -n quorate get x\ninstall -g quorate a b\na=$(quorate key create b --scope read) | c\n```\n")) == [
         ["key", "create", "b", "--scope", "read"]
     ]
@@ -243,7 +243,7 @@ def check_alerts_fire_when_they_should(_):
 
 
 def check_guides_name_what_is_there(_):
-    guide, listing = GUIDES[0].read_text() + GUIDES[2].read_text(), (DEPLOY / "README.md").read_text()
+    guide, listing = "".join(GUIDES[at].read_text() for at in (0, 2, 3)), (DEPLOY / "README.md").read_text()
     for path in DEPLOY.rglob("*"):
         if path.is_file() and path.suffix != ".md" and not {"secrets", "templates"} & set(path.parts):
             assert path.name in listing, f"deploy/README.md says nothing of {path}"

@@ -6,7 +6,7 @@ Usage: main.py --binary QUORATE --hosts SCRIPT --home FOLDER [--away MS]... [--i
   --away 150 150 150 --idle 30 --only idle          any two voters 300 ms apart, and half a minute of silence
   --away 0 0 500 --only refused                     a voter that is too far away to lead
   --away 50 @1 @1 50 @4 @4 50 @7 @7 --only regions  three regions of three nodes, 100 ms apart
-  --away 0 100 200 --only cost failover --write FILE.md   the tables of `make bench NAME=distance`
+  --away 0 100 200 --only cost failover                   the tables of `make bench NAME=distance`
   --away 0 60 150 0 --only latency --write FILE.md        and its table of latencies under load, beside etcd's
 """
 

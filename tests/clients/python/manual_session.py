@@ -3,7 +3,8 @@
 Usage: manual_session.py PATH-TO-QUORATE. It starts `quorate dev` at QUORATE_BASE_PORT, and the application 99 ports above.
 
 The lines of a page's `sh` blocks run in one shell. Comment lines below a command must be in its output, and a command without
-any must succeed. A `diff` block edits schema.zed. Other blocks of the tutorial must be quotations from the application.
+any must succeed. A `text` block after an `sh` block counts as such comments. A `diff` block edits schema.zed.
+Other blocks of the tutorial must be quotations from the application.
 """
 
 import os
@@ -14,6 +15,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import textwrap
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -27,7 +29,9 @@ END = "end of the command, status "
 
 
 def blocks(page: str) -> list[tuple[str, str]]:
-    return re.findall(r"^```(\w*)\n(.*?)^```$", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
+    output = re.compile(r"^```\n\n```text\n(.*?)(?=^```$)", re.MULTILINE | re.DOTALL)
+    text = output.sub(lambda block: textwrap.indent(block[1], "# "), (ROOT / page).read_text())
+    return re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
 def words(text: str) -> str:
@@ -74,6 +78,12 @@ def follow(page: str, home: Path) -> None:
         shell.communicate()
 
 
+def the_readme_can_be_pasted_into_zsh() -> None:
+    """An interactive zsh takes a comment for arguments, or for a command."""
+    for block in re.findall(r"^```sh\n(.*?)^```$", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL):
+        assert not re.search(r"(^|\s)#", block), block
+
+
 def the_tutorial_quotes_the_application() -> None:
     sources = " ".join(words((NOTES / name).read_text()) for name in ("schema.zed", "app.py", "permissions.py"))
     for language, block in blocks("docs/start/tutorial.md"):
@@ -81,13 +91,11 @@ def the_tutorial_quotes_the_application() -> None:
 
 
 def the_page_about_lists_quotes_the_examples() -> None:
-    files = {"python": "first_check.py", "js": "first_check.mjs", "go": "first_check.go", "java": "FirstCheck.java"}
-    for language, block in blocks("docs/develop/lists.md"):
-        assert not language or words(block) in words((ROOT / "docs/examples" / files[language]).read_text()), block
     tested = [ROOT / "tests/filters/drivers.py", ROOT / "tests/filters/drivers.mjs", *(ROOT / "docs/examples/lists").iterdir()]
+    tested.append(ROOT / "docs/examples/first_check.py")
     recipes = words(" ".join(file.read_text() for file in tested if file.is_file()))
-    for _, block in blocks("docs/develop/filter-recipes.md"):
-        assert words(block) in recipes, block
+    for language, block in blocks("docs/develop/lists.md"):
+        assert not language or words(block) in recipes, block
 
 
 def the_page_about_watches_has_a_copy_that_resumes() -> None:
@@ -151,7 +159,7 @@ def passes(name: str, test: Callable[..., None], *arguments: object) -> bool:
 
 def main() -> int:
     of_files = (the_recipes_are_proved, the_tutorial_quotes_the_application, the_page_about_lists_quotes_the_examples)
-    results = [passes(test.__name__, test) for test in of_files]
+    results = [passes(test.__name__, test) for test in (*of_files, the_readme_can_be_pasted_into_zsh)]
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder)
         (home / "quorate").symlink_to(PROGRAM)

@@ -1,0 +1,60 @@
+"""Chooses the rows and columns of a benchmark's report that the performance page shows. The benchmark prints all of them."""
+
+import re
+
+Row = dict[str, str]
+
+OMITTED_COLUMNS = re.compile(r".* (ops/s|p50)|p90|per second|not answered|p99 of refusals|writes meanwhile.*|elections")
+# A table that has such a column is left out.
+OMITTED_TABLES = re.compile(r"Quorate (items/s|first)|well-behaved client.*")
+# The beginnings of the rows' titles, by the mark of the report. Other reports keep all rows.
+ROWS = {
+    "measured": re.compile(
+        r"direct viewer($|, fully)|through 3 groups|one of 81|50 in a bulk|lookup of (10|1,000) resources"
+        r"|write of 100|mix with|loading|memory of each process after|on the disk.*loaded"
+    ),
+    "beyond-memory": re.compile(r"direct viewer$|through 3 groups|lookup of 10 resources|restore|a node joins|relationships in memory"),
+}
+
+
+def parse(table: str) -> list[Row]:
+    """The rows of a Markdown table, by the columns' headings."""
+    headings, _, *body = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
+    return [dict(zip(headings, cells)) for cells in body]
+
+
+def title(row: Row) -> str:
+    return next(iter(row.values()))
+
+
+def is_limited_by_generator(row: Row, capacity: float) -> bool:
+    """Whether a row of the overload report has neither the requested load nor an overload, and so says nothing about the node."""
+    return float(row["sent per second"]) < min(0.9 * float(row["per second"]), capacity)
+
+
+def shorten(table: str, mark: str) -> str:
+    heading, ruler, *body = table.splitlines()
+    columns = [cell.strip() for cell in heading.split("|")]
+    if any(map(OMITTED_TABLES.fullmatch, columns)):
+        return ""
+    lines, capacity = [heading, ruler], 0.0
+    for line, row in zip(body, parse(table)):
+        if mark == "overload":
+            if not row["sent per second"]:
+                capacity = float(row["answered per second"])
+            elif is_limited_by_generator(row, capacity):
+                continue
+        if mark not in ROWS or ROWS[mark].match(title(row)):
+            lines.append(line)
+    kept = [at for at, column in enumerate(columns) if not OMITTED_COLUMNS.fullmatch(column)]
+    return "\n".join("|".join(line.split("|")[at] for at in kept) for line in lines)
+
+
+def excerpt(report: str, mark: str) -> str:
+    parts: list[str] = []
+    for part in report.split("\n\n"):
+        if shown := shorten(part, mark) if part.startswith("|") else part:
+            parts.append(shown)
+        elif parts and parts[-1].endswith(":"):  # the caption of the table
+            parts.pop()
+    return "\n\n".join(parts)
