@@ -38,6 +38,13 @@ pod:
   # With `restartPolicy: Always`, an init container is a sidecar, and does not keep a job from ending.
   extraInitContainers: []
 
+# The volume for an edge's copy, and for the temporary files of backups and restores, which hold unencrypted relationships.
+# Each pod needs its own. Empty: an emptyDir on the machine's disk. For example { emptyDir: { medium: Memory } }, or
+#   ephemeral:
+#     volumeClaimTemplate:
+#       spec: { storageClassName: encrypted, accessModes: [ReadWriteOnce], resources: { requests: { storage: 20Gi } } }
+scratchVolume: {}
+
 # Listen on [::], which takes IPv6 and IPv4. Needed where pods have an IPv6 address first, or alone.
 ipv6: false
 

@@ -74,6 +74,14 @@ def check_chart_is_valid_with_every_option(_: Product) -> None:
             succeed("kubectl", "kustomize", folder)
 
 
+def check_unencrypted_data_is_on_the_chosen_volume(_: Product) -> None:
+    chosen = {"ephemeral": {"volumeClaimTemplate": {"spec": {"storageClassName": "encrypted"}}}}
+    for values, source in (({}, {"emptyDir": {}}), ({"scratchVolume": chosen}, chosen)):
+        volumes = [volume for _name, pod, _containers in pods(render(EVERYTHING | RESTORE | values)) for volume in pod["spec"].get("volumes") or ()]
+        found = [volume for volume in volumes if volume["name"] in ("copy", "scratch")]
+        assert len(found) >= 3 and all(volume == {"name": volume["name"]} | source for volume in found), found
+
+
 def check_chart_has_the_alerts(_: Product) -> None:
     alerts = DEPLOY / "prometheus/alerts.yml"
     rendered = render(EVERYTHING)["PrometheusRule", "quorate"]["spec"]
@@ -152,10 +160,12 @@ def check_chart_is_an_optional_dependency(_: Product) -> None:
 
 def check_numbers_are_rendered_as_written_or_refused(_: Product) -> None:
     need("helm")
-    for tag in ("1.10", "5359702", "0123", "1.0", "12e3", "0"):
+    for tag in ("1.10", "12.5", "1.0", "9", "0", "12345678901234567"):
         code, _text, said = run("helm", "template", str(CHART), "--values", "-", stdin=f"image: {{ tag: {tag} }}")
         assert code != 0 and "in quotes" in said, tag
         assert f'"quorate:{tag}"' in template({"image": {"tag": tag}})[1], tag
+    for number in (10, 42, 5359702, 20261231235959):
+        assert f'"quorate:{number}"' in template({"image": {"tag": number}})[1], number
     assert '"quorate:5359702"' in template({}, "quorate", "--set=image.tag=5359702")[1]
     assert '- "1000000"' in template({"connectors": {"crm": CLIENT | {"file": "a", "args": ["--rows", 1_000_000]}}})[1]
 

@@ -191,8 +191,8 @@ def check_certificate_follows_its_names_and_can_be_switched(api: Api) -> None:
     release.upgrade(names)
     certificate = release.tls("tls.crt")
     (api.folder / "ca.pem").write_text(authority)
-    succeed("openssl", "verify", "-CAfile", f"{api.folder}/ca.pem", "-verify_hostname", "quorate.example.com", "-verify_ip", "192.0.2.1",
-            stdin=certificate)
+    succeed("openssl", "verify", "-x509_strict", "-CAfile", f"{api.folder}/ca.pem", "-verify_hostname", "quorate.example.com",
+            "-verify_ip", "192.0.2.1", stdin=certificate)
     release.upgrade(names)
     assert (release.tls("ca.crt"), release.tls("tls.crt")) == (authority, certificate)
 

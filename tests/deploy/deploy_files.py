@@ -367,6 +367,13 @@ def check_scripts_say_what_to_do(_):
         assert code == 1 and "run this where the authority's key is kept" in err, err
 
 
+def check_generated_certificates_verify_strictly(_: Product) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        succeed(str(DEPLOY / "make-certificates"), folder, "node-1=localhost,127.0.0.1")
+        for purpose in ("sslserver", "sslclient"):
+            succeed("openssl", "verify", "-x509_strict", "-purpose", purpose, "-CAfile", f"{folder}/nodes-ca.pem", f"{folder}/node-1/node.pem")
+
+
 def check_scripts_by_shellcheck(_):
     need("shellcheck")
     succeed("shellcheck", str(DEPLOY / "form-cluster"), str(DEPLOY / "make-certificates"))

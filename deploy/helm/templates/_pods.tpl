@@ -55,12 +55,16 @@ affinity: {{ toJson . }}
 {{- $common := $.Values.pod | default dict }}
 {{- $own := index . 1 }}
 {{- $more := slice . 2 | first | default dict }}
-{{- /* YAML has already turned 1.10 into 1.1, and 0123 into 83. Whole numbers of --set are exact, and have another type. */}}
-{{- if kindIs "float64" $.Values.image.tag }}
-{{- fail (printf "image.tag was read as the number %s, which may not be what you wrote: put the tag in quotes" (toJson $.Values.image.tag)) }}
+{{- /* YAML has already turned 1.10 into 1.1, 2.0 into 2, and rounded long numbers. Those of --set are exact, and have another type. */}}
+{{- $tag := $.Values.image.tag }}
+{{- if kindIs "float64" $tag }}
+{{- if or (ne $tag (floor $tag)) (lt $tag 10.0) (ge $tag 1e15) }}
+{{- fail (printf "image.tag was read as the number %s, which may not be what you wrote: put the tag in quotes" (toJson $tag)) }}
+{{- end }}
+{{- $tag = int64 $tag }}
 {{- end -}}
 name: {{ $more.name | default "quorate" }}
-image: {{ $own.image | default (printf "%s:%v" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion)) | quote }}
+image: {{ $own.image | default (printf "%s:%v" $.Values.image.repository ($tag | default $.Chart.AppVersion)) | quote }}
 imagePullPolicy: {{ $.Values.image.pullPolicy }}
 {{- with $own.containerSecurityContext | default $common.containerSecurityContext }}
 securityContext: {{ toJson . }}
@@ -156,4 +160,9 @@ topologySpreadConstraints:
 {{/* The host of every listener. */}}
 {{- define "quorate.anyAddress" -}}
 {{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
+{{/* A volume for unencrypted data that need not outlive its pod. Takes the root and the volume's name. */}}
+{{- define "quorate.scratchVolume" -}}
+{{ merge (dict "name" (last .)) ((first .).Values.scratchVolume | default (dict "emptyDir" dict)) | toJson }}
 {{- end }}

@@ -39,6 +39,6 @@ spec:
       volumes:
         {{- include "quorate.extra" (list $ "extraVolumes" $backup) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
-        - { name: scratch, emptyDir: {} }
+        - {{ include "quorate.scratchVolume" (list $ "scratch") }}
 {{- end }}
 {{- end }}

@@ -60,7 +60,7 @@ spec:
       volumes:
         {{- include "quorate.extra" (list $ "extraVolumes" $edge) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
-        - { name: copy, emptyDir: {} }
+        - {{ include "quorate.scratchVolume" (list $ "copy") }}
         {{- with $edge.tlsSecret }}
         - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
         {{- end }}

@@ -158,7 +158,7 @@ spec:
       volumes:
         {{- include "quorate.extra" (list $ "extraVolumes" $bucket .Values.jobs) | indent 8 }}
         - { name: data, persistentVolumeClaim: { claimName: {{ $claim }} } }
-        - { name: scratch, emptyDir: {} }
+        - {{ include "quorate.scratchVolume" (list $ "scratch") }}
         {{- if $recover.claim }}
         - { name: old, persistentVolumeClaim: { claimName: {{ quote $recover.claim }}, readOnly: true } }
         {{- else if $restore.identitySecret }}
