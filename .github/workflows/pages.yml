@@ -26,6 +26,7 @@ jobs:
       - run: make docs
         env:
           SITE_URL: ${{ steps.pages.outputs.base_url }}
+          REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
       - uses: actions/upload-pages-artifact@v3
         with: { path: target/site }
 

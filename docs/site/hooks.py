@@ -14,6 +14,10 @@ from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
+from pygments.lexers import LEXERS
+from zed_lexer import ZedLexer
+
+LEXERS[ZedLexer.__name__] = (ZedLexer.__module__, ZedLexer.name, ("zed",), ("*.zed",), ())
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
@@ -21,7 +25,10 @@ IMAGES = (".png", ".svg")
 MERMAID = "assets/mermaid.js"
 SCRIPTS = {MERMAID: "@mermaid-js/tiny/dist/mermaid.tiny.js", "assets/iframe-worker.js": "iframe-worker/shim/index.js"}
 # These pages mention nearly every term, so a search lists the page about the term before them.
-RANKED_LOW = ("CHANGELOG.md", "CONTRIBUTING.md", "docs/internals/", "docs/reference/api.md", "docs/reference/cli.md", "tests/")
+RANKED_LOW = ("CHANGELOG.md", "CONTRIBUTING.md", "docs/internals/", "docs/reference/api.md", "docs/reference/cli.md")
+RANKED_LOW += ("benches/", "jepsen/", "src/", "tests/")
+# A search for a setting lists its definition first, although other pages mention the setting more often.
+RANKED_HIGH = "docs/reference/configuration.md"
 
 RELATIVE_LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
 LIST_ITEM = re.compile(r"(?:[-*]|\d+\.) +")
@@ -95,6 +102,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         page.meta["search"] = {"exclude": True}
     elif name.startswith(RANKED_LOW):
         page.meta["search"] = {"boost": 0.3}
+    elif name == RANKED_HIGH:
+        page.meta["search"] = {"boost": 2}
     return RELATIVE_LINK.sub(site_link, from_github_markdown(markdown))
 
 

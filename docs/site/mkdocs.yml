@@ -2,6 +2,7 @@
 site_name: Quorate
 site_description: A Raft-replicated, strongly consistent authorization server
 site_url: !ENV [SITE_URL, ""]
+repo_url: !ENV [REPOSITORY_URL, ""]
 docs_dir: ..
 site_dir: ../../target/site
 hooks: [hooks.py]
