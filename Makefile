@@ -103,7 +103,7 @@ CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are
 	cases_of_other_projects_hold files_of_another_project_hold
 
 # Cargo hides the warnings of the compiler wrapper `build/rocksdb/c++`. Show this one, since it explains 15 more minutes of build.
-SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs -r \
+SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
 .NOTPARALLEL:
