@@ -73,7 +73,7 @@ def cpu_time(page: Path) -> None:
                 bars = axes.barh([at + offset for at in range(len(titles))], list(map(microseconds, cells)), 0.26, color=colour)
                 axes.bar_label(bars, [f"{system} {cell}" for cell in cells], padding=3)
             for at, title in enumerate(titles):
-                axes.text(0, at - 0.19, f" {title}")
+                axes.annotate(title, (0, at - 0.19), (3, 0), textcoords="offset points")
             axes.set(xlabel="µs", yticks=[], ylim=(3.6, -0.5))
         longest = max(axes.dataLim.x1 for axes in panels)
         for axes in panels:
