@@ -1,7 +1,7 @@
 //! A gRPC server on which each API key has services of its own, isolated from those of other keys. The test server uses
 //! it.
 //!
-//! Health, reflection and the refusal of requests without a key work as on every node. An implementation of [`PerKey`]
+//! Requests without a key have the empty key. Health and reflection work as on every node. An implementation of [`PerKey`]
 //! decides which services a key has, and for how long.
 
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use axum::body::Body;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
-use quorate_core::model::{Error, Language, StoreUlid};
+use quorate_core::model::Error;
 use quorate_runtime::security::Keyring;
 use quorate_service::{ClusterAdmin, Services};
 use tokio_util::sync::CancellationToken;
@@ -68,12 +68,10 @@ pub fn serve_per_key(
         let open = server::routes(nobody, key.clone(), reporter)?.prepare();
         let of_key = Arc::clone(&per_key);
         let languages: LanguageLookup = Arc::new(move |headers: &HeaderMap, asked: StoreSelector| {
-            let own = bearer(headers).map(|key| of_key.services(key));
+            let own = of_key.services(bearer(headers).unwrap_or_default());
             async move {
-                match own.transpose()? {
-                    Some(own) => asked.language(Arc::clone(&own.services)).await,
-                    None => Ok((Language::Spicedb, StoreUlid::DEFAULT)),
-                }
+                let services = Arc::clone(&own?.services);
+                asked.language(services).await
             }
             .boxed()
         });
@@ -94,7 +92,7 @@ struct KeyRouter {
 impl KeyRouter {
     async fn answer(self, mut request: Request<Body>) -> Response<Body> {
         let is_ours = Method::from_request(&mut request).is_some();
-        let own = bearer(request.headers()).filter(|key| !key.is_empty() && is_ours);
+        let own = is_ours.then(|| bearer(request.headers()).unwrap_or_default());
         let mut routes = match own.map(|key| self.per_key.services(key)) {
             None => self.open,
             Some(Ok(own)) => own.routes(&self.key),

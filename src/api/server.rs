@@ -179,6 +179,8 @@ pub(crate) async fn serve_routes(
     let gateway = async {
         let router = || {
             let router = gateway::router(routes.clone(), key.clone(), languages, listeners.gateway_address);
+            let needs_no_key = key.knows(&http::HeaderMap::new());
+            let router = if needs_no_key { gateway::refuse_pages(router, &listeners.allowed_origins) } else { router };
             gateway::allow(monitoring::with_probes(router, &readiness), &listeners.allowed_origins)
         };
         let age = listeners.connection_age;

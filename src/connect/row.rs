@@ -3,17 +3,17 @@
 
 use std::fmt;
 
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Unit};
+use quorate_core::model::UtcTime;
+use quorate_core::text_encoding::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 /// The type of a column, as far as conditions and contexts need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ColumnKind {
-    /// `t` or `f`, `true` or `false`.
+    /// `t`, `TRUE`, `no`, `0` and the like.
     Bool,
     /// A whole number of 64 bits.
     Int,
@@ -26,7 +26,7 @@ pub enum ColumnKind {
     Padded,
     /// Text whose case does not count in comparisons: `citext`.
     Caseless,
-    /// An array as PostgreSQL writes it, whose elements have this kind.
+    /// An array, as PostgreSQL writes it or as JSON, whose elements have this kind.
     List(ElementKind),
     Text,
     /// The source did not name the type, and no row had a value there yet.
@@ -46,7 +46,23 @@ pub enum ElementKind {
     Padded,
     /// Text whose case does not count.
     Caseless,
+    Timestamp,
     Text,
+}
+
+impl ElementKind {
+    /// The kind of the elements of an array whose elements would be such columns.
+    pub(super) fn of(kind: ColumnKind) -> Self {
+        match kind {
+            ColumnKind::Bool => Self::Bool,
+            ColumnKind::Int => Self::Int,
+            ColumnKind::Double => Self::Double,
+            ColumnKind::Caseless => Self::Caseless,
+            ColumnKind::Padded => Self::Padded,
+            ColumnKind::Timestamp => Self::Timestamp,
+            ColumnKind::Json | ColumnKind::Text | ColumnKind::Unknown | ColumnKind::List(_) => Self::Text,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -153,62 +169,92 @@ impl fmt::Display for RowKey {
 
 // Values of columns, which sources write as text, as times and as JSON.
 
-/// Parses a timestamp as databases write it; UTC if it has no time zone. Times beyond the calendar, such as `infinity`
-/// and the last day of the year 9999, become its first or its last moment.
-pub(super) fn moment(text: &str) -> Result<Timestamp, String> {
-    const FIRST: &str = "0001-01-01T00:00:00Z";
-    if text == "infinity" {
-        return Ok(Timestamp::MAX);
-    }
-    let found = calendar(if text == "-infinity" { FIRST } else { text });
-    found.or_else(|| is_beyond(text).then_some(Timestamp::MAX)).ok_or_else(|| format!("{text:?} is not a time"))
-}
-
-fn calendar(text: &str) -> Option<Timestamp> {
-    let zoned: Result<Timestamp, jiff::Error> = text.parse::<Timestamp>().or_else(|_| {
-        let local: DateTime = text.parse()?;
-        Ok(local.to_zoned(TimeZone::UTC)?.timestamp())
-    });
-    zoned.and_then(|time| time.round(Unit::Millisecond)).ok()
+/// Parses a timestamp as databases write it; UTC if it has no time zone. `infinity` and times after the year 9999 become the
+/// last nanosecond of that year, which is later than any other value of a database.
+pub(super) fn moment(text: &str) -> Result<UtcTime, String> {
+    let found = UtcTime::parse_assuming_utc(if text == "-infinity" { "0001-01-01" } else { text });
+    let found = found.or_else(|| (text == "infinity" || is_beyond(text)).then_some(UtcTime::MAX));
+    found.ok_or_else(|| format!("{:?} is not a time", excerpt(text)))
 }
 
 /// Whether `text` is a time after the last one of the calendar.
 fn is_beyond(text: &str) -> bool {
     let Some((year, rest)) = text.split_once('-') else { return false };
     // Every day of those years also exists in 9996, which is a leap year.
-    year.parse::<u32>().is_ok_and(|year| year >= 9_999) && calendar(&format!("9996-{rest}")).is_some()
+    year.parse::<u32>().is_ok_and(|year| year >= 9_999)
+        && UtcTime::parse_assuming_utc(&format!("9996-{rest}")).is_some()
 }
 
-/// The value of a column as JSON. Integers that a double cannot represent exactly stay texts.
+fn boolean(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "t" | "true" | "y" | "yes" | "on" | "1" => Ok(true),
+        "f" | "false" | "n" | "no" | "off" | "0" => Ok(false),
+        _ => Err(format!("{:?} is not a boolean; write true or false", excerpt(text))),
+    }
+}
+
+/// A number as JSON. One whose whole part a double would round stays a text.
+fn number(text: &str) -> Json {
+    const EXACT: f64 = (1_u64 << 53) as f64;
+    match (text.parse::<f64>(), text.parse::<i64>()) {
+        (Ok(near), _) if near.abs() >= EXACT && !text.contains(['e', 'E']) => {
+            Json::from(if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text })
+        }
+        (_, Ok(whole)) => Json::from(whole),
+        (Ok(double), _) if double.is_finite() => Json::from(double),
+        _ => Json::from(text),
+    }
+}
+
+/// The value of a column as JSON.
 pub(super) fn json_of(kind: ColumnKind, text: &str) -> Result<Json, String> {
-    const EXACT: u64 = 1 << 53;
     Ok(match kind {
-        ColumnKind::Bool => Json::Bool(matches!(text, "t" | "true" | "1")),
-        ColumnKind::Int | ColumnKind::Double => match text.parse::<i64>() {
-            Ok(whole) if whole.unsigned_abs() < EXACT => Json::from(whole),
-            Ok(_) => Json::from(text),
-            Err(_) => match text.parse::<f64>().ok().and_then(serde_json::Number::from_f64) {
-                Some(number) => Json::Number(number),
-                None => Json::from(text),
-            },
-        },
+        ColumnKind::Bool => Json::Bool(boolean(text)?),
+        ColumnKind::Int | ColumnKind::Double => number(text),
         ColumnKind::Timestamp => Json::from(moment(text)?.to_string()),
         ColumnKind::Json => {
             serde_json::from_str(text).map_err(|error| format!("a column of JSON holds none: {error}"))?
         }
+        ColumnKind::List(kind) => match array(kind, text)? {
+            (elements, false) => Json::Array(elements),
+            (_, true) => return Err(SEVERAL_DIMENSIONS.to_owned()),
+        },
         ColumnKind::Padded => Json::from(text.trim_end_matches(' ')),
-        ColumnKind::Text | ColumnKind::Caseless | ColumnKind::List(_) | ColumnKind::Unknown => Json::from(text),
+        ColumnKind::Text | ColumnKind::Caseless | ColumnKind::Unknown => Json::from(text),
     })
 }
 
-/// The elements of an array as PostgreSQL writes it, and whether there is one without a value: `{a,"b, c",NULL}`. Arrays of
-/// several dimensions have braces inside, which do not matter to the query whether they have an element.
+const SEVERAL_DIMENSIONS: &str = "the array has several dimensions; store it as JSON";
+
+/// The elements of an array that have a value, and whether there is one without. Dimensions do not matter to the query
+/// whether an array has an element.
 pub(super) fn elements(kind: ElementKind, text: &str) -> Result<(Vec<Json>, bool), String> {
+    let (mut elements, _) = array(kind, text)?;
+    let lacks_one = elements.contains(&Json::Null);
+    elements.retain(|element| !element.is_null());
+    Ok((elements, lacks_one))
+}
+
+/// The elements of `{a,"b, c",NULL}` or of `["a","b, c",null]`, and whether the array has several dimensions.
+fn array(kind: ElementKind, text: &str) -> Result<(Vec<Json>, bool), String> {
+    if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(text) {
+        let element = |element: &RawValue| match serde_json::from_str::<Option<String>>(element.get()) {
+            Ok(None) => Ok(Json::Null),
+            // Debezium sends the address of an inner array, not its elements.
+            Ok(Some(text)) if text.starts_with('[') && text.trim_start_matches('[').starts_with("Ljava.") => {
+                Err(SEVERAL_DIMENSIONS.to_owned())
+            }
+            Ok(Some(text)) => element_json(kind, &text),
+            Err(_) if element.get().starts_with('[') => Err(SEVERAL_DIMENSIONS.to_owned()),
+            Err(_) => element_json(kind, element.get()),
+        };
+        return Ok((elements.into_iter().map(element).collect::<Result<_, _>>()?, false));
+    }
     // Bounds that do not begin at 1 stand in front: `[0:1]={a,b}`.
-    let broken = || format!("{text:?} is not an array");
+    let broken = || format!("{:?} is not an array", excerpt(text));
     let mut rest = text.find('{').map(|begin| &text[begin..]).ok_or_else(broken)?;
+    let is_nested = rest.starts_with("{{");
     let mut elements = Vec::new();
-    let mut lacks_one = false;
     while let Some(first) = rest.chars().next() {
         rest = match first {
             '{' | '}' | ',' => &rest[1..],
@@ -219,15 +265,12 @@ pub(super) fn elements(kind: ElementKind, text: &str) -> Result<(Vec<Json>, bool
             }
             _ => {
                 let (element, after) = rest.split_at(rest.find([',', '}']).ok_or_else(broken)?);
-                match element {
-                    "NULL" => lacks_one = true,
-                    element => elements.push(element_json(kind, element)?),
-                }
+                elements.push(if element == "NULL" { Json::Null } else { element_json(kind, element)? });
                 after
             }
         };
     }
-    Ok((elements, lacks_one))
+    Ok((elements, is_nested))
 }
 
 fn element_json(kind: ElementKind, text: &str) -> Result<Json, String> {
@@ -236,6 +279,7 @@ fn element_json(kind: ElementKind, text: &str) -> Result<Json, String> {
         ElementKind::Int => ColumnKind::Int,
         ElementKind::Double => ColumnKind::Double,
         ElementKind::Padded => ColumnKind::Padded,
+        ElementKind::Timestamp => ColumnKind::Timestamp,
         ElementKind::Caseless | ElementKind::Text => ColumnKind::Text,
     };
     json_of(kind, text)
@@ -272,8 +316,18 @@ mod tests {
             let expected: Json = serde_json::from_str(expected).expect("valid");
             assert_eq!(read(kind, text), Ok((expected, lacks_one)), "{text}");
         }
-        for broken in ["", "a", "{a", "{\"a}", "{\"a\\"] {
+        for broken in ["", "a", "[[1]]", "['a']", r#"["[Ljava.lang.String;@74cf5acf"]"#, "{a", "{\"a}", "{\"a\\"] {
             assert!(read(ElementKind::Text, broken).is_err(), "{broken}");
+        }
+    }
+
+    #[test]
+    fn a_boolean_has_a_known_spelling_or_is_refused() {
+        for (yes, no) in [("t", "f"), ("True", "False"), ("TRUE", "FALSE"), ("Y", "N"), ("1", "0")] {
+            assert_eq!((boolean(yes), boolean(no)), (Ok(true), Ok(false)));
+        }
+        for unclear in ["", "WAHR", "-1", &"x".repeat(9_000)] {
+            assert!(json_of(ColumnKind::Bool, unclear).is_err_and(|why| why.len() < 200));
         }
     }
 

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_context_is_bounded_by_its_size_on_the_wire() {
-        let overhead = text_of(4000).encoded_len() - 4000;
+        let overhead = text_of(1 << 20).encoded_len() - (1 << 20);
         let fits = text_of(limits::REQUEST_CONTEXT_BYTES - overhead);
         assert_eq!(fits.encoded_len(), limits::REQUEST_CONTEXT_BYTES);
         assert!(to_request_context(Some(&fits)).expect("fits").get("k").is_some());

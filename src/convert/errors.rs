@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use prost::Message as _;
 use quorate_core::model::{Effect, Error, ErrorCode};
+use quorate_core::text_encoding::abridge;
 use quorate_wire::authzed::v1::ErrorReason;
 use quorate_wire::google::rpc;
 use tonic::{Code, Status};
@@ -42,16 +43,19 @@ pub fn to_status(error: Error) -> Status {
         None if error.code == ErrorCode::NotEnforced => error.with(Effect::DETAIL, Effect::STORED),
         None => error,
     };
+    // Only these errors quote a request. Others may have long lists, which programs read.
+    let quotes_request = code == Code::InvalidArgument || matches!(reason, Reason::Authzed(_));
+    let bounded = |text: String| if quotes_request { abridge(text) } else { text };
     let message = if error.code == ErrorCode::Internal {
         // The details are for the operator; a client can only report that it happened.
         tracing::error!(message = %error.message, "a request failed because of an error in this node");
         "an internal error occurred; the log of the node has details".to_owned()
     } else {
-        error.message
+        bounded(error.message)
     };
     let (domain, name) = reason.domain_and_name();
     let details: HashMap<String, String> =
-        error.details.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        error.details.into_iter().map(|(name, value)| (name.to_owned(), bounded(value))).collect();
     let mut shown = ErrorDetails::with_error_info(name, domain, details);
     if error.retry_after.is_some() {
         shown.set_retry_info(error.retry_after);

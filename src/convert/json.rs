@@ -2,7 +2,7 @@
 
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Value};
-use quorate_core::caveat::CaveatContext;
+use quorate_core::caveat::{CaveatContext, long_integer};
 use quorate_core::model::{Error, ErrorCode};
 
 /// JSON text of `object`; empty where there is none. The keys are in order, so that equal objects give equal texts.
@@ -75,7 +75,10 @@ fn value_from_json(value: serde_json::Value) -> Value {
         serde_json::Value::Null => Kind::NullValue(0),
         serde_json::Value::Bool(value) => Kind::BoolValue(value),
         serde_json::Value::String(text) => Kind::StringValue(text),
-        serde_json::Value::Number(number) => number.as_f64().map_or(Kind::NullValue(0), Kind::NumberValue),
+        serde_json::Value::Number(number) => match long_integer(&number) {
+            Some(digits) => Kind::StringValue(digits),
+            None => number.as_f64().map_or(Kind::NullValue(0), Kind::NumberValue),
+        },
         serde_json::Value::Object(fields) => Kind::StructValue(object_from_json(fields)),
         serde_json::Value::Array(values) => {
             Kind::ListValue(ListValue { values: values.into_iter().map(value_from_json).collect() })
@@ -111,6 +114,19 @@ mod tests {
         assert_eq!(from_json_text(&text), Some(object));
         assert_eq!(to_json_text(None), Ok(String::new()));
         assert_eq!(from_json_text(""), None);
+    }
+
+    #[test]
+    fn a_long_integer_keeps_its_digits_and_a_stored_double_stays_one() {
+        let read = |text: &str| from_json_text(text).expect("an object").fields["n"].kind.clone();
+        assert_eq!(read(r#"{"n":1790000000000000001}"#), Some(Kind::StringValue("1790000000000000001".to_owned())));
+        for exponent in 50..70 {
+            let stored = Struct { fields: [("n".to_owned(), value(Kind::NumberValue(2_f64.powi(exponent))))].into() };
+            assert!(
+                matches!(read(&to_json_text(Some(&stored)).expect("JSON")), Some(Kind::NumberValue(_))),
+                "{exponent}"
+            );
+        }
     }
 
     #[test]

@@ -131,7 +131,9 @@ fn to_caveat(key: &TupleKey, caveat: wire::ContextualizedCaveat) -> Result<Cavea
     let bytes = caveat.encoded_len();
     let max_bytes = limits::RELATIONSHIP_CONTEXT_BYTES;
     if bytes > max_bytes {
-        let message = format!("the caveat of `{key}` has {bytes} bytes with its context; the limit is {max_bytes}");
+        let message = format!(
+            "provided relationship `{key}` exceeded maximum allowed caveat size of {max_bytes}: it has {bytes} bytes"
+        );
         return Err(Error::new(ErrorCode::RelationshipContextTooLarge, message)
             .with("relationship", key)
             .with("max_allowed_size", max_bytes)

@@ -71,7 +71,7 @@ pub enum ZookieError {
 
 impl From<ZookieError> for Error {
     fn from(error: ZookieError) -> Self {
-        Self::new(ErrorCode::InvalidZookie, error.to_string())
+        Self::new(ErrorCode::InvalidZookie, format!("invalid zedtoken: {error}"))
     }
 }
 

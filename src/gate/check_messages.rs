@@ -5,7 +5,7 @@ use prost::Message as _;
 use quorate_convert::{from_context, from_object, from_subject, to_decision, to_request_context};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Decision, Error};
+use quorate_core::model::{Decision, Error, limits};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem,
@@ -19,6 +19,17 @@ use crate::decide::{Answer, Answers, Cause, DecisionError};
 /// Refuses a context that is too large for a request.
 pub fn limit_context(context: &CaveatContext) -> Result<(), Error> {
     if context.is_empty() { Ok(()) } else { to_request_context(Some(&from_context(context))).map(drop) }
+}
+
+/// The size of a context in a request.
+pub(crate) fn context_bytes(context: &CaveatContext) -> usize {
+    from_context(context).encoded_len()
+}
+
+/// Refuses a request whose checks have this many `bytes` of context together, if that is too much.
+pub(crate) fn limit_contexts(bytes: usize) -> Result<(), DecisionError> {
+    const MESSAGE: &str = "the contexts of all checks are too large together; split the request, or omit unused values";
+    if bytes > limits::AUTHZEN_CONTEXTS_BYTES { Err(DecisionError::new(Cause::Malformed, MESSAGE)) } else { Ok(()) }
 }
 
 fn bulk_item(item: &CheckItem) -> CheckBulkPermissionsRequestItem {

@@ -242,12 +242,12 @@ impl Keyring {
 
     /// Checks that `key` has the scope `needs`, and returns its holder.
     pub fn admit(&self, key: Option<&str>, needs: Scope) -> Result<KeyHolder, Denied> {
-        let Some(key) = key.filter(|key| !key.is_empty()) else {
-            return Err(Denied::Missing);
-        };
         if let Some(anybody) = &self.anybody {
             return Ok(anybody.clone());
         }
+        let Some(key) = key.filter(|key| !key.is_empty()) else {
+            return Err(Denied::Missing);
+        };
         let presented = blake3::hash(key.as_bytes());
         let current = Arc::clone(&self.current.read());
         let Some(found) = find(&current, presented) else { return self.tokens().admit(key, presented, needs, now_s()) };
@@ -340,12 +340,9 @@ mod tests {
     }
 
     #[test]
-    fn a_keyring_that_accepts_any_key_still_requires_one() {
-        let keyring = Keyring::accepting_any_key();
-        for (key, expected) in
-            [(Some("first"), Ok("any key".into())), (Some(""), Err(Denied::Missing)), (None, Err(Denied::Missing))]
-        {
-            assert_eq!(admitted(&keyring, key, Scope::Admin), expected, "{key:?}");
+    fn a_keyring_that_accepts_any_key_also_accepts_none() {
+        for key in [Some("first"), Some(""), None] {
+            assert_eq!(admitted(&Keyring::accepting_any_key(), key, Scope::Admin), Ok("any key".into()), "{key:?}");
         }
     }
 

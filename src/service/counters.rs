@@ -171,7 +171,7 @@ fn filter_of(counters: Vec<Counter>, name: &CounterName) -> Result<TupleFilter, 
 }
 
 fn unknown_counter(name: &CounterName) -> Error {
-    let message = format!("counter `{name}` is not registered; register it first");
+    let message = format!("counter with name `{name}` not found; register it first");
     Error::new(ErrorCode::UnknownCounter, message).with("counter_name", name)
 }
 
@@ -186,7 +186,7 @@ fn counter_exists(name: &CounterName, filter: &TupleFilter) -> Error {
             None
         }
     };
-    let message = format!("counter `{name}` is already registered; unregister it first, or use another name");
+    let message = format!("counter with name `{name}` already registered; unregister it first, or use another name");
     Error::new(ErrorCode::CounterExists, message)
         .with("counter_name", name)
         .with("new_filter_resource_type", text(resource_type.as_ref().map(|it| it as _)))

@@ -302,7 +302,7 @@ fn read_text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
 }
 
 fn invalid(reason: &str) -> Error {
-    Error::new(ErrorCode::InvalidCursor, format!("the cursor is not valid: {reason}")).with("reason", reason)
+    Error::new(ErrorCode::InvalidCursor, format!("the cursor provided is not valid: {reason}")).with("reason", reason)
 }
 
 #[cfg(test)]

@@ -247,7 +247,7 @@ impl SchemaService {
                 // Writing an empty text is how a schema is removed.
                 Some(text) if !text.trim().is_empty() => Ok(SchemaAnswer { text, zookie }),
                 Some(_) | None => {
-                    const MESSAGE: &str = "no schema has been defined; write one first";
+                    const MESSAGE: &str = "no schema has been defined; please call WriteSchema to start";
                     Err(Error::new(ErrorCode::SchemaNotFound, MESSAGE))
                 }
             }

@@ -4,6 +4,7 @@
 //!
 //! With `QUORATE_CONNECT_SECONDS=1800`, half an hour of it, with three nodes whose leader is killed as well.
 
+mod column_values;
 mod comparison;
 mod ddl;
 mod debezium;

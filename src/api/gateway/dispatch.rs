@@ -25,6 +25,7 @@ use super::routes::GatewayCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
 use crate::auth::{Admission, RequireKey};
+use crate::methods::CallKind;
 use crate::middleware::WithMiddleware;
 use crate::middleware_stack::GatewayMiddleware;
 use crate::openfga;
@@ -79,7 +80,7 @@ impl Gateway {
         if !method.descriptor.is_server_streaming() {
             return single(answer).await;
         }
-        let mut response = stream(answer).await;
+        let mut response = stream(answer, method.called.is_some_and(|it| it.kind == CallKind::Watch)).await;
         // Other clients get the same lines as `application/json`, as from SpiceDB's gateway.
         if response.status() == StatusCode::OK && accepts_ndjson(&parts.headers) {
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
@@ -179,16 +180,17 @@ async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
 }
 
 /// Writes a line for each answer: `{"result": …}`, and `{"error": …}` as the last one if the call fails. If it fails
-/// before the first answer, the HTTP code is an error, too.
-async fn stream(answer: Result<ResponseMessages, Status>) -> Response<Body> {
+/// before the first answer, the HTTP code is an error, too. But a stream that `may_idle` gets its status at once.
+async fn stream(answer: Result<ResponseMessages, Status>, may_idle: bool) -> Response<Body> {
     let first = async {
         let mut answer = answer?;
-        let first = answer.messages.message().await?;
+        let first = if may_idle { None } else { answer.messages.message().await? };
         Ok::<_, Status>((answer, first))
     };
     match first.await {
-        Ok((answer, Some(first))) => {
-            let messages = stream::iter([Ok(first)]).chain(answer.messages);
+        Ok((answer, None)) if !may_idle => respond(StatusCode::OK, answer.headers, Body::empty()),
+        Ok((answer, first)) => {
+            let messages = stream::iter(first.map(Ok)).chain(answer.messages);
             let lines = messages.map(line).scan(false, |over, line| {
                 let more = !std::mem::replace(over, line.is_err());
                 let text = line.unwrap_or_else(|error| error);
@@ -196,7 +198,6 @@ async fn stream(answer: Result<ResponseMessages, Status>) -> Response<Body> {
             });
             respond(StatusCode::OK, answer.headers, Body::from_stream(lines))
         }
-        Ok((answer, None)) => respond(StatusCode::OK, answer.headers, Body::empty()),
         Err(status) => {
             let code = json::http_code(status.code());
             let headers = answer_headers(status.metadata());

@@ -1,8 +1,8 @@
 //! Parses and writes messages as proto3 JSON for the HTTP API, using the protobuf descriptors: names in lowerCamelCase,
 //! enums by name, 64-bit numbers as text.
 //!
-//! Unknown fields are refused: a misspelled filter must not become a wider filter. A field that occurs twice is
-//! refused, too.
+//! Unknown fields are refused: a misspelled filter must not become a wider filter. `spare_fields.rs` has the exceptions. A
+//! field that occurs twice is refused, too.
 //! Answers include empty values, as SpiceDB's do, but omit absent messages, for which SpiceDB writes `null`.
 
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, ReflectMessage as _};
@@ -11,6 +11,7 @@ use quorate_runtime::log_error;
 use tonic::{Code, Status};
 
 use super::json_limits::{not_json, scan_limits};
+use super::spare_fields::without_spare_fields;
 use crate::quotas::MemoryShare;
 
 pub(super) fn status_descriptor() -> MessageDescriptor {
@@ -47,8 +48,12 @@ fn parse_as(
     }
     scan_limits(&message, text, share)?;
     let mut json = serde_json::Deserializer::from_slice(text);
-    let parsed = DynamicMessage::deserialize_with_options(message, &mut json, options)
+    let parsed = DynamicMessage::deserialize_with_options(message.clone(), &mut json, options)
         .and_then(|parsed| json.end().map(|()| parsed));
+    let parsed = parsed.or_else(|error| match without_spare_fields(&message, text, share) {
+        Some(json) => DynamicMessage::deserialize_with_options(message, json, options),
+        None => Err(error),
+    });
     parsed.map_err(|error| not_json(&error))
 }
 

@@ -11,16 +11,19 @@ mod dispatch;
 mod fuzz;
 mod json;
 mod json_limits;
+mod keyless;
 mod openapi;
 mod openapi_headers;
 mod openfga;
 mod router;
 mod routes;
+mod spare_fields;
 #[cfg(test)]
 mod tests;
 
 pub(super) use cors::allow;
 pub(super) use dispatch::refuse;
+pub(super) use keyless::refuse_pages;
 pub(super) use router::{calls, router};
 #[cfg(test)]
 pub(super) use routes::grpc_path;

@@ -5,7 +5,7 @@
 //! obeyed, and a call that cannot be about the past is refused.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use quorate_core::model::{Author, Error, ErrorCode, TimestampMs, limits};
+use quorate_core::model::{Author, Error, ErrorCode, UtcTime, limits};
 use quorate_runtime::security::Scope;
 use quorate_service::Past;
 use tonic::Status;
@@ -64,10 +64,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a [u
 /// Reads the past that a request is about.
 pub(crate) fn past(headers: &HeaderMap) -> Result<Past, Error> {
     const FORM: &str = "expected an RFC 3339 time, not before 1970, such as 2026-12-01T10:00:00Z";
-    let time = |text: &[u8]| {
-        let time: jiff::Timestamp = std::str::from_utf8(text).ok()?.parse().ok()?;
-        u64::try_from(time.as_millisecond()).ok().map(TimestampMs)
-    };
+    let time = |text: &[u8]| UtcTime::parse(std::str::from_utf8(text).ok()?)?.millis();
     let at = single(headers, &AT)?.map(|text| time(text).ok_or_else(|| invalid(&AT, FORM))).transpose()?;
     let is_declared = match single(headers, &PAST)? {
         None | Some(b"false") => false,
@@ -131,6 +128,8 @@ pub(crate) fn with_past(mut response: Response<Body>, Past { at, is_declared }: 
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::TimestampMs;
+
     use super::*;
 
     fn headers(given: &[(&HeaderName, &str)]) -> HeaderMap {

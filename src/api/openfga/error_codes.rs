@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use http::{HeaderMap, HeaderName};
 use quorate_core::model::{Error, ErrorCode};
+use quorate_core::text_encoding::abridge;
 use quorate_service::openfga::OpenfgaError;
 use quorate_wire::openfga::v1::{
     AuthErrorCode, ErrorCode as Input, InternalErrorCode as Internal, NotFoundErrorCode as Missing,
@@ -67,7 +68,7 @@ fn is_scope(status: &Status) -> bool {
 pub(super) fn refuse(number: impl Into<ErrorNumber>, message: impl Into<String>) -> Status {
     let number = number.into();
     let details = ErrorDetails::with_error_info(number.shown().code, DOMAIN, HashMap::new());
-    numbered(Status::with_error_details(number.counted_code(), message, details), number)
+    numbered(Status::with_error_details(number.counted_code(), abridge(message.into()), details), number)
 }
 
 fn numbered(mut status: Status, number: ErrorNumber) -> Status {
@@ -80,7 +81,7 @@ fn numbered(mut status: Status, number: ErrorNumber) -> Status {
 /// The status of a request with a malformed field. Over gRPC, all of them are INVALID_ARGUMENT.
 pub(super) fn malformed(message: String, shown: Input) -> Status {
     let details = ErrorDetails::with_error_info(shown.as_str_name(), DOMAIN, HashMap::new());
-    let mut status = Status::with_error_details(Code::InvalidArgument, message, details);
+    let mut status = Status::with_error_details(Code::InvalidArgument, abridge(message), details);
     status.metadata_mut().insert(HTTP_NUMBER, ErrorNumber::from(shown).to_string().parse().expect("digits"));
     status
 }

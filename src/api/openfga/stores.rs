@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_audit::AdminRequest;
-use quorate_core::model::{ModelUlid, StoreUlid};
+use quorate_core::model::{ModelUlid, StoreUlid, TimestampMs};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::Services;
 use quorate_service::openfga::{ListStores, ModelAnswer, Store};
@@ -32,6 +32,11 @@ pub(super) async fn create(
     request.get_ref().check()?;
     let call = cluster_call(services, &request);
     let id = new_id(request.metadata(), StoreUlid::parse)?;
+    if id.is_some_and(|id| id == StoreUlid::DEFAULT || id.time() == TimestampMs::END_OF_CALENDAR) {
+        const MESSAGE: &str = "quorate-new-id cannot be the id of a store: use a ULID that is not all zeros, and whose time is \
+                               before the year 10000";
+        return Err(convert::invalid(MESSAGE));
+    }
     let name = request.into_inner().name;
     note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
     let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Query.refuse(it))?;

@@ -52,6 +52,7 @@ impl ArrivalSchedule {
     /// thread.
     pub(super) fn run(&self, until: Instant) {
         // How late the kernel may wake this thread; where it cannot be set, beginnings are a little later.
+        #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_timerslack(1000);
         let mut released = 0;
         loop {

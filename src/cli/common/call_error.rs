@@ -76,7 +76,7 @@ const CLOSED_HINT: &str = "if the node uses TLS, write https://HOST:PORT; if it 
                            --certificate and --certificate-key; otherwise check that this is its client address, and that \
                            it is not stopping";
 
-const UNKNOWN_HINT: &str = "the write may still take effect: read with --consistency full to see; repeating a touch or a \
+pub const UNKNOWN_HINT: &str = "the write may still take effect: read with --consistency full to see; repeating a touch or a \
                             delete is safe";
 
 fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {

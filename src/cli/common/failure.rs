@@ -109,6 +109,11 @@ impl Failure {
         self
     }
 
+    /// Replaces the hint `general`, and keeps any other.
+    pub fn replace_hint(self, general: &str, specific: &str) -> Self {
+        if self.hint.as_deref() == Some(general) { self.hint(specific) } else { self }
+    }
+
     /// Adds a hint if the message has a character that looks like another one, as word processors and web pages leave
     /// them: the message looks right, too.
     pub fn hint_at_look_alike(self) -> Self {

@@ -20,5 +20,6 @@ pub mod shutdown;
 pub mod store_schema;
 pub mod text_file;
 pub mod tls;
+pub mod wait_notes;
 pub mod write_record;
 pub mod zed_backup;

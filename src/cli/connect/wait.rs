@@ -1,13 +1,15 @@
 //! `quorate connect wait`: waits until the cluster has the changes of a source (the database or topics that a connector
 //! reads) up to a PostgreSQL LSN or a Kafka time, and prints the zookie of that state.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::pin::pin;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{counted, note, print_answer};
 use quorate_connect::postgres::{Lsn, end_of_record, parse_lsn};
+use quorate_core::model::UtcTime;
 use quorate_wire::quorate::v1::{ListSourcesRequest, ReadSourceRowsRequest, RowState, WaitForSourceRequest};
 use serde_json::json;
 
@@ -21,6 +23,8 @@ zookie sees everything that was committed before; for Kafka, everything that the
 failed, so that some or all of their relationships are missing, are named in a warning.";
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A shorter wait needs no explanation.
+const QUIET: Duration = Duration::from_secs(10);
 /// The most failed rows that are named.
 const MAX_NAMED_ROWS: usize = 20;
 
@@ -44,11 +48,10 @@ fn read_lsn(text: &str) -> Result<Lsn, String> {
 
 /// Parses a time to milliseconds since 1970, the unit of the connector.
 fn read_time(text: &str) -> Result<u64, String> {
-    let time =
-        if text == "now" { Some(SystemTime::now()) } else { text.parse::<Timestamp>().ok().map(SystemTime::from) };
-    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let millis = since.and_then(|since| u64::try_from(since.as_millis()).ok());
-    millis.ok_or_else(|| "write it as 2030-01-31T12:00:00Z, or as now".to_owned())
+    let time = if text == "now" { Some(Timestamp::now().into()) } else { UtcTime::parse(text) };
+    time.and_then(UtcTime::millis)
+        .map(|time| time.0)
+        .ok_or_else(|| "write it as 2030-01-31T12:00:00Z, or as now".to_owned())
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<Exit, Failure> {
@@ -59,7 +62,16 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
     };
     require_source_kind(&cluster, &args.name, is_kafka).await?;
     let request = WaitForSourceRequest { source: args.name.clone(), version, position_only: false };
-    let zookie = cluster.read(async |node| node.connectors().wait_for_source(request.clone()).await).await?.zookie;
+    let mut answer = pin!(cluster.read(async |node| node.connectors().wait_for_source(request.clone()).await));
+    let zookie = if let Ok(answer) = tokio::time::timeout(QUIET, &mut answer).await {
+        answer
+    } else {
+        if !connection.json {
+            note(format_args!("waiting: source {} is behind; `quorate connect sources list` shows why", args.name));
+        }
+        answer.await
+    };
+    let zookie = zookie?.zookie;
     let mut answer = json!({ "zookie": zookie });
     let failed = failed_rows(&cluster, &args.name).await;
     if !failed.is_empty() {

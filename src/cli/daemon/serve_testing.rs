@@ -25,7 +25,8 @@ Examples:
   quorate serve-testing --load-configs data.yaml        each key begins with this schema and data
   quorate serve-testing --load-configs acme=data.yaml   the same in the store `acme`
 
-Clients connect without TLS and send any bearer key. Each key has its own store, which is empty at first. If each test \
+Clients connect without TLS and send any bearer key; no key counts as one more key. \
+Each key has its own store, which is empty at first. If each test \
 uses a new random key, tests can run at the same time and need no cleanup. Nothing is stored on disk, so use this only \
 for tests. The server accepts requests once it prints `ready client=ADDR [gateway=ADDR]`. Ctrl-C stops it at once.
 

@@ -15,7 +15,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT
 use quorate_cli_common::duration::parse_duration;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, table};
-use quorate_core::model::{ObjectRef, SourceName, escaped_object, limits, unescaped_object};
+use quorate_core::model::{ObjectRef, SourceName, UtcTime, escaped_object, limits, unescaped_object};
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
 use quorate_validation::text_format::subject_list::{ALL_STORES, ListedSubject, NO_ORIGIN};
 use quorate_wire::authzed::v1::ObjectReference;
@@ -76,7 +76,7 @@ enum SubjectCommand {
         reason: String,
         /// When it ends by itself: 2026-12-01T10:00:00Z, or from now: 30m, 12h, 7d [default: never]
         #[arg(long, value_name = "TIME", value_parser = parse_until)]
-        until: Option<Timestamp>,
+        until: Option<UtcTime>,
     },
     /// End the suspension of subjects
     #[command(after_help = RESUME_EXAMPLES)]
@@ -198,11 +198,11 @@ fn parse_suspendable(text: &str) -> Result<ObjectRef, String> {
     Ok(subject.object)
 }
 
-fn parse_until(text: &str) -> Result<Timestamp, &'static str> {
+fn parse_until(text: &str) -> Result<UtcTime, &'static str> {
     const FORM: &str =
         "write a time with its zone, such as 2026-12-01T10:00:00Z, or one from now, such as 30m, 12h or 7d";
     let from_now = || Timestamp::now().checked_add(parse_duration(text).filter(|it| !it.is_zero())?).ok();
-    text.parse().ok().or_else(from_now).ok_or(FORM)
+    UtcTime::parse(text).or_else(|| from_now().map(UtcTime::from)).ok_or(FORM)
 }
 
 pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
@@ -250,11 +250,10 @@ async fn suspend(
     connection: &ConnectionArgs,
     args: &TargetArgs,
     reason: String,
-    until: Option<Timestamp>,
+    until: Option<UtcTime>,
 ) -> Result<Exit, Failure> {
     let groups = groups_to_suspend(connection, args)?;
-    let end =
-        until.map(|until| prost_types::Timestamp { seconds: until.as_second(), nanos: until.subsec_nanosecond() });
+    let end = until.map(|until| quorate_convert::from_timestamp(until.millis().unwrap_or_default()));
     let explain = |error: CallError| {
         if error.outcome_unknown() {
             Failure::from(error).hint("repeat the command: suspending twice does no harm")
@@ -446,9 +445,10 @@ mod tests {
     #[test]
     fn an_end_is_a_time_with_a_zone_or_a_time_from_now() {
         assert_eq!(parse_until("2026-12-01T11:00:00+01:00").unwrap().to_string(), "2026-12-01T10:00:00Z");
+        assert_eq!(parse_until("9999-12-31T23:59:59Z").unwrap().to_string(), "9999-12-31T23:59:59Z");
         for (text, seconds) in [("90s", 90), ("30m", 1800), ("12h", 43_200), ("7d", 604_800)] {
             let before = Timestamp::now();
-            let until = parse_until(text).unwrap();
+            let until = parse_until(text).unwrap().nearest_reading();
             let after = Timestamp::now();
             assert!((before.as_second()..=after.as_second()).contains(&(until.as_second() - seconds)), "{text}");
         }

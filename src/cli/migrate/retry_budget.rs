@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::model::Backoff;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -13,18 +14,20 @@ pub(super) struct RetryBudget {
     limit: Duration,
     failing_since: Option<Instant>,
     backoff: Backoff,
+    notes: WaitNotes,
     /// The number of failed attempts.
     pub(super) retries: u64,
 }
 
 impl RetryBudget {
     pub(super) fn new(limit: Duration) -> Self {
-        Self { limit, failing_since: None, backoff: BACKOFF, retries: 0 }
+        Self { limit, failing_since: None, backoff: BACKOFF, notes: WaitNotes::default(), retries: 0 }
     }
 
     /// Resets the time limit after a success.
     pub(super) fn reset(&mut self) {
         self.failing_since = None;
+        self.notes = WaitNotes::default();
         self.backoff.reset();
     }
 
@@ -34,6 +37,7 @@ impl RetryBudget {
         if !error.is_transient() || since.elapsed() + self.backoff.peek() > self.limit {
             return Err(error);
         }
+        self.notes.note(error.to_string());
         self.retries += 1;
         tokio::time::sleep(self.backoff.next_pause()).await;
         Ok(())

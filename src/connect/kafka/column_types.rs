@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use jiff::Timestamp;
+use quorate_core::model::UtcTime;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::row::{ColumnKind, ColumnValue};
+use crate::row::{ColumnKind, ColumnValue, ElementKind};
 
 /// Debezium's placeholder for an unchanged value that the database omitted.
 const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";
@@ -31,9 +31,11 @@ pub(super) struct ConnectSchema {
     /// The name of the field in the struct that contains it.
     pub(super) field: Option<String>,
     pub(super) fields: Vec<ConnectSchema>,
+    /// The elements of an array.
+    items: Option<Box<ConnectSchema>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ValueFormat {
     Plain(ColumnKind),
     /// A timestamp, as a count since 1970.
@@ -44,6 +46,8 @@ pub(super) enum ValueFormat {
     Decimal(i32),
     /// The same, with the scale next to the digits.
     Scaled,
+    /// An array of plain values.
+    List(Box<ValueFormat>),
     /// There is no schema.
     Unknown,
 }
@@ -70,6 +74,22 @@ impl Count {
 
 impl ConnectSchema {
     pub(super) fn form(&self) -> ValueFormat {
+        // Debezium names the type with `datatype.propagate.source.type`. Those of arrays begin with `_`.
+        let source_type = self.parameters.as_ref().and_then(|it| it.get("__debezium.source.column.type"));
+        let text = match source_type.and_then(|name| name.rsplit('.').next()).map(|name| name.trim_matches(['_', '"']))
+        {
+            Some("CITEXT") => ColumnKind::Caseless,
+            Some("BPCHAR") => ColumnKind::Padded,
+            _ => ColumnKind::Text,
+        };
+        match self.items.as_ref().map(|items| items.single_form(text)) {
+            None | Some(ValueFormat::Plain(ColumnKind::Json)) => self.single_form(text),
+            Some(element) => ValueFormat::List(Box::new(element)),
+        }
+    }
+
+    /// The format of a value that is no list. Strings are of the kind `text`.
+    fn single_form(&self, text: ColumnKind) -> ValueFormat {
         let scale = || {
             self.parameters.as_ref()?.get("scale")?.parse().ok().filter(|scale: &i32| scale.unsigned_abs() <= MAX_SCALE)
         };
@@ -94,7 +114,7 @@ impl ConnectSchema {
                 "int8" | "int16" | "int32" | "int64" => ColumnKind::Int,
                 "float" | "double" => ColumnKind::Double,
                 "array" | "map" | "struct" => ColumnKind::Json,
-                _ => ColumnKind::Text,
+                _ => text,
             }),
         }
     }
@@ -102,9 +122,10 @@ impl ConnectSchema {
 
 impl ValueFormat {
     /// The type of `value` for the mapping. Without a schema, it is inferred from the value.
-    pub(super) fn kind(self, value: &Json) -> ColumnKind {
+    pub(super) fn kind(&self, value: &Json) -> ColumnKind {
         match self {
-            Self::Plain(kind) => kind,
+            Self::Plain(kind) => *kind,
+            Self::List(element) => ColumnKind::List(ElementKind::of(element.kind(&Json::Null))),
             Self::Moment(_) => ColumnKind::Timestamp,
             Self::Clock(_) => ColumnKind::Text,
             Self::Decimal(_) | Self::Scaled => ColumnKind::Double,
@@ -125,8 +146,19 @@ impl ValueFormat {
         }
     }
 
+    /// Decodes a part of a row's key. Keys are stored, so their spelling must never change: a deletion would miss its row.
+    pub(super) fn read_key(&self, value: &Json) -> ColumnValue {
+        match (self, self.read(value)) {
+            (Self::List(_), _) => Self::Unknown.read(value),
+            (Self::Moment(_), ColumnValue::Text(text)) if value.is_number() => {
+                ColumnValue::Text(UtcTime::parse(&text).map_or(text, time_in_key))
+            }
+            (_, read) => read,
+        }
+    }
+
     /// Decodes `value`.
-    pub(super) fn read(self, value: &Json) -> ColumnValue {
+    pub(super) fn read(&self, value: &Json) -> ColumnValue {
         if *value == Json::Null {
             return ColumnValue::Null;
         }
@@ -134,9 +166,16 @@ impl ValueFormat {
             return ColumnValue::Unchanged;
         }
         let text = match (self, value) {
-            (Self::Moment(count), Json::Number(number)) => number.as_i64().map(|number| moment(number, count)),
-            (Self::Clock(count), Json::Number(number)) => number.as_i64().map(|number| clock(number, count)),
-            (Self::Decimal(scale), Json::String(digits)) => decimal(digits, scale),
+            (Self::Moment(count), Json::Number(number)) => number.as_i64().map(|number| moment(number, *count)),
+            (Self::Clock(count), Json::Number(number)) => number.as_i64().map(|number| clock(number, *count)),
+            (Self::Decimal(scale), Json::String(digits)) => decimal(digits, *scale),
+            (Self::List(element), Json::Array(values)) => {
+                let read = |value: &Json| match **element {
+                    Self::Plain(kind) if kind != ColumnKind::Timestamp => value.clone(),
+                    _ => Json::from(element.read(value).text()),
+                };
+                Some(values.iter().map(read).collect::<Json>().to_string())
+            }
             (Self::Scaled, Json::Object(parts)) => {
                 let scale = parts.get("scale").and_then(Json::as_i64).and_then(|scale| i32::try_from(scale).ok());
                 let digits = parts.get("value").and_then(Json::as_str);
@@ -169,7 +208,7 @@ fn is_left_out(value: &Json) -> bool {
 /// Whether `text` is a complete timestamp with a time zone. Other texts hardly ever have this form.
 fn is_moment(text: &str) -> bool {
     let looks_so = text.len() >= 20 && text.as_bytes()[10] == b'T';
-    looks_so && (infinity_for(text).is_some() || text.parse::<Timestamp>().is_ok())
+    looks_so && (infinity_for(text).is_some() || UtcTime::parse(text).is_some())
 }
 
 /// Whether `text` is a JSON object or array, as in columns of JSON.
@@ -187,11 +226,16 @@ fn infinity_for(text: &str) -> Option<&'static str> {
     }
 }
 
+/// A time as a part of a row's key, where the last 26 hours of the year 9999 count as infinity.
+pub(super) fn time_in_key(time: UtcTime) -> String {
+    if time > UtcTime::from(time.nearest_reading()) { "infinity".to_owned() } else { time.to_string() }
+}
+
 fn moment(number: i64, count: Count) -> String {
-    match Timestamp::from_nanosecond(i128::from(number) * count.nanos()) {
-        Ok(time) => time.to_string(),
-        Err(_) if number > 0 => "infinity".to_owned(),
-        Err(_) => "-infinity".to_owned(),
+    match UtcTime::from_nanos(i128::from(number) * count.nanos()) {
+        Some(time) => time.to_string(),
+        None if number > 0 => "infinity".to_owned(),
+        None => "-infinity".to_owned(),
     }
 }
 
@@ -266,7 +310,7 @@ mod tests {
             (
                 schema(json!({ "type": "array", "items": { "type": "string" } })),
                 json!(["a"]),
-                ColumnKind::Json,
+                ColumnKind::List(ElementKind::Text),
                 "[\"a\"]",
             ),
             (named("io.debezium.time.Date"), json!(20_000), ColumnKind::Timestamp, "2024-10-04T00:00:00Z"),
@@ -314,6 +358,15 @@ mod tests {
             assert_eq!(ValueFormat::Unknown.read(&left_out), ColumnValue::Unchanged, "{left_out}");
         }
         assert_eq!(ValueFormat::Unknown.read(&Json::Null), ColumnValue::Null);
+    }
+
+    #[test]
+    fn stored_keys_keep_their_spelling() {
+        let (days, last_day) = (ValueFormat::Moment(Count::Days), json!(2_932_896));
+        assert_eq!(days.read(&last_day).text(), Some("9999-12-31T00:00:00Z"));
+        assert_eq!(days.read_key(&last_day).text(), Some("infinity"));
+        assert_eq!(days.read_key(&json!(2_932_895)).text(), Some("9999-12-30T00:00:00Z"));
+        assert_eq!(ValueFormat::List(Box::new(days)).read_key(&json!([1])).text(), Some("[1]"));
     }
 
     #[test]

@@ -2,12 +2,12 @@
 //! with the cluster. The exported rows get the key columns and column types that the connector has learned from the
 //! messages, so that equal rows result in equal relationships.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::model::Tuple;
-use serde_json::{Map, Value as Json};
+use serde_json::value::RawValue;
 
-use super::column_types::ValueFormat;
 use super::tables::{Shape, stored_columns};
 use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
@@ -27,14 +27,18 @@ pub struct ExportedTable {
 }
 
 impl ExportedTable {
-    /// Adds a row that names its columns.
-    pub fn add_object(&mut self, row: &Map<String, Json>) {
+    /// Adds a row that names its columns. Numbers keep all their digits.
+    pub fn add_object(&mut self, row: &BTreeMap<String, Box<RawValue>>) {
         for name in row.keys() {
             if !self.columns.contains(name) {
                 self.columns.push(name.clone());
             }
         }
-        let value = |name: &String| row.get(name).map_or(ColumnValue::Null, |value| ValueFormat::Unknown.read(value));
+        let value = |name: &String| {
+            let json = row.get(name).map_or("null", |value| value.get());
+            let text: Option<String> = serde_json::from_str(json).unwrap_or_else(|_| Some(json.to_owned()));
+            text.map_or(ColumnValue::Null, ColumnValue::Text)
+        };
         self.rows.push(self.columns.iter().map(value).collect());
     }
 

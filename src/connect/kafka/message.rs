@@ -141,7 +141,7 @@ impl Decoder {
         let Row { fields, cells, .. } = self.row(&format!("{topic} key"), schema, None, values)?;
         let mut parts: Vec<(&str, String)> = Vec::new();
         for (field, cell) in fields.iter().zip(&cells) {
-            let value = field.form.read(cell);
+            let value = field.form.read_key(cell);
             let text = value.text().ok_or_else(|| format!("the key has no value in {:?}", field.name))?;
             parts.push((&field.name, text.to_owned()));
         }

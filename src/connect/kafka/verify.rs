@@ -11,6 +11,7 @@ use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
 use super::broker::{Broker, PartitionEnd};
+use super::column_types::time_in_key;
 use super::exported_rows::{ExportedTable, derive_rows};
 use super::initial_load::OffsetRange;
 use super::message::Decoder;
@@ -96,7 +97,7 @@ fn spelling(key: String) -> String {
         "t" => "true".to_owned(),
         "f" => "false".to_owned(),
         text if text.starts_with("\\x") => from_hex(&text[2..]).map_or(part, |bytes| STANDARD.encode(bytes)),
-        text if text.get(4..5) == Some("-") => moment(text).map_or(part, |time| time.to_string()),
+        text if text.get(4..5) == Some("-") => moment(text).map_or(part, time_in_key),
         _ => part,
     };
     let parts: Vec<String> = parts.into_iter().map(spell).collect();

@@ -5,6 +5,7 @@ use jiff::{Span, SpanRelativeTo};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::ObjectId;
 use quorate_core::schema::AttributeType;
+use quorate_core::text_encoding::excerpt;
 use serde_json::Value as Json;
 
 use super::problem::RowError;
@@ -18,7 +19,8 @@ pub(super) fn plain_values(
     is_looked_up: bool,
     text: &str,
 ) -> Result<Vec<String>, RowError> {
-    let may_be_json = kind == ColumnKind::Json || (of.is_set && text.trim_start().starts_with('['));
+    let is_list = matches!(kind, ColumnKind::List(_));
+    let may_be_json = kind == ColumnKind::Json || (of.is_set && !is_list && text.trim_start().starts_with('['));
     match may_be_json.then(|| serde_json::from_str::<Json>(text).ok()).flatten() {
         Some(Json::Array(_)) if !of.is_set => {
             return Err(RowError(format!("a JSON array is no single value; declare the attribute as `set<{of}>`")));
@@ -104,7 +106,8 @@ fn interval(text: &str) -> Result<Option<String>, RowError> {
     );
     if has_months {
         return Err(RowError(format!(
-            "the interval {text:?} has months or years, which have no fixed length; use days"
+            "the interval {:?} has months or years, which have no fixed length; use days",
+            excerpt(text)
         )));
     }
     let nanos = match span {

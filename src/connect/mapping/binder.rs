@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{
-    CaveatUse, Language, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey, limits,
+    CaveatUse, Language, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey, UtcTime, limits,
 };
 use quorate_core::schema::AttributeType;
 use serde_json::{Map, Value as Json};
@@ -545,10 +545,11 @@ impl BoundTable {
         Ok(match text {
             "infinity" => Expiration::Never,
             "-infinity" => Expiration::Over,
-            _ => match u64::try_from(moment(text).map_err(of)?.as_millisecond()) {
-                Ok(milliseconds) => Expiration::At(TimestampMs(milliseconds)),
-                Err(_) => Expiration::Over,
-            },
+            _ => {
+                const HALF_MILLISECOND: i128 = 500_000;
+                let rounded = UtcTime::from_nanos(moment(text).map_err(of)?.nanos() + HALF_MILLISECOND);
+                rounded.unwrap_or(UtcTime::MAX).millis().map_or(Expiration::Over, Expiration::At)
+            }
         })
     }
 

@@ -14,7 +14,7 @@ use quorate_core::model::CaveatName;
 use serde_json::{Map, Value as Json};
 
 use super::problem::{Fault, Quoted};
-use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of};
+use crate::row::{Column, ColumnKind, ColumnValue, ElementKind, elements, json_of, moment};
 
 /// The most evaluation steps for one row; far more than any sensible condition needs.
 const MAX_EVALUATION_STEPS: u64 = 100_000;
@@ -183,7 +183,10 @@ impl NamedColumn {
                 context.insert(unknown.clone(), Json::Bool(false));
             }
             if matches!(self.kind, ColumnKind::List(_)) {
-                context.insert(self.name.clone(), Json::from(found.clone()));
+                // Outside of a test for an element, times are texts as the source writes them.
+                let is_time = *kind == ElementKind::Timestamp;
+                let shown = if is_time { elements(ElementKind::Text, text)?.0 } else { found.clone() };
+                context.insert(self.name.clone(), Json::from(shown));
             }
             if *kind == ElementKind::Caseless {
                 for element in &mut found {
@@ -217,7 +220,9 @@ fn list_of(kind: ElementKind) -> ParameterType {
         ElementKind::Int => ParameterType::Int,
         // Whole numbers may stand for others, too.
         ElementKind::Double => ParameterType::Any,
-        ElementKind::Text | ElementKind::Padded | ElementKind::Caseless => ParameterType::String,
+        ElementKind::Text | ElementKind::Padded | ElementKind::Caseless | ElementKind::Timestamp => {
+            ParameterType::String
+        }
     }))
 }
 
@@ -402,8 +407,10 @@ fn memberships(
     const AFTER: [&str; 7] = ["", ")", "&", "|", ",", "?", ":"];
     let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
     let is_element = |at: usize| {
-        let is_name =
-            || *kind != ElementKind::Caseless && word(at).starts_with(|c: char| c.is_alphanumeric() || c == '_');
+        let is_name = || {
+            !matches!(kind, ElementKind::Caseless | ElementKind::Timestamp)
+                && word(at).starts_with(|c: char| c.is_alphanumeric() || c == '_')
+        };
         is_literal(word(at)) || is_name()
     };
     let mut rewritten = Vec::new();
@@ -426,6 +433,8 @@ fn memberships(
         }
         let text = match kind {
             ElementKind::Caseless => word(element).to_lowercase(),
+            ElementKind::Timestamp => moment(word(element).trim_matches(['"', '\'']))
+                .map_or_else(|_| word(element).to_owned(), |time| format!("'{time}'")),
             _ => word(element).to_owned(),
         };
         let span = words[first].0..words[last].0 + words[last].1.len();

@@ -30,7 +30,8 @@ pub(super) const LAST_BUILT_IN: u32 = 9_999;
 /// The kind of a column whose type has this number, if it is built in.
 pub(super) fn kind_of(type_id: u32) -> ColumnKind {
     let one = KINDS.iter().find(|(id, ..)| *id == type_id).map(|(.., kind)| *kind);
-    let list = || KINDS.iter().find(|(_, id, ..)| *id == type_id).map(|(.., kind)| ColumnKind::List(element(*kind)));
+    let list =
+        || KINDS.iter().find(|(_, id, ..)| *id == type_id).map(|(.., kind)| ColumnKind::List(ElementKind::of(*kind)));
     let texts = || LISTS_OF_TEXT.contains(&type_id).then_some(ColumnKind::List(ElementKind::Text));
     one.or_else(list).or_else(texts).unwrap_or(ColumnKind::Text)
 }
@@ -38,23 +39,9 @@ pub(super) fn kind_of(type_id: u32) -> ColumnKind {
 /// The kind of a column whose type has this name among the server's own types; `[]` stands before the name for arrays.
 pub(super) fn kind_named(name: &str) -> ColumnKind {
     match name.strip_prefix("[]") {
-        Some(name) => ColumnKind::List(element(kind_named(name))),
+        Some(name) => ColumnKind::List(ElementKind::of(kind_named(name))),
         None if name == "citext" => ColumnKind::Caseless,
         None => KINDS.iter().find(|(.., known, _)| *known == name).map_or(ColumnKind::Text, |(.., kind)| *kind),
-    }
-}
-
-/// How conditions see the elements of an array whose elements would be such columns.
-fn element(kind: ColumnKind) -> ElementKind {
-    match kind {
-        ColumnKind::Bool => ElementKind::Bool,
-        ColumnKind::Int => ElementKind::Int,
-        ColumnKind::Double => ElementKind::Double,
-        ColumnKind::Caseless => ElementKind::Caseless,
-        ColumnKind::Padded => ElementKind::Padded,
-        ColumnKind::Timestamp | ColumnKind::Json | ColumnKind::Text | ColumnKind::Unknown | ColumnKind::List(_) => {
-            ElementKind::Text
-        }
     }
 }
 

@@ -4,9 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
+use quorate_core::model::UtcTime;
 use serde_json::Value;
 
 use super::attributes::{Attribute, EMPLOYEE, ENTERPRISE, ResourceKind, ValueType, named};
@@ -164,7 +162,7 @@ impl Operator {
             return self == Self::Equal && value == wanted;
         };
         let order = || match attribute.value {
-            ValueType::Time => instant(value).cmp(&instant(wanted)),
+            ValueType::Time => UtcTime::parse_assuming_utc(value).cmp(&UtcTime::parse_assuming_utc(wanted)),
             _ => attribute.canonical(value).cmp(&attribute.canonical(wanted)),
         };
         let fold = |text: &str| match attribute.value {
@@ -179,11 +177,6 @@ impl Operator {
             Self::Order(one, other) => [one, other].contains(&order()),
         }
     }
-}
-
-/// Reads a time. One without an offset is in UTC.
-fn instant(text: &str) -> Option<Timestamp> {
-    text.parse::<Timestamp>().ok().or_else(|| Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok())
 }
 
 struct Parser<'t> {
@@ -281,7 +274,7 @@ impl<'t> Parser<'t> {
             Some(Value::String(text))
                 if path.compared().value == ValueType::Time
                     && matches!(operator, Operator::Equal | Operator::Order(..))
-                    && instant(&text).is_none() =>
+                    && UtcTime::parse_assuming_utc(&text).is_none() =>
             {
                 let problem = format!("{:?} is no time; write it as 2030-05-01T09:40:00Z, and + as %2B", shown(&text));
                 return Err(FilterError::Syntax(problem));

@@ -7,7 +7,7 @@ use std::fmt;
 use serde_json::{Map, Number, Value as Json};
 
 /// A JSON object of limited size and depth. Its numbers are doubles, as on the wire, so contexts with the same meaning
-/// are equal and have the same text.
+/// are equal and have the same text. An integer that is too long for a double becomes a string: see [`long_integer`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct CaveatContext {
     values: BTreeMap<String, Json>,
@@ -101,7 +101,9 @@ impl fmt::Display for CaveatContext {
 /// `value` with its numbers as doubles and the keys of its objects in order.
 fn canonical(value: Json, depth: usize) -> Result<Json, ContextParseError> {
     Ok(match value {
-        Json::Number(number) => Json::Number(canonical_number(&number)),
+        Json::Number(number) => {
+            long_integer(&number).map_or_else(|| Json::Number(canonical_number(&number)), Json::String)
+        }
         Json::Array(elements) => {
             let depth = depth.checked_sub(1).ok_or(ContextParseError::TooDeep)?;
             Json::Array(elements.into_iter().map(|e| canonical(e, depth)).collect::<Result<_, _>>()?)
@@ -116,11 +118,19 @@ fn canonical(value: Json, depth: usize) -> Result<Json, ContextParseError> {
     })
 }
 
+/// Doubles represent all integers up to this one.
+pub(super) const MAX_EXACT_INTEGER: u128 = 1 << 53;
+
+/// The digits of an integer beyond 2⁵³, which would equal its neighbours as a double. Numeric parameters read such a string
+/// exactly. Stored contexts have no such integers: a double of that size is written with a fraction or an exponent.
+pub fn long_integer(number: &Number) -> Option<String> {
+    number.as_i128().filter(|integer| integer.unsigned_abs() > MAX_EXACT_INTEGER).map(|integer| integer.to_string())
+}
+
 /// The number as a double, written without a fraction if it is a whole number that a double represents exactly.
 fn canonical_number(number: &Number) -> Number {
-    const EXACT: f64 = 9_007_199_254_740_992.0;
     let Some(double) = number.as_f64() else { return number.clone() };
-    if double.fract() == 0.0 && double.abs() < EXACT {
+    if double.fract() == 0.0 && double.abs() < MAX_EXACT_INTEGER as f64 {
         return Number::from(double as i64);
     }
     Number::from_f64(double).unwrap_or_else(|| number.clone())
@@ -135,7 +145,9 @@ mod tests {
         for (text, expected) in [
             ("{}", "{}"),
             (r#" { "b" : 1.0, "a" : {"z": 1, "y": [1e2, -0.0]} } "#, r#"{"a":{"y":[100,0],"z":1},"b":1}"#),
-            (r#"{"a": 9007199254740993}"#, r#"{"a":9007199254740992.0}"#),
+            (r#"{"a": [-9007199254740993]}"#, r#"{"a":["-9007199254740993"]}"#),
+            (r#"{"a": 9007199254740992}"#, r#"{"a":9007199254740992.0}"#),
+            (r#"{"a": 9007199254740994.0}"#, r#"{"a":9007199254740994.0}"#),
             (r#"{"\"": "é\n"}"#, r#"{"\"":"é\n"}"#),
         ] {
             let context = CaveatContext::from_json_text(text).unwrap();

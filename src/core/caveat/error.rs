@@ -35,7 +35,7 @@ pub enum ContextError {
         parameter: String,
     },
     /// A value is not of the parameter's type.
-    #[error("parameter {parameter} of {kind} {caveat}: {reason}")]
+    #[error("type error for parameters for {kind} `{caveat}`: parameter {parameter}: {reason}")]
     WrongType {
         /// What its language calls a caveat.
         kind: &'static str,
@@ -65,7 +65,7 @@ pub enum EvaluationError {
     #[error(transparent)]
     Context(#[from] ContextError),
     /// The expression itself failed: a division by zero, a missing key, an overflow.
-    #[error("{kind} {caveat} could not be evaluated: {reason}")]
+    #[error("evaluation error for {kind} {caveat}: the expression could not be evaluated: {reason}")]
     Failed {
         /// What its language calls a caveat.
         kind: &'static str,

@@ -41,7 +41,7 @@ mod tests;
 pub use argument::{ArgumentValue, EqualitySide};
 pub use attribute_value::{ValueError, ValueType};
 pub use compiled_caveat::{Caveat, CaveatOutcome, MAX_EXPRESSION_BYTES};
-pub use context::{CaveatContext, ContextParseError};
+pub use context::{CaveatContext, ContextParseError, long_integer};
 pub use dialect::Dialect;
 pub use error::{CompileError, ContextError, EvaluationError};
 pub use parameter_type::{ParameterType, ParameterTypeError};

@@ -8,7 +8,7 @@ use crate::store::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     /// The schema lacks the type of the resource or the subject.
-    #[error("the {noun} does not define `{name}`; check the spelling, or write a {noun} that defines it", noun = schema_noun(*.is_model))]
+    #[error("{}; check the spelling, or write a {noun} that defines it", no_definition(*.is_model, .name), noun = schema_noun(*.is_model))]
     UnknownDefinition {
         /// Whether the schema is a model of OpenFGA.
         is_model: bool,
@@ -16,8 +16,8 @@ pub enum CheckError {
     },
     /// The type of the resource or the subject lacks the relation or permission.
     #[error(
-        "`{definition}` has no {} `{name}`; check the spelling, or add it to the {}",
-        member_noun(*.is_model),
+        "{}; check the spelling, or add it to the {}",
+        no_member(*.is_model, .definition, .name),
         schema_noun(*.is_model)
     )]
     UnknownRelation {
@@ -34,7 +34,7 @@ pub enum CheckError {
     AttributeAsPermission { definition: TypeName, name: RelationName },
     #[error("`{resource}` is a wildcard; a check needs the id of one resource")]
     WildcardResource { resource: ObjectRef },
-    #[error("`{subject}` is a wildcard; a check needs the id of one subject")]
+    #[error("cannot perform check on wildcard subject `{subject}`; a check needs the id of one subject")]
     WildcardSubject { subject: ObjectRef },
     /// The answer would be about a subject that was suspended after the state of the query.
     #[error(
@@ -48,7 +48,8 @@ pub enum CheckError {
     },
     /// Permissions nest more deeply than the budget allows.
     #[error(
-        "the check is nested more than {max_depth} levels deep; flatten the relationships, or the recursive permission"
+        "max depth exceeded: the check is nested more than {max_depth} levels deep; flatten the relationships, \
+         or the recursive permission"
     )]
     DepthExceeded { max_depth: u32 },
     /// The check needs more tuples than the budget allows.
@@ -86,8 +87,22 @@ pub enum CheckError {
     Store(#[from] StoreError),
 }
 
-fn member_noun(is_model: bool) -> &'static str {
-    if is_model { "relation" } else { "relation or permission" }
+// Programs match on SpiceDB's words for these errors.
+
+fn no_definition(is_model: bool, name: &TypeName) -> String {
+    if is_model {
+        format!("the model does not define `{name}`")
+    } else {
+        format!("object definition `{name}` not found")
+    }
+}
+
+fn no_member(is_model: bool, definition: &TypeName, name: &RelationName) -> String {
+    if is_model {
+        format!("`{definition}` has no relation `{name}`")
+    } else {
+        format!("relation/permission `{name}` not found under definition `{definition}`")
+    }
 }
 
 fn schema_noun(is_model: bool) -> &'static str {
@@ -141,7 +156,7 @@ pub enum LookupError {
     /// A candidate cannot be checked, or a name is not in the schema.
     #[error(transparent)]
     Check(#[from] CheckError),
-    #[error("`{subject}` is a wildcard; a lookup of resources needs the id of one subject")]
+    #[error("cannot perform lookup resources on wildcard `{subject}`; a lookup needs the id of one subject")]
     WildcardSubject { subject: ObjectRef },
     /// The lookup needs more tuples than it may read.
     #[error("the lookup would read more than {max_reads} relationships; ask for a narrower permission")]

@@ -214,6 +214,12 @@ impl std::error::Error for Error {}
 
 impl From<super::NameError> for Error {
     fn from(error: super::NameError) -> Self {
-        Self::new(ErrorCode::InvalidArgument, error.to_string())
+        // Programs match on SpiceDB's words, which differ between its versions.
+        let message = if error.is_of_relationship() {
+            format!("validation error: {error} (failed validation: value does not match regex pattern)")
+        } else {
+            error.to_string()
+        };
+        Self::new(ErrorCode::InvalidArgument, message)
     }
 }

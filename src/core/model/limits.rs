@@ -31,8 +31,11 @@ pub const REQUEST_HEADER_BYTES: usize = 128 << 10;
 /// Preconditions in one write or delete.
 pub const PRECONDITIONS_PER_WRITE: usize = 1000;
 pub const CHECKS_PER_BULK: usize = 10_000;
-/// Largest context that a check may bring for its caveats, in bytes of its message.
-pub const REQUEST_CONTEXT_BYTES: usize = 4096;
+/// Largest context that a check may bring for its caveats, in bytes of its message. AuthZEN gives a value two names, so this
+/// is more than twice the size of a whole request to OpenFGA.
+pub const REQUEST_CONTEXT_BYTES: usize = 2 << 20;
+/// The contexts of all checks that one AuthZEN request stands for. Each check gets a copy of a shared context.
+pub const AUTHZEN_CONTEXTS_BYTES: usize = 40 << 20;
 /// Largest `optional_limit` of a read or delete.
 pub const READ_LIMIT: usize = 1000;
 /// Most tuples in one log entry of an import. [`IMPORT_ENTRY_BYTES`] is about the most bytes. An import up to this size

@@ -27,6 +27,7 @@ mod time_bounds;
 mod tuple;
 mod tuple_update;
 mod ulid;
+mod utc_time;
 mod write_record;
 
 pub use backoff::Backoff;
@@ -63,4 +64,5 @@ pub use time_bounds::TimeBounds;
 pub use tuple::{CaveatUse, Qualifiers, TimestampMs, Tuple, TupleKey, millis};
 pub use tuple_update::{Precondition, PreconditionKind, TupleUpdate, UpdateKind};
 pub use ulid::{ModelUlid, StoreUlid};
+pub use utc_time::UtcTime;
 pub use write_record::{Author, WriteRecord};

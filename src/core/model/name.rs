@@ -37,6 +37,11 @@ impl NameError {
         Self { kind, text, rule }
     }
 
+    /// Whether the name is a part of a relationship's key.
+    pub(super) fn is_of_relationship(&self) -> bool {
+        ["object type", "object id", "relation"].contains(&self.kind)
+    }
+
     /// What to write instead of an e-mail address, the most frequent id that SpiceDB's language does not have.
     fn remedy(&self) -> String {
         if self.rule != OBJECT_ID_RULE || !self.text.contains('@') {

@@ -117,6 +117,7 @@ mod tests {
     fn an_id_has_one_spelling_but_for_capitals() {
         let ulid = StoreUlid::new(TimestampMs(1_469_918_176_385), 7);
         assert_eq!(ulid.to_string(), "01ARYZ6S410000000000000007");
+        assert_eq!(StoreUlid::from_bytes([0xff; 16]).time(), TimestampMs::END_OF_CALENDAR);
         assert_eq!((StoreUlid::from_bytes(ulid.to_bytes()), ulid.time()), (ulid, TimestampMs(1_469_918_176_385)));
         for same in ["01ARYZ6S410000000000000007", "01aryz6s410000000000000007"] {
             assert_eq!(StoreUlid::parse(same), Some(ulid));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectRef, RelationName, SubjectRef};
+use super::{ObjectRef, RelationName, SubjectRef, UtcTime};
 
 /// What identifies a tuple. Qualifiers are not part of the identity, as in SpiceDB.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -27,10 +27,12 @@ impl fmt::Display for TupleKey {
 pub struct TimestampMs(pub u64);
 
 impl TimestampMs {
+    /// The last millisecond of the year 9999.
+    pub const END_OF_CALENDAR: Self = Self(253_402_300_799_999);
+
     /// The time in the format of RFC 3339, in UTC; the bare number if no calendar has it.
     pub fn to_rfc3339(self) -> String {
-        let time = i64::try_from(self.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-        time.map_or_else(|| self.0.to_string(), |time| time.to_string())
+        UtcTime::from_millis(self).map_or_else(|| self.0.to_string(), |time| time.to_string())
     }
 }
 

@@ -29,9 +29,9 @@ macro_rules! ulid_type {
                 self.0.to_be_bytes()
             }
 
-            /// When it was made, by the clock of its maker.
+            /// When it was made, by the clock of its maker. An id that a client chose may have a time beyond the calendar.
             pub fn time(self) -> TimestampMs {
-                TimestampMs(Ulid(self.0).timestamp_ms())
+                TimestampMs(Ulid(self.0).timestamp_ms()).min(TimestampMs::END_OF_CALENDAR)
             }
 
             /// Parses an id, in upper or lower case; `None` if `text` is not an id.

@@ -42,13 +42,13 @@ pub fn never_allowed(old: &Schema, new: &Schema) -> Vec<BreakingChange> {
         let Some(after) = new.caveats.get(name) else { continue };
         for (parameter, parameter_type) in before.parameters() {
             let (change, operation) = match after.parameters().get(parameter) {
-                None => ("be removed", "remove_parameter"),
-                Some(now) if now != parameter_type => ("change its type", "change_parameter_type"),
+                None => ("remove", "remove_parameter"),
+                Some(now) if now != parameter_type => ("change the type of", "change_parameter_type"),
                 Some(_) => continue,
             };
             refused.push(BreakingChange {
                 what: format!(
-                    "parameter `{parameter}` of caveat `{name}` cannot {change}: stored contexts may have a value for it; \
+                    "cannot {change} parameter `{parameter}` on caveat `{name}`: stored contexts may have a value for it; \
                      define a caveat with another name"
                 ),
                 details: details(operation, &[("caveat_name", name.as_str()), ("parameter_name", parameter)]),
@@ -79,7 +79,7 @@ fn removed_definition(name: &TypeName, guards: &mut Vec<OrphanFilter>) {
     let details = details("delete_object_definition", &[("resource_type", name.as_str())]);
     guards.push(OrphanFilter {
         filter: TupleFilter { resource_type: Some(name.clone()), ..TupleFilter::default() },
-        what: format!("definition `{name}` cannot be removed: a relationship exists under it"),
+        what: format!("cannot delete object definition `{name}`, as at least one relationship exists under it"),
         details: details.clone(),
     });
     guards.push(OrphanFilter {
@@ -91,7 +91,7 @@ fn removed_definition(name: &TypeName, guards: &mut Vec<OrphanFilter>) {
             }),
             ..TupleFilter::default()
         },
-        what: format!("definition `{name}` cannot be removed: a relationship has a subject of that type"),
+        what: format!("cannot delete object definition `{name}`, as a relationship has a subject of that type"),
         details,
     });
 }
@@ -111,7 +111,7 @@ fn changed_definition(old: &Definition, new: &Definition, guards: &mut Vec<Orpha
             (written, None) => {
                 if written.is_some() {
                     guards.push(removed(format!(
-                        "{kind} `{name}` cannot be removed from definition `{}`: a relationship exists under it",
+                        "cannot delete {kind} `{name}` in object definition `{}`, as at least one relationship exists under it",
                         old.name
                     )));
                 }
@@ -145,7 +145,8 @@ fn removed_subject_relation(definition: &TypeName, name: &RelationName, kind: &s
             ..TupleFilter::default()
         },
         what: format!(
-            "{kind} `{name}` cannot be removed from definition `{definition}`: a relationship has it as a subject relation"
+            "cannot delete {kind} `{name}` in object definition `{definition}`, as at least one relationship references it \
+             as part of a subject"
         ),
         details: details(
             "delete_relation_reverse_check",
@@ -172,7 +173,7 @@ fn removed_subjects(
                 ..under(definition, name)
             },
             what: format!(
-                "subject type `{source}` cannot be removed from relation `{name}` of definition `{definition}`: a \
+                "cannot remove allowed type `{source}` from relation `{name}` in object definition `{definition}`, as a \
                  relationship exists with it"
             ),
             details: details(
@@ -310,8 +311,8 @@ mod tests {
         let cases = [
             ("num int, off bool", "num int, off bool, more bool", "off ||", "more || off ||", None),
             ("off || num", "num > 0 || off || num", "", "", None),
-            ("num int, off bool", "num int", "off || ", "", Some("`off` of caveat `odd` cannot be removed")),
-            ("num int,", "num uint,", "", "", Some("`num` of caveat `odd` cannot change its type")),
+            ("num int, off bool", "num int", "off || ", "", Some("cannot remove parameter `off` on caveat `odd`")),
+            ("num int,", "num uint,", "", "", Some("cannot change the type of parameter `num` on caveat `odd`")),
         ];
         for (from, to, also_from, also_to, expected) in cases {
             let found = never_allowed(&parse(OLD), &parse(&OLD.replace(from, to).replace(also_from, also_to)));
@@ -331,11 +332,7 @@ mod tests {
             (" | user:*", "", vec!["subject type `user:*`"]),
             (" | team#member", "", vec!["subject type `team#member`"]),
             ("definition bot {}", "", vec!["definition `bot`", "definition `bot`"]),
-            (
-                "relation owner: user",
-                "",
-                vec!["relation `owner` cannot be removed", "relation `owner` cannot be removed"],
-            ),
+            ("relation owner: user", "", vec!["cannot delete relation `owner`", "cannot delete relation `owner`"]),
             ("relation owner: user", "permission owner = viewer", vec!["cannot become a permission"]),
             ("relation owner: user", "relation owner: bot", vec!["subject type `user`"]),
         ];

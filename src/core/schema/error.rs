@@ -98,7 +98,15 @@ impl From<SchemaError> for Error {
                 vec![("line_number", error.start.line), ("column_position", error.start.column)],
             ),
         };
-        let mut public = Self::new(code, error.to_string());
+        let Position { line, column } = error.start;
+        let message = match error.kind {
+            // Programs match on SpiceDB's words.
+            SchemaErrorKind::Parse => {
+                format!("parse error in `schema`, line {line}, column {column}: {}", error.message)
+            }
+            SchemaErrorKind::Type => error.to_string(),
+        };
+        let mut public = Self::new(code, message);
         public.details = positions.into_iter().map(|(name, value)| (name, value.to_string())).collect();
         public.details.push(("source_code", error.source_code));
         public.details.extend(error.details);

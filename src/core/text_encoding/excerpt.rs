@@ -9,13 +9,25 @@ pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
 }
 
 /// The first 80 characters of a name or a value.
-pub(crate) fn excerpt(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
 /// `text` if it has at most `max_chars` characters, and otherwise that many and an ellipsis.
 pub fn ellipsize(text: &str, max_chars: usize) -> String {
     text.char_indices().nth(max_chars).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// Bounds a message that may quote a request. A text that is longer than any with valid names loses its middle, so that what
+/// is wrong and what to do both stay.
+pub fn abridge(text: String) -> String {
+    const MAX_BYTES: usize = 4_000;
+    const KEPT_BYTES: usize = 200;
+    if text.len() <= MAX_BYTES {
+        return text;
+    }
+    let (end, start) = (text.floor_char_boundary(KEPT_BYTES), text.floor_char_boundary(text.len() - KEPT_BYTES));
+    format!("{}…{}", &text[..end], &text[start..])
 }
 
 #[cfg(test)]

@@ -17,8 +17,7 @@ mod printable;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use excerpt::excerpt;
-pub use excerpt::{ellipsize, line_and_column};
+pub use excerpt::{abridge, ellipsize, excerpt, line_and_column};
 pub use printable::{escape_name, is_unprintable, printable, printable_lines, unescape_name};
 
 /// Reads the text of the file at `path`. If it is not text, the error has an [`EncodingError`].

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::reply::{Refusal, Reply, code};
 use super::request::{Actions, EvaluationError, Fields, query};
+use crate::check_messages::{context_bytes, limit_contexts};
 use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QueryContext};
 
 /// A decision in the format of the protocol. The context is for people; a client may reject an allow whose context it
@@ -80,12 +81,19 @@ pub(super) async fn several<D: Decide>(
     let mut queries = Vec::with_capacity(items.len());
     let language = decide.language();
     let ask = |item: Fields| query(language, actions, &item.or(fields));
-    let read = |item: Result<Fields, Refusal>| match item.map_err(EvaluationError::Invalid).and_then(ask) {
-        Ok(query) => decide.fits(&query.context).map(|()| queries.push(query)),
-        Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
-        Err(EvaluationError::Invalid(refusal)) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
-    };
-    let slots: Vec<Result<(), DecisionError>> = items.into_iter().map(read).collect();
+    let mut slots = Vec::with_capacity(items.len());
+    let mut bytes = 0;
+    for item in items {
+        slots.push(match item.map_err(EvaluationError::Invalid).and_then(ask) {
+            Ok(query) => {
+                bytes += context_bytes(&query.context);
+                limit_contexts(bytes)?;
+                decide.fits(&query.context).map(|()| queries.push(query))
+            }
+            Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
+            Err(EvaluationError::Invalid(refusal)) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
+        });
+    }
     let Answers { decisions, zookie } = if queries.is_empty() {
         Answers { decisions: Vec::new(), zookie: String::new() }
     } else {

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::reply::{Refusal, Reply};
 use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
+use crate::check_messages::{context_bytes, limit_contexts};
 use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QueryContext};
 use crate::id_encoding::from_id_in;
 
@@ -116,6 +117,7 @@ pub(super) async fn actions<D: Decide>(
         // Nodes and edges know them in different orders.
         permissions.sort_unstable();
         permissions.dedup();
+        limit_contexts(context_bytes(&context).saturating_mul(permissions.len()))?;
         let query = |permission: &RelationName| CheckItem {
             resource: resource_ref.clone(),
             permission: permission.clone(),

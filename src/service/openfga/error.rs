@@ -2,7 +2,9 @@
 //! are the same as OpenFGA's.
 
 use quorate_core::engine::CheckError;
-use quorate_core::model::{Error, ErrorCode, ModelUlid, RelationName, StoreUlid, TimestampMs, TupleKey, TypeName};
+use quorate_core::model::{
+    Error, ErrorCode, ModelUlid, RelationName, StoreUlid, TimestampMs, TupleKey, TypeName, UtcTime,
+};
 
 /// The beginning of messages about a condition that cannot be evaluated.
 pub(super) const NOT_EVALUATED: &str = "failed to evaluate relationship condition";
@@ -95,9 +97,8 @@ impl OpenfgaError {
     }
 }
 
-fn date(TimestampMs(millis): &TimestampMs) -> String {
-    let time = i64::try_from(*millis).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-    time.map_or_else(|| format!("{millis} ms since 1970"), |time| time.to_string())
+fn date(time: &TimestampMs) -> String {
+    UtcTime::from_millis(*time).map_or_else(|| format!("{} ms since 1970", time.0), |time| time.to_string())
 }
 
 /// The end of messages about a write that failed because of existing or missing relationships.

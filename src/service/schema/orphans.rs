@@ -154,7 +154,7 @@ mod tests {
         let view = services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
         let guards = orphaning(&spicedb::parse(SCHEMA).expect("valid"), &Schema::default());
         let document = guards.iter().position(|guard| guard.what.contains("`document`")).expect("one of them");
-        let user = guards.iter().position(|guard| guard.what.contains("`user` cannot be removed: a relationship has"));
+        let user = guards.iter().position(|guard| guard.what.contains("`user`, as a relationship has"));
         let user = user.expect("one of them");
         let late = Instant::now();
         for (rows, until, counted, incomplete) in [

@@ -134,10 +134,10 @@ mod tests {
         type Case<'a> = (String, usize, &'a [(&'a str, u64)]);
         let cases: [Case<'_>; 5] = [
             (with_caveat.clone(), 0, &[]),
-            (with_caveat.replace("user | user:* |", "user:* |"), 1, &[("subject type `user` cannot be removed", 2)]),
-            (with_caveat.replace("| user:* |", "|"), 1, &[("subject type `user:*` cannot be removed", 1)]),
+            (with_caveat.replace("user | user:* |", "user:* |"), 1, &[("cannot remove allowed type `user`", 2)]),
+            (with_caveat.replace("| user:* |", "|"), 1, &[("cannot remove allowed type `user:*`", 1)]),
             (with_caveat.replace("| group#member", ""), 1, &[]),
-            (with_caveat.replace("(num int)", "(num uint)"), 2, &[("cannot change its type", 0)]),
+            (with_caveat.replace("(num int)", "(num uint)"), 2, &[("cannot change the type", 0)]),
         ];
         for (text, changes, expected) in cases {
             let plan = services.schemas.plan_schema(call(), text.clone()).await.expect("valid");

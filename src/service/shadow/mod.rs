@@ -229,9 +229,14 @@ impl ShadowService {
         }
     }
 
-    fn submit(&self, job: ShadowJob) {
+    fn submit(&self, mut job: ShadowJob) {
+        // The queue and the examples are bounded by their number of checks.
+        const MAX_CONTEXT_BYTES: usize = 16 << 10;
+        let sampled = job.answered.len();
+        job.answered.retain(|(item, _)| item.context.to_json_text().len() <= MAX_CONTEXT_BYTES);
+        job.stats.count_dropped(sampled - job.answered.len());
         // If the network threads are late, the node has too much to do already.
-        if self.backend.pool.has_time() {
+        if self.backend.pool.has_time() && !job.answered.is_empty() {
             self.worker.enqueue(job);
         } else {
             job.drop_all();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use quorate_audit::{FilterSummary, NameSet, TRAIL_KIND, TrailEvent, TrailLine, relationship_text};
 use quorate_consistency::Zookie;
 use quorate_core::model::{
-    Author, Lineage, NodeId, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind,
+    Author, Lineage, NodeId, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind, UtcTime,
 };
 use quorate_state_machine::{
     ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange,
@@ -24,8 +24,7 @@ const PART_BYTES: usize = 16 << 10;
 
 /// A time with a fixed number of digits, as all lines of audit files have it.
 pub(super) fn time_text(time: TimestampMs) -> String {
-    let stamp = i64::try_from(time.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-    format!("{:.6}", stamp.unwrap_or(jiff::Timestamp::MAX))
+    format!("{:.6}", UtcTime::from_millis(time).unwrap_or(UtcTime::MAX))
 }
 
 /// A line with only its event, its time and its position in the trail.

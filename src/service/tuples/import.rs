@@ -172,7 +172,8 @@ fn partial_import_error(mut error: Error, progress: &ImportProgress) -> Error {
     if let (ErrorCode::AlreadyExists, Some(key)) = (error.code, existing) {
         // The advice for a write does not help: an import has no TOUCH.
         error.message = format!(
-            "nothing was written: `{key}` already exists, or comes twice; an import only creates, so leave it out"
+            "nothing was written: could not CREATE relationship `{key}`, as it already existed, or comes twice; \
+             an import only creates, so leave it out"
         );
     }
     let advice = match error.code {

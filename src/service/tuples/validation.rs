@@ -13,7 +13,7 @@ pub(crate) fn check_count(count: usize) -> Result<(), Error> {
     if count <= max_allowed {
         return Ok(());
     }
-    let message = format!("the request has {count} checks, but the limit is {max_allowed}; split it");
+    let message = format!("check count of {count} is greater than maximum allowed of {max_allowed}; split the request");
     Err(Error::new(ErrorCode::TooManyChecks, message)
         .with("check_count", count)
         .with("maximum_checks_allowed", max_allowed))
@@ -22,7 +22,7 @@ pub(crate) fn check_count(count: usize) -> Result<(), Error> {
 /// Checks that a client's `limit` is not above `max_allowed`.
 pub(crate) fn check_limit(limit: usize, max_allowed: usize) -> Result<(), Error> {
     if limit > max_allowed {
-        let message = format!("the limit is {limit}; use at most {max_allowed}");
+        let message = format!("provided limit {limit} is greater than maximum allowed of {max_allowed}");
         return Err(Error::new(ErrorCode::LimitTooLarge, message)
             .with("limit_provided", limit)
             .with("maximum_limit_allowed", max_allowed));
@@ -33,11 +33,12 @@ pub(crate) fn check_limit(limit: usize, max_allowed: usize) -> Result<(), Error>
 /// Checks that a filter sets something, and does not set the resource id in two ways.
 pub(crate) fn check_filter_shape(filter: &TupleFilter) -> Result<(), Error> {
     if filter.resource_id.is_some() && filter.resource_id_prefix.is_some() {
-        const MESSAGE: &str = "the relationship filter has both a resource id and an id prefix; use one of them";
+        const MESSAGE: &str =
+            "the relationship filter provided is not valid: it has a resource id and an id prefix; use one";
         return Err(Error::new(ErrorCode::InvalidFilter, MESSAGE).with("filter", shown(filter)));
     }
     if filter.is_empty() {
-        const MESSAGE: &str = "the relationship filter is empty; set at least one field";
+        const MESSAGE: &str = "the relationship filter provided is not valid: it is empty; set at least one field";
         return Err(Error::new(ErrorCode::InvalidFilter, MESSAGE).with("filter", ""));
     }
     Ok(())
@@ -63,7 +64,9 @@ pub(super) fn check_precondition_count(preconditions: &[Precondition]) -> Result
     let count = preconditions.len();
     let max_allowed = limits::PRECONDITIONS_PER_WRITE;
     if count > max_allowed {
-        let message = format!("the request has {count} preconditions, but the limit is {max_allowed}; split it");
+        let message = format!(
+            "precondition count of {count} is greater than maximum allowed of {max_allowed}; split the request"
+        );
         return Err(Error::new(ErrorCode::TooManyPreconditions, message)
             .with("precondition_count", count)
             // SpiceDB uses this name here, too.
@@ -81,7 +84,8 @@ pub(super) fn check_metadata(metadata_json: &str) -> Result<(), Error> {
     let bytes = metadata_json.len();
     let max_allowed = limits::TRANSACTION_METADATA_BYTES;
     if bytes > max_allowed {
-        let message = format!("the transaction metadata has {bytes} bytes as JSON; the limit is {max_allowed}");
+        let message =
+            format!("metadata size of {bytes} is greater than maximum allowed of {max_allowed}, in bytes of JSON");
         return Err(Error::new(ErrorCode::MetadataTooLarge, message)
             .with("metadata_byte_size", bytes)
             .with("maximum_allowed_metadata_byte_size", max_allowed));
@@ -103,7 +107,9 @@ pub(crate) fn owned(relation: &TypeRelation, source: &SourceName) -> Error {
 
 /// The error for a CREATE of a tuple that exists.
 pub(super) fn already_exists(key: &TupleKey) -> Error {
-    let message = format!("nothing was written: `{key}` already exists; use TOUCH to write it anyway");
+    let message = format!(
+        "nothing was written: could not CREATE relationship `{key}`, as it already existed; use TOUCH to write it anyway"
+    );
     Error::new(ErrorCode::AlreadyExists, message)
         .with("relationship", key)
         .with("resource_type", &key.resource.object_type)
@@ -144,7 +150,8 @@ pub(super) fn precondition_failed(position: u32, preconditions: &[Precondition])
         PreconditionKind::MustNotMatch => ("OPERATION_MUST_NOT_MATCH", "no relationship", "there is one"),
     };
     let message = format!(
-        "nothing was changed: precondition {position} requires {required} that matches `{}`, but {found}",
+        "nothing was changed: unable to satisfy write precondition {position}: it requires {required} \
+         that matches `{}`, but {found}",
         shown(filter)
     );
     let mut error = Error::new(ErrorCode::PreconditionFailed, message).with("precondition_operation", operation);
@@ -157,8 +164,8 @@ pub(super) fn precondition_failed(position: u32, preconditions: &[Precondition])
 /// The error for a deletion of more than one request may remove.
 pub(super) fn too_many_deletes(limit: u64, filter: &TupleFilter) -> Error {
     let message = format!(
-        "nothing was deleted: more than {limit} relationships match; allow partial deletions with a limit, and repeat until \
-         the answer is complete"
+        "nothing was deleted: found more than {limit} relationships to be deleted and partial deletion was not requested; \
+         allow partial deletions with a limit, and repeat until the answer is complete"
     );
     let mut error = Error::new(ErrorCode::TooManyDeletes, message).with("limit", limit);
     for (part, value) in parts(filter) {
@@ -229,8 +236,10 @@ mod tests {
         for (kind, required, found) in cases {
             let error = precondition_failed(0, &[Precondition { kind, filter: filter.clone() }]);
             let asked = r#"`resource_id:"a" relation:"owner"`"#;
-            let message =
-                format!("nothing was changed: precondition 0 requires {required} that matches {asked}, but {found}");
+            let message = format!(
+                "nothing was changed: unable to satisfy write precondition 0: it requires {required} \
+                 that matches {asked}, but {found}"
+            );
             assert_eq!(error.message, message);
             let names: Vec<_> = error.details.iter().map(|(name, _)| *name).collect();
             assert_eq!(names, ["precondition_operation", "precondition_resource_id", "precondition_relation"]);

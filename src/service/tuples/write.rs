@@ -166,8 +166,11 @@ impl TupleService {
             .run(call.deadline, move || {
                 let ready = read_context.active_schema()?;
                 let Some(schema_revision) = read_context.validation_revision(ready.revision) else {
-                    const MESSAGE: &str = "there is no schema yet; write one first";
-                    return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, MESSAGE)));
+                    let first = request.updates.first().map(|update| &update.tuple.key.resource.object_type);
+                    let unknown =
+                        first.map(|name| format!("object definition `{name}` not found: ")).unwrap_or_default();
+                    let message = format!("{unknown}there is no schema yet; write one first");
+                    return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, message)));
                 };
                 #[cfg(feature = "testing")]
                 if Mutant::ValidatedAtPropose.is_on()
@@ -232,7 +235,8 @@ fn check_shape(request: &WriteTuples) -> Result<(), Error> {
     let count = request.updates.len();
     let max_updates = limits::UPDATES_PER_WRITE;
     if count > max_updates {
-        let message = format!("the request has {count} updates, but the limit is {max_updates}; split it");
+        let message =
+            format!("too many updates ({count}) for WriteRelationships call (maximum: {max_updates}); split it");
         return Err(Error::new(ErrorCode::TooManyUpdates, message)
             .with("update_count", count)
             .with("maximum_updates_allowed", max_updates));
@@ -249,7 +253,7 @@ fn check_shape(request: &WriteTuples) -> Result<(), Error> {
 
 /// The error for a relationship that one write updates twice.
 fn twice(key: &TupleKey) -> Error {
-    let message = format!("`{key}` is updated twice; a write can update each relationship only once");
+    let message = format!("found more than one update with relationship `{key}` in this request; leave one out");
     Error::new(ErrorCode::DuplicateUpdate, message)
         .with("definition_name", &key.resource.object_type)
         .with("relationship", key)

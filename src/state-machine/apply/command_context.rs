@@ -32,6 +32,6 @@ pub(super) struct CommandContext<'a> {
 impl CommandContext<'_> {
     /// Counts relationships that the command adds; with a negative number, those that it removes.
     pub(super) fn grow(&self, by: i64) {
-        self.growth.set(self.growth.get() + by);
+        self.growth.set(self.growth.get().saturating_add(by));
     }
 }

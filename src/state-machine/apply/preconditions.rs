@@ -209,7 +209,7 @@ pub(super) fn deletions(
     if too_many {
         return Ok(None);
     }
-    let remaining = limit - tuples.len();
+    let remaining = limit.saturating_sub(tuples.len());
     partial |= expired.len() > remaining;
     tuples.extend(expired.into_iter().take(remaining));
     let count = tuples.len() as u64;

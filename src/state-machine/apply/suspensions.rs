@@ -75,7 +75,7 @@ pub(super) fn change<B: StateBatch>(
     };
     if let Some(terms) = terms {
         let limit = limits::SUSPENSIONS - if terms.origin.is_some() { RESERVED } else { 0 };
-        let added = subjects.len() - count;
+        let added = subjects.len().saturating_sub(count);
         if added > 0 && history.count_in_force() + added > limit {
             return Ok(Outcome::Refused(Refusal::TooManySuspensions { limit: limit as u64 }));
         }

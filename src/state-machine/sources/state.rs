@@ -92,12 +92,12 @@ pub struct SourceCounts {
 impl SourceCounts {
     /// The number of rows that exist in the source.
     pub fn rows(&self) -> u64 {
-        self.applied + self.unapplied()
+        self.applied.saturating_add(self.unapplied())
     }
 
     /// The number of existing rows that are not applied.
     pub fn unapplied(&self) -> u64 {
-        self.unaccepted + self.waiting + self.failed + self.retried
+        [self.unaccepted, self.waiting, self.failed, self.retried].into_iter().fold(0, u64::saturating_add)
     }
 
     /// The count that includes rows in this state.

@@ -4,7 +4,8 @@
 
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{TimestampMs, UtcTime};
+use quorate_core::text_encoding::excerpt;
 
 use crate::text_format::relationship_syntax::parse_time;
 
@@ -35,7 +36,7 @@ pub(super) fn to_rfc3339(what: &str, text: &str, order: Option<DateOrder>) -> Re
         return Ok(time.to_string());
     }
     // With a zone, but without seconds.
-    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+    if let Some(time) = UtcTime::parse(text) {
         return Ok(time.to_string());
     }
     let no_time = || refusal(&format!("{what} is not a time in RFC 3339 format"), text);
@@ -58,7 +59,7 @@ pub(super) fn to_rfc3339(what: &str, text: &str, order: Option<DateOrder>) -> Re
 }
 
 fn refusal(problem: &str, text: &str) -> String {
-    format!("{problem}: {text:?}; write it as 2030-01-01T00:00:00Z")
+    format!("{problem}: {:?}; write it as 2030-01-01T00:00:00Z", excerpt(text))
 }
 
 /// Whether `text` looks like a date, even one that is refused.

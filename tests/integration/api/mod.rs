@@ -5,6 +5,7 @@ mod api_keys;
 mod authzen;
 mod conformance;
 mod delete_by_filter;
+mod drop_in;
 mod first_steps;
 mod openfga;
 mod openfga_command;

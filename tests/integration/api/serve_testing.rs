@@ -77,8 +77,9 @@ async fn each_key_has_a_store_of_its_own_that_is_empty_at_first() {
     let foreign = ben.check("note:a#read@user:ann", exactly(&written)).await.expect_err("not its own");
     assert_eq!(reason_of(&foreign).as_deref(), Some("FOREIGN_ZOOKIE"));
 
-    let nobody = Client::with_key(&server.address, None).write_schema(SCHEMA).await.expect_err("a key is needed");
-    assert_eq!(nobody.code(), Code::Unauthenticated);
+    let nobody = Client::with_key(&server.address, None);
+    nobody.write_schema(SCHEMA).await.expect("no key is one more key");
+    assert!(!nobody.check("note:a#read@user:ann", fully()).await.unwrap().allowed);
 }
 
 #[tokio::test]

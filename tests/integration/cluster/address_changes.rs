@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{Cluster, SETTLE_LIMIT, Settings, delete, eventually, fully, touch, within};
+use crate::harness::{Cluster, SETTLE_LIMIT, Settings, delete, eventually, fully, run_at, touch, within};
 
 const GRANT: &str = "document:plan#viewer@user:tom";
 const CHECK: &str = "document:plan#view@user:tom";
@@ -141,4 +141,19 @@ async fn nodes_that_know_no_address_of_each_other_are_introduced_by_a_join() {
         within("a join", Duration::from_secs(90), client.join(peers, false)).await.unwrap();
     }
     assert_healed(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_names_an_advertised_address_that_nobody_reaches() {
+    let mut cluster = Cluster::form(1).await;
+    let (nowhere, _) = cluster.spare_addresses();
+    let new = cluster.prepare_one_more();
+    cluster.nodes[new].flags.extend(["--peer-advertise".to_owned(), nowhere.clone()]);
+    cluster.nodes[new].start().await;
+    let join = ["cluster", "join", "--peer", &cluster.nodes[0].peer_address, "--timeout", "6s"];
+    eventually("the cause", 2 * SETTLE_LIMIT, async || {
+        let ran = run_at(&cluster, new, &join).await;
+        if ran.err.contains(&format!("peer.advertise, {nowhere}")) { Ok(()) } else { Err(ran) }
+    })
+    .await;
 }

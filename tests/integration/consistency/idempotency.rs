@@ -360,5 +360,5 @@ async fn a_command_can_be_repeated_under_its_key() {
     assert!(other.err.contains("IDEMPOTENCY_KEY_REUSED"), "{other:?}");
     // Without one, each command has a new key.
     let without = run_at(&cluster, 2, &["relationship", "create", TUPLE]).await;
-    assert!(without.err.contains("already exists"), "{without:?}");
+    assert!(without.err.contains("already existed"), "{without:?}");
 }

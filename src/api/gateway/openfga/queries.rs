@@ -4,6 +4,7 @@
 use http::Method;
 use percent_encoding::percent_decode_str;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
+use quorate_core::text_encoding::excerpt;
 use serde_json::{Map, Value as Json};
 use tonic::{Code, Status};
 
@@ -62,7 +63,7 @@ fn parameters(query: &str) -> Result<Map<String, Json>, Status> {
         let name = decode(name)?;
         let value = decode(value)?;
         if fields.insert(name.clone(), value.into()).is_some() {
-            return Err(Status::invalid_argument(format!("too many values for field {name:?}")));
+            return Err(Status::invalid_argument(format!("too many values for field {:?}", excerpt(&name))));
         }
     }
     Ok(fields)

@@ -6,14 +6,13 @@
 use std::borrow::Cow;
 
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use quorate_audit::{
     AdminRequest, AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup,
     RequestSummary, StoredCall, TRAIL_KIND, TrailEvent, TrailLine,
 };
 use quorate_cli_common::duration::parse_ago;
 use quorate_core::caveat::ValueType;
-use quorate_core::model::{ObjectRef, TupleFilter, escape_id, unescape_id};
+use quorate_core::model::{ObjectRef, TupleFilter, UtcTime, escape_id, unescape_id};
 use quorate_core::text_encoding::unescape_name;
 use quorate_validation::text_format::plain_values::value_id;
 
@@ -93,11 +92,8 @@ fn as_value(subject: &str) -> Option<(&str, String)> {
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let day = || {
-        let date = text.parse::<jiff::civil::Date>().ok().filter(|_| text.len() == "2026-12-01".len())?;
-        Some(date.to_zoned(TimeZone::UTC).ok()?.timestamp())
-    };
-    let time = text.parse().ok().or_else(day).or_else(|| parse_ago(text));
+    let day = || UtcTime::parse_assuming_utc(text).filter(|_| text.len() == "2026-12-01".len());
+    let time = UtcTime::parse(text).or_else(day).map(UtcTime::nearest_reading).or_else(|| parse_ago(text));
     time.ok_or("write 2026-12-01T10:00:00Z with its time zone, a day as 2026-12-01, or how long ago: 30m, 2h, 7d")
 }
 

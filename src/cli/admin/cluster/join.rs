@@ -9,7 +9,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_answer, progress};
 use quorate_cli_common::tls::{HTTP, HTTPS};
 use quorate_wire::quorate::v1::join_progress::Stage;
-use quorate_wire::quorate::v1::{JoinProgress, JoinRequest};
+use quorate_wire::quorate::v1::{JoinProgress, JoinRequest, ReportRequest};
 use serde_json::json;
 use tonic::Code;
 
@@ -31,6 +31,9 @@ command out of boot scripts: a clone of that machine could form a second quorum 
 
 /// The time between two progress messages if there is no progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time within which a leader normally contacts a new node.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -75,6 +78,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
     let until = Instant::now() + connection.timeout_or(NO_TIME_LIMIT);
     let mut waits = "no progress was reported".to_owned();
     let mut reported_at = Instant::now();
+    let started = Instant::now();
+    let mut unreached = None;
     loop {
         let message = arriving(async { stream.message().await.map_err(CallError::in_stream) });
         let next = tokio::time::timeout_at(until.into(), message).await;
@@ -88,6 +93,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
             Stage::Admitted => bar.set_message(format!("admitted as node {}", step.node_id)),
             Stage::CatchingUp => {
                 waits = waits_for(&step);
+                if step.leader_id == 0 && started.elapsed() >= CONTACT_TIMEOUT {
+                    if unreached.is_none() {
+                        unreached = why_unreached(connection).await;
+                    }
+                    waits.extend(unreached.as_deref());
+                }
                 bar.set_message(waits.clone());
                 if bar.is_hidden() && reported_at.elapsed() >= PROGRESS_INTERVAL {
                     note(&waits);
@@ -129,6 +140,23 @@ fn waits_for(step: &JoinProgress) -> String {
             behind => format!("{waits}: {behind} log entries are missing, up to {}", step.target_index),
         },
     }
+}
+
+/// What to add about a node that the leader has admitted, but not contacted: its advertised address, and whether that works.
+async fn why_unreached(connection: &ConnectionArgs) -> Option<String> {
+    let node = connection.open(CONTACT_TIMEOUT).ok()?;
+    let report = node.read(async |node| node.cluster().report(ReportRequest {}).await).await.ok()?;
+    let settings: toml::Table = toml::from_str(&report.settings).ok()?;
+    let address = settings.get("peer")?.get("advertise")?.as_str()?;
+    let probe = match tokio::time::timeout(CONTACT_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
+        Ok(Ok(_)) => "the port is open".to_owned(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer".to_owned(),
+    };
+    Some(format!(
+        ". The leader has not reached the node's peer.advertise, {address} (from this machine: {probe}). Check that setting, \
+         firewalls and certificates; `quorate cluster status` at a member shows the leader's error"
+    ))
 }
 
 /// Tells the user about an old id of the node. A node that lost its data gets a new id; the old one stays a member, and

@@ -10,6 +10,7 @@ use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{counted, print_line};
 use quorate_cli_common::tls::TlsArgs;
+use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
 use quorate_wire::quorate::v1::{
@@ -148,10 +149,12 @@ async fn join(node_layout: &NodeLayout, peers: &[String], key: &str) -> Result<(
         .read(async |node| node.cluster().join(request.clone()).await)
         .await
         .map_err(|error| Failure::from(error).at(format_args!("node {number} cannot join")))?;
+    let mut notes = WaitNotes::default();
     while let Some(step) = stream.message().await.map_err(CallError::in_stream)? {
         if step.stage() == Stage::Voter {
             return print_line(format_args!("Node {number} joined as node id {}", step.node_id));
         }
+        notes.note(format!("node {number} has no vote yet; its log is {}", node_layout.log.display()));
     }
     Err(Failure::new(format!(
         "node {number} stopped joining before it had a vote; its log is {}",
@@ -161,7 +164,7 @@ async fn join(node_layout: &NodeLayout, peers: &[String], key: &str) -> Result<(
 }
 
 async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, directory: &Path) -> Result<u16, Failure> {
-    let leader = poll(LEADER_TIMEOUT, || async {
+    let leader = poll(LEADER_TIMEOUT, "the nodes have no leader yet", || async {
         for node_layout in node_layouts {
             if status(node_layout, key).await?.state() == State::Leader {
                 return Ok(Some(node_layout.number));
@@ -182,12 +185,13 @@ fn start_over(problem: &str, directory: &Path) -> Failure {
 }
 
 /// Asks repeatedly until there is an answer; `None` if the time limit passes first.
-async fn poll<T, F, Answer>(timeout: Duration, ask: F) -> Result<Option<T>, Failure>
+async fn poll<T, F, Answer>(timeout: Duration, why: &str, ask: F) -> Result<Option<T>, Failure>
 where
     F: Fn() -> Answer,
     Answer: Future<Output = Result<Option<T>, Failure>>,
 {
     let end = Instant::now() + timeout;
+    let mut notes = WaitNotes::default();
     loop {
         if let Some(answer) = ask().await? {
             return Ok(Some(answer));
@@ -195,6 +199,7 @@ where
         if Instant::now() >= end {
             return Ok(None);
         }
+        notes.note(why.to_owned());
         tokio::time::sleep(POLL).await;
     }
 }

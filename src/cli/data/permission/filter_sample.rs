@@ -12,6 +12,7 @@ use quorate_cli_common::input_file;
 use quorate_connect::postgres::{ApplicationUrl, CatalogColumn, SampleQuery};
 use quorate_core::caveat::ValueType;
 use quorate_core::engine::ColumnStorage;
+use quorate_core::model::UtcTime;
 use quorate_core::schema::Schema;
 use quorate_validation::text_format::{plain_values, table};
 use quorate_wire::quorate::v1::filter_operand::Node;
@@ -190,14 +191,15 @@ fn leaf(operand: &FilterOperand) -> Option<&Node> {
 }
 
 fn compare(of: Option<ValueType>, cell: &str, value: &ValueKind) -> Option<Ordering> {
-    fn parsed<T: std::str::FromStr + PartialOrd>(cell: &str, value: &str) -> Option<Ordering> {
-        cell.parse::<T>().ok()?.partial_cmp(&value.parse::<T>().ok()?)
-    }
     match (value, of) {
         (ValueKind::BoolValue(value), _) => Some(cell.parse::<bool>().ok()?.cmp(value)),
         (ValueKind::NumberValue(value), _) => cell.parse::<f64>().ok()?.partial_cmp(value),
-        (ValueKind::StringValue(value), Some(ValueType::Int | ValueType::Uint)) => parsed::<i128>(cell, value),
-        (ValueKind::StringValue(value), Some(ValueType::Timestamp)) => parsed::<jiff::Timestamp>(cell, value),
+        (ValueKind::StringValue(value), Some(ValueType::Int | ValueType::Uint)) => {
+            Some(cell.parse::<i128>().ok()?.cmp(&value.parse().ok()?))
+        }
+        (ValueKind::StringValue(value), Some(ValueType::Timestamp)) => {
+            Some(UtcTime::parse(cell)?.cmp(&UtcTime::parse(value)?))
+        }
         (ValueKind::StringValue(value), _) => Some(cell.cmp(value.as_str())),
         _ => None,
     }

@@ -15,6 +15,7 @@ use futures::{Stream, StreamExt};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{Backoff, Tuple};
 use quorate_validation::text_format::line_reader::LineError;
@@ -141,12 +142,14 @@ pub(super) async fn send(cluster: &Connection, request: WriteRelationshipsReques
     let started = Instant::now();
     let key = WriteKey::random();
     let mut retries = 0;
+    let mut notes = WaitNotes::default();
     loop {
         let attempt =
             cluster.write_once(&key, async |node| node.permissions().write_relationships(request.clone()).await).await;
         match attempt {
             Ok(answer) => return Ok(WrittenBatch { zookie: answer.written_at, took: started.elapsed(), retries }),
             Err(error) if error.is_transient() && retries + 1 < MAX_ATTEMPTS => {
+                notes.note(error.to_string());
                 tokio::time::sleep(BACKOFF.nth(retries)).await;
                 retries += 1;
             }

@@ -14,6 +14,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::note;
 use quorate_cli_common::past::{PastArgs, parse_past_time};
+use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::model::{Backoff, TimestampMs};
 use quorate_wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
 use quorate_wire::quorate::v1::GetFloorsRequest;
@@ -125,6 +126,7 @@ impl Watch {
     async fn follow(&mut self) -> Result<(), Failure> {
         let mut backoff = BACKOFF;
         let mut was_there = false;
+        let mut notes = WaitNotes::default();
         loop {
             let before = self.after.clone();
             let StreamEnd::Failed(error) = self.listen(&mut was_there).await? else { return Ok(()) };
@@ -137,6 +139,9 @@ impl Watch {
             }
             if backoff.is_reset() {
                 note(format_args!("the watch was interrupted and continues: {}", Failure::from(error).message()));
+                notes = WaitNotes::default();
+            } else {
+                notes.note(error.to_string());
             }
             tokio::time::sleep(backoff.next_pause()).await;
         }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use file_search::files;
+use percent_encoding::percent_decode_str;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_cli_common::text_file::{self, Disk};
@@ -43,7 +44,7 @@ Warnings are about what is valid but probably a mistake. They go to standard err
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ValidateArgs {
-    /// Schemas, validation files, and directories of them; - is standard input
+    /// Schemas, validation files, and directories of them, as paths or file:// URLs; - is standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Print JSON, one line per file
@@ -53,6 +54,20 @@ pub struct ValidateArgs {
 
 pub(super) async fn run(args: ValidateArgs) -> Result<Exit, Failure> {
     large_stack::run(move || validate_all(&args)).await?
+}
+
+/// The path in an argument, which may be a URL, as for `zed validate`.
+fn to_path(argument: &Path) -> Result<PathBuf, ValidationProblem> {
+    match argument.to_str().and_then(|text| text.split_once("://")) {
+        Some(("file", rest)) => {
+            let path = rest.strip_prefix("localhost").filter(|path| path.starts_with('/')).unwrap_or(rest);
+            Ok(percent_decode_str(path).decode_utf8_lossy().into_owned().into())
+        }
+        Some(("http" | "https", _)) => {
+            Err(ValidationProblem::whole("only file:// URLs are read; download the file first".to_owned()))
+        }
+        Some(_) | None => Ok(argument.to_owned()),
+    }
 }
 
 fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
@@ -65,7 +80,7 @@ fn validate_all(args: &ValidateArgs) -> Result<Exit, Failure> {
         if args.json { print_json(&mut output, path, &report) } else { print_text(&mut output, path, &report) }
     };
     for named in &args.files {
-        match files(named) {
+        match to_path(named).and_then(|path| files(&path)) {
             Ok(paths) => paths.iter().try_for_each(|path| print_result(path, validate_file(path)))?,
             Err(problem) => print_result(named, problem.into())?,
         }

@@ -91,23 +91,24 @@ impl<'a> ChangeSet<'a> {
             return;
         }
         let round = self.state.round;
+        // Counters saturate: a panic over a wrong count would stop every node, and again at each start.
         let counts = &mut self.state.counts;
         let is_unsent = |row: &Row| row.state.is_there() && row.round < round;
         if let Some(row) = &before {
-            *counts.of(&row.state) -= 1;
-            counts.unsent -= u64::from(is_unsent(row));
+            *counts.of(&row.state) = counts.of(&row.state).saturating_sub(1);
+            counts.unsent = counts.unsent.saturating_sub(u64::from(is_unsent(row)));
         }
         if let Some(row) = &after {
-            *counts.of(&row.state) += 1;
-            counts.unsent += u64::from(is_unsent(row));
+            *counts.of(&row.state) = counts.of(&row.state).saturating_add(1);
+            counts.unsent = counts.unsent.saturating_add(u64::from(is_unsent(row)));
         }
         self.rows.push((name.clone(), before, after));
     }
 
     /// The limit that the source would exceed now and did not exceed before.
     pub(super) fn too_many(&self, before: &SourceCounts) -> Option<SourceRefusal> {
-        let parked = |counts: &SourceCounts| counts.unaccepted + counts.waiting;
-        let dead = |counts: &SourceCounts| counts.failed + counts.retried;
+        let parked = |counts: &SourceCounts| counts.unaccepted.saturating_add(counts.waiting);
+        let dead = |counts: &SourceCounts| counts.failed.saturating_add(counts.retried);
         let now = &self.state.counts;
         let bounds = [
             (SourceBound::Parked, parked(now), parked(before), limits::PARKED_ROWS),

@@ -36,7 +36,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
         SourceChange::Release(by) => {
             let refusal = session(&draft.state, by);
             if refusal.is_none() {
-                draft.state.session = SourceLeaseToken { epoch: by.epoch + 1, holder: String::new() };
+                draft.state.session = SourceLeaseToken { epoch: by.epoch.saturating_add(1), holder: String::new() };
                 draft.state.lapses_at = TimestampMs(0);
             }
             refusal
@@ -64,7 +64,8 @@ pub(in crate::apply) fn change<B: StateBatch>(
         SourceChange::Remove { keep } => {
             if draft.state.removing.is_none() {
                 draft.state.removing = Some(*keep);
-                draft.state.session = SourceLeaseToken { epoch: draft.state.session.epoch + 1, holder: String::new() };
+                draft.state.session =
+                    SourceLeaseToken { epoch: draft.state.session.epoch.saturating_add(1), holder: String::new() };
                 draft.state.lapses_at = TimestampMs(0);
             }
             None
@@ -103,7 +104,7 @@ pub(in crate::apply) fn repair_time<B: StateBatch>(
         let Some(mut draft) = ChangeSet::read(batch, store, &name)? else { continue };
         let state = &mut draft.state;
         if state.heard_at > context.now && state.removing.is_none() {
-            state.session = SourceLeaseToken { epoch: state.session.epoch + 1, holder: String::new() };
+            state.session = SourceLeaseToken { epoch: state.session.epoch.saturating_add(1), holder: String::new() };
             (state.lapses_at, state.heard_at) = (TimestampMs(0), context.now);
             state.phase = Phase::Due;
             state.reasons.insert(ReconcileReason::ClusterRestored);
@@ -194,10 +195,10 @@ fn open(state: &mut SourceState, context: CommandContext<'_>, by: &OpenSource) -
         state.reasons.insert(reason);
     }
     if state.lineage != by.lineage {
-        state.comparable_since = state.round + 1;
+        state.comparable_since = state.round.saturating_add(1);
         (state.settled_below, state.complete_to) = (0, (0, context.at));
     }
-    state.session = SourceLeaseToken { epoch: by.replaces + 1, holder: by.holder.clone() };
+    state.session = SourceLeaseToken { epoch: by.replaces.saturating_add(1), holder: by.holder.clone() };
     (state.hold_ms, state.cluster) = (by.hold_ms, by.cluster);
     state.mapping.clone_from(&by.mapping);
     state.lineage.clone_from(&by.lineage);
@@ -285,7 +286,7 @@ fn remove<B: StateBatch>(
     let source = draft.name;
     let number = draft.state.number;
     let counts = draft.state.counts;
-    let is_empty = last && counts.rows() + counts.gone == 0;
+    let is_empty = last && counts.rows() == 0 && counts.gone == 0;
     let mut report = draft.write(batch, context, SourceReport::default())?;
     for key in others.iter().filter(|key| is_leftover(key, number)) {
         batch.put_value(store, key, None)?;

@@ -26,7 +26,7 @@ pub(super) fn begin(
     if let Some(refusal) = session(state, by) {
         return Some(refusal);
     }
-    state.round += 1;
+    state.round = state.round.saturating_add(1);
     (state.phase, state.confirmed) = (Phase::Sending, false);
     (state.position, state.stored_at) = (position.to_vec(), context.at);
     state.counts.unsent = state.counts.rows();

@@ -67,7 +67,7 @@ impl CountedTuple {
 
     fn add(&mut self, qualifiers: &Qualifiers) {
         match self.given.iter_mut().find(|(known, _)| known == qualifiers) {
-            Some((_, rows)) => *rows += 1,
+            Some((_, rows)) => *rows = rows.saturating_add(1),
             None => self.given.push((qualifiers.clone(), 1)),
         }
     }
@@ -77,7 +77,7 @@ impl CountedTuple {
             self.given.clear();
         }
         let Some(at) = self.given.iter().position(|(known, _)| known == qualifiers) else { return };
-        self.given[at].1 -= 1;
+        self.given[at].1 = self.given[at].1.saturating_sub(1);
         if self.given[at].1 == 0 {
             self.given.remove(at);
         }
@@ -172,12 +172,12 @@ impl ReferenceCounts {
         let mut sorted: Vec<_> = self.touched.into_iter().collect();
         sorted.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (key, touched) in sorted {
-            let rows: u64 = touched.given.iter().map(|(_, rows)| rows).sum();
+            let rows: u64 = touched.given.iter().map(|(_, rows)| *rows).fold(0, u64::saturating_add);
             if rows > 1 || touched.was_counted {
                 let record = (rows > 1).then(|| encode(&touched.given));
                 batch.put_value(store, &SourceKey::Owners(state.number, &key).key(), record.as_deref())?;
-                state.counts.shared += u64::from(rows > 1 && !touched.was_counted);
-                state.counts.shared -= u64::from(rows <= 1 && touched.was_counted);
+                let change = i64::from(rows > 1) - i64::from(touched.was_counted);
+                state.counts.shared = state.counts.shared.saturating_add_signed(change);
             }
             match (touched.wanted(context.now).cloned(), touched.current) {
                 (Some(wanted), current) if current.as_ref() != Some(&wanted) => {
