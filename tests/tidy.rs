@@ -215,11 +215,13 @@ fn unexplained_calls(text: &str) -> Vec<String> {
 /// People who come from SpiceDB look fields up there. A missing one would seem to be supported.
 #[test]
 fn the_compatibility_page_names_every_call_and_field() {
-    let page = read("docs/reference/spicedb.md");
+    let page = read("docs/reference/spicedb.md") + &read("tests/differential/README.md");
     let unnamed = |file: String| {
         let missing: Vec<String> =
             wire_names(&read(&file)).filter(|name| !page.contains(&format!("`{name}`"))).collect();
-        missing.into_iter().map(move |name| format!("docs/reference/spicedb.md says nothing of {name} of {file}"))
+        missing
+            .into_iter()
+            .map(move |name| format!("{file}: neither spicedb.md nor tests/differential/README.md names {name}"))
     };
     report(files("proto/authzed", "proto").into_iter().flat_map(unnamed).collect());
     assert_eq!(
@@ -250,8 +252,9 @@ fn wire_names(text: &str) -> impl Iterator<Item = String> + '_ {
 /// The documentation, and all sources that it may name.
 fn pages_and_sources() -> (Vec<String>, Vec<String>) {
     let mut pages = files("docs", "md");
-    pages.extend(files("deploy", "md"));
-    pages.push("tests/README.md".to_owned());
+    pages.extend(
+        ["benches", "deploy", "jepsen", "src", "tests"].into_iter().flat_map(|directory| files(directory, "md")),
+    );
     let top =
         fs::read_dir(root()).expect("the root is readable").map(|entry| entry.expect("it has entries").file_name());
     pages.extend(top.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.ends_with(".md")));
