@@ -25,7 +25,7 @@ use crate::disk::Compactor;
 use crate::disk_fault::Cause;
 use crate::disk_health::DiskHealth;
 use crate::election::probes::Probes;
-use crate::election::{Elections, heartbeats, leader_exit, timeouts};
+use crate::election::{Elections, heartbeats, timeouts};
 use crate::enforcement::{EnforcementPoints, PointDependencies};
 use crate::expiration::ExpirationTask;
 use crate::fencing::{Fencing, Standing};
@@ -168,7 +168,6 @@ impl Replica {
         let transfers = Arc::new(SnapshotTransfers::default());
         let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
         let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine).await.map_err(start_error)?;
-        leader_exit::release_earlier_leader(&raft, node_id).await;
         let leader = LeaderWatch::new(raft.server_metrics());
         tasks::spawn(leader.clone().log_changes(node_id));
         tasks::spawn(leader.clone().publish_addresses(Arc::clone(&peers)));

@@ -57,6 +57,12 @@ mutants! {
         FollowsUnresponsiveLeader,
         /// Leadership goes to the home region, however slow its voters are.
         HomeIgnoresLatency,
+        /// A leader counts as slow when its own transfers delay its probes.
+        OwnQueueCounts,
+        /// A follower that has restarted grants votes for the rest of the term, although it hears its leader.
+        RestartEndsLeaderLease,
+        /// The probes that failed while a voter was down count against the voter after its return.
+        DowntimeCounts,
         /// A node follows every jump of its wall clock at once.
         FollowClockJump,
         /// While a node doubts a jump of its clock, relationships expire by the time from before alone.

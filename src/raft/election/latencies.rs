@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::model::NodeId;
+use quorate_runtime::log_debug;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const PERIODS: usize = 4;
@@ -79,7 +80,7 @@ impl LinkLatency {
     }
 
     fn usual_limit(&self) -> Duration {
-        self.baseline.unwrap_or_default().saturating_mul(2).saturating_add(NEGLIGIBLE)
+        slower_than(self.baseline.unwrap_or_default())
     }
 
     /// The slowest probe, as far as it counts against `subject`; `None` while too little is known.
@@ -101,6 +102,11 @@ impl LinkLatency {
             Subject::Candidate => latency.saturating_add(latency / 4 + NEGLIGIBLE / 3),
         }
     }
+}
+
+/// The least latency that is clearly more than the `usual` one.
+fn slower_than(usual: Duration) -> Duration {
+    usual.saturating_mul(2).saturating_add(NEGLIGIBLE)
 }
 
 /// A voter's answer to a probe.
@@ -152,26 +158,47 @@ impl Latencies {
         is_home: &dyn Fn(NodeId) -> bool,
         can_lead: &dyn Fn(NodeId) -> bool,
     ) -> Option<(NodeId, Advantage)> {
-        self.faster_leader(leader, subject, is_home, can_lead).or_else(|| {
-            let others = || self.others(leader).filter(|id| self.link(leader, *id).is_degraded(subject));
-            let is_fast = |id: &NodeId| self.faster_leader(*id, Subject::Candidate, is_home, can_lead).is_none();
-            let successors = self.successors(leader, can_lead).filter(is_fast).filter_map(|successor| {
-                let misses = |id: &NodeId| *id != successor && !self.link(successor, *id).is_healthy();
-                // An overloaded voter is slow towards all others, and an overloaded leader also towards its successor.
-                let is_nearer = |id: &NodeId| {
-                    self.link(successor, *id).mean <= Some(self.link(leader, *id).latency(subject) / SPEEDUP)
-                };
-                let gained = others().find(|id| *id != successor && !misses(id) && is_nearer(id))?;
-                // Fewer voters stay out with each handover, so handovers end.
-                let misses_fewer = !misses(&leader) && self.others(successor).filter(misses).count() < others().count();
-                // A candidate is refused even so: the successor's other links may recover, and the candidate would then leave again.
-                (misses_fewer || subject == Subject::Candidate).then_some((successor, gained))
-            });
-            let (successor, gained) = successors.min_by_key(|(id, _)| (!is_home(*id), *id))?;
-            Some((successor, Advantage::Reaches(gained)))
+        if let Some(faster) = self.faster_leader(leader, subject, is_home, can_lead) {
+            return Some(faster);
+        }
+        let mut better = Vec::new();
+        for successor in self.successors(leader, can_lead) {
+            let Some(gained) = self.gained_voter(leader, subject, successor) else {
+                log_debug!(%leader, %successor, "no successor: it reaches no voter that the leader misses");
+                continue;
+            };
+            if self.faster_leader(successor, Subject::Candidate, is_home, can_lead).is_some() {
+                log_debug!(%leader, %successor, "no successor: it would be a slow leader");
+                continue;
+            }
+            // A candidate is refused even so: the successor's other links may recover, and the candidate would then leave again.
+            if subject != Subject::Candidate && !self.misses_fewer(leader, subject, successor) {
+                log_debug!(%leader, %successor, "no successor: it misses the leader, or as many voters as the leader");
+                continue;
+            }
+            better.push((successor, Advantage::Reaches(gained)));
+        }
+        better.into_iter().min_by_key(|(id, _)| (!is_home(*id), *id))
+    }
+
+    /// A voter that `leader` misses, and that `successor` reaches well and several times faster. An overloaded voter is slow
+    /// towards both.
+    fn gained_voter(&self, leader: NodeId, subject: Subject, successor: NodeId) -> Option<NodeId> {
+        self.others(leader).filter(|voter| *voter != successor).find(|voter| {
+            let (current, next) = (self.link(leader, *voter), self.link(successor, *voter));
+            current.is_degraded(subject) && next.is_healthy() && next.mean <= Some(current.latency(subject) / SPEEDUP)
         })
     }
 
+    /// Whether fewer voters would stay out after a handover, so that handovers end. An overloaded leader is slow towards its
+    /// successor too.
+    fn misses_fewer(&self, leader: NodeId, subject: Subject, successor: NodeId) -> bool {
+        let current = self.others(leader).filter(|voter| self.misses(leader, *voter, subject)).count();
+        let next = self.others(successor).filter(|voter| !self.link(successor, *voter).is_healthy()).count();
+        next < current && self.link(successor, leader).is_healthy()
+    }
+
+    /// The voter that would reach a quorum several times faster than `leader`.
     fn faster_leader(
         &self,
         leader: NodeId,
@@ -181,19 +208,28 @@ impl Latencies {
     ) -> Option<(NodeId, Advantage)> {
         let current = self.quorum_latency(leader, |id| self.link(leader, id).latency(subject));
         if current < NEGLIGIBLE {
+            log_debug!(%leader, ?subject, ?current, "not slow: the time to reach a quorum is negligible");
             return None;
         }
         // The operator has accepted the usual distance of the home region.
         let usual = self.quorum_latency(leader, |id| self.link(leader, id).baseline.unwrap_or_default());
-        let may_leave_home = !is_home(leader) || current >= usual.saturating_mul(2).saturating_add(NEGLIGIBLE);
-        let has_home = !self.voters.iter().all(|id| is_home(*id));
-        let successors = self.successors(leader, can_lead).filter(|id| !has_home || may_leave_home || is_home(*id));
-        let latencies = successors.map(|successor| {
-            let mean = |id| self.link(successor, id).mean.filter(|_| id != leader).unwrap_or(FAILED);
-            (successor, self.quorum_latency(successor, mean))
-        });
-        let faster = latencies.filter(|(_, latency)| *latency <= current / SPEEDUP);
-        let (id, successor) = faster.min_by_key(|(id, latency)| (!is_home(*id), *latency, *id))?;
+        let stays_home = is_home(leader) && current < slower_than(usual);
+        let mut faster = Vec::new();
+        for successor in self.successors(leader, can_lead) {
+            if stays_home && !is_home(successor) {
+                log_debug!(%leader, %successor, ?current, ?usual, "no successor: the home region is as fast as usual");
+                continue;
+            }
+            let next = self.quorum_latency(successor, |voter| {
+                self.link(successor, voter).mean.filter(|_| voter != leader).unwrap_or(FAILED)
+            });
+            if next > current / SPEEDUP {
+                log_debug!(%leader, %successor, ?current, ?next, "no successor: its quorum is not several times faster");
+                continue;
+            }
+            faster.push((successor, next));
+        }
+        let (id, successor) = faster.into_iter().min_by_key(|(id, latency)| (!is_home(*id), *latency, *id))?;
         Some((id, Advantage::FasterQuorum { leader: current, successor }))
     }
 
@@ -223,6 +259,16 @@ impl Latencies {
     /// Whether the link from a possible leader to another voter has failed, or has become slow.
     pub(crate) fn misses(&self, leader: NodeId, voter: NodeId, subject: Subject) -> bool {
         self.link(leader, voter).is_degraded(subject)
+    }
+
+    /// Lowers what both ends have measured of a link to `latency`.
+    pub(crate) fn cap(&mut self, one: NodeId, other: NodeId, latency: Duration) {
+        for (from, to) in [(one, other), (other, one)] {
+            let Some(link) = self.reports.get_mut(&from).and_then(|report| report.links.get_mut(&to)) else { continue };
+            for measured in link.slowest.iter_mut().chain([&mut link.mean, &mut link.fastest]).flatten() {
+                *measured = latency.min(*measured);
+            }
+        }
     }
 
     pub(crate) fn has_slow_disk(&self, voter: NodeId) -> bool {

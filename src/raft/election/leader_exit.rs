@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::EventKind;
@@ -66,20 +67,10 @@ fn line(voters: impl IntoIterator<Item = NodeId>, leader: NodeId, is_home: impl 
     others.into_iter().map(|(_, id)| id).collect()
 }
 
-/// Ends the time for which this node refuses other candidates than `leader`. `None` if Raft has stopped.
+/// Stops refusing other candidates than `leader`, for the rest of the term. `None` if Raft has stopped.
 async fn release(raft: &Raft, leader: NodeId, vote: Vote) -> Option<()> {
     // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms receipt.
     raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok().map(drop)
-}
-
-/// For a node that has just started. openraft would refuse all candidates for a second, to protect reads under a leader's
-/// lease, which Quorate never makes.
-pub(crate) async fn release_earlier_leader(raft: &Raft, me: NodeId) {
-    let Some(vote) = read_core(raft, |state| *state.vote_ref()).await else { return };
-    let leader = vote.leader_id.voted_for;
-    if leader != me {
-        release(raft, leader, vote).await;
-    }
 }
 
 impl Elections {
@@ -87,6 +78,12 @@ impl Elections {
     pub(crate) async fn watch_leader_exit(self: Arc<Self>) {
         let mut leader = self.leader.clone();
         let mut reported = None;
+        if Mutant::RestartEndsLeaderLease.is_on()
+            && let Some(vote) = read_core(&self.raft, |state| *state.vote_ref()).await
+            && vote.leader_id.voted_for != self.peers.node_id()
+        {
+            release(&self.raft, vote.leader_id.voted_for, vote).await;
+        }
         loop {
             let Some((id, address, vote)) = leader.followed() else {
                 if leader.changed().await { continue } else { return }

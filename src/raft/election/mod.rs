@@ -1,11 +1,13 @@
 //! Elections: whether this node could lead and stands first (`eligibility`), how long it waits (`timeouts`), the
 //! leader's `heartbeats`, and the elections that begin as soon as the leader's process is gone (`leader_exit`), or when the
-//! leader is heard but cannot lead (`takeover`). `probes` measures the `latencies` between all voters.
+//! leader is heard but cannot lead (`takeover`). `probes` measures the `latencies` between all voters, and
+//! `own_queue` finds the delay that a node's own transfers cause.
 
 pub(crate) mod eligibility;
 pub(crate) mod heartbeats;
 pub(crate) mod latencies;
-pub(crate) mod leader_exit;
+mod leader_exit;
+pub(crate) mod own_queue;
 pub(crate) mod probes;
 mod takeover;
 pub(crate) mod timeouts;

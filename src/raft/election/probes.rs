@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::codec;
 
 use super::latencies::{FAILED, Latencies, LinkLatency, PERIODS, VoterReport};
+use super::own_queue::OwnQueue;
 use crate::disk_health::DiskHealth;
 use crate::leader::LeaderWatch;
-use crate::network::{CallError, MessageKind, Peers};
+use crate::network::{MessageKind, Peers};
 use crate::state_machine::{Raft, metrics_of};
 
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -24,27 +26,48 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy)]
+struct Probe {
+    ended: Instant,
+    round_trip: Duration,
+    /// Whether a large transfer of this node was in flight when the probe was sent.
+    is_loaded: bool,
+}
+
 /// The probes of one other voter.
 struct Link {
     address: String,
-    /// When each probe of the window ended, and its round-trip time; oldest first.
-    probes: VecDeque<(Instant, Duration)>,
+    /// The probes of the window, oldest first.
+    probes: VecDeque<Probe>,
     baseline: Option<Duration>,
     /// When an answer and the mean were last within the time limit of a heartbeat, or else when the probes began.
     timely_at: Instant,
-    /// Whether no process listened at the last probe.
-    was_stopped: bool,
+    /// The number of the process that answered last.
+    process: u64,
     report: Option<(Instant, VoterReport)>,
 }
 
 impl Link {
     fn new(address: String, now: Instant) -> Self {
-        Self { address, probes: VecDeque::new(), baseline: None, timely_at: now, was_stopped: false, report: None }
+        Self { address, probes: VecDeque::new(), baseline: None, timely_at: now, process: 0, report: None }
     }
 
-    fn record(&mut self, now: Instant, round_trip: Duration, timeout: Duration) {
-        self.probes.retain(|(at, _)| now.duration_since(*at) < period(timeout) * PERIODS as u32);
-        self.probes.push_back((now, round_trip));
+    /// Starts a new window if the voter answers again after a downtime, which says nothing about its network now. The sign is
+    /// a new process, or a timely answer after an outage of half the window.
+    fn forget_downtime(&mut self, now: Instant, process: u64, is_timely: bool, timeout: Duration) {
+        let has_restarted = std::mem::replace(&mut self.process, process) != process;
+        // The last probe may have waited for the end of the outage.
+        let mut outage = self.probes.iter().rev().skip(1).take_while(|probe| probe.round_trip == FAILED);
+        let has_returned = is_timely && outage.any(|probe| now.duration_since(probe.ended) >= period(timeout) * 2);
+        if (has_restarted || has_returned) && !Mutant::DowntimeCounts.is_on() {
+            self.probes.clear();
+        }
+    }
+
+    fn record(&mut self, probe: Probe, timeout: Duration) {
+        let Probe { ended, round_trip, .. } = probe;
+        self.probes.retain(|earlier| ended.duration_since(earlier.ended) < period(timeout) * PERIODS as u32);
+        self.probes.push_back(probe);
         if round_trip != FAILED {
             self.baseline = Some(self.baseline.map_or(round_trip, |baseline| baseline.min(round_trip)));
         }
@@ -54,8 +77,8 @@ impl Link {
         let mut latency =
             LinkLatency { baseline: self.baseline, late_for: now.duration_since(self.timely_at), ..Default::default() };
         let (mut total, mut count) = (Duration::ZERO, 0);
-        for (at, round_trip) in &self.probes {
-            let periods_ago = now.duration_since(*at).div_duration_f64(period(timeout)) as usize;
+        for Probe { ended, round_trip, .. } in &self.probes {
+            let periods_ago = now.duration_since(*ended).div_duration_f64(period(timeout)) as usize;
             if let Some(slowest) = latency.slowest.get_mut(periods_ago) {
                 *slowest = (*slowest).max(Some(*round_trip));
                 latency.fastest = Some(latency.fastest.map_or(*round_trip, |fastest| fastest.min(*round_trip)));
@@ -135,6 +158,25 @@ impl Probes {
         Latencies { voters, reports: recent.chain([own]).collect() }
     }
 
+    /// For each other voter, whether this node's own transfers delay its probes.
+    pub(crate) fn own_queues(&self) -> BTreeMap<NodeId, OwnQueue> {
+        let mut queues = BTreeMap::new();
+        for (voter, link) in self.links.lock().iter() {
+            let [loaded, idle] = [true, false].map(|is_loaded| {
+                let probes = link.probes.iter().filter(|probe| probe.is_loaded == is_loaded);
+                probes.map(|probe| probe.round_trip.min(self.timeout)).collect()
+            });
+            queues.insert(*voter, OwnQueue::of(loaded, idle, self.heartbeat_limit));
+        }
+        queues
+    }
+
+    /// Pauses this node's large transfers for a few probes.
+    pub(crate) async fn measure_without_transfers(&self) {
+        let _pause = self.peers.bulk_traffic.pause().await;
+        tokio::time::sleep(PROBE_INTERVAL * 5).await;
+    }
+
     /// The voters whose recent reports show that they lack entries which this node has purged.
     pub(crate) fn voters_that_need_snapshot(&self) -> Vec<NodeId> {
         let purged = metrics_of(&self.raft).purged.map_or(0, |purged| purged.index);
@@ -179,6 +221,7 @@ impl Probes {
     async fn keep_probing(&self, voter: NodeId, address: &str) {
         loop {
             let sent = monotonic();
+            let is_loaded = self.peers.bulk_traffic.is_in_flight() && !Mutant::OwnQueueCounts.is_on();
             let answer = self.peers.probe(address, voter, self.timeout).await;
             let now = monotonic();
             let report = answer.as_ref().ok().and_then(|reply| codec::decode::<VoterReport>(&reply.voter_report).ok());
@@ -188,15 +231,13 @@ impl Probes {
             {
                 let mut links = self.links.lock();
                 let link = links.entry(voter).or_insert_with(|| Link::new(address.to_owned(), sent));
-                if matches!(answer, Err(CallError::NobodyListens { .. })) {
-                    link.was_stopped = true;
-                } else if counts && std::mem::take(&mut link.was_stopped) {
-                    // The time for which a process did not run says nothing about its successor's network.
-                    link.probes.clear();
-                }
-                link.record(now, round_trip, self.timeout);
-                // With jitter, some answers of a leader are timely, but too few for it to commit or to hand over.
                 let limit = self.heartbeat_limit;
+                if counts && let Ok(reply) = &answer {
+                    let process = reply.announcement.as_ref().map_or(0, |announced| announced.process);
+                    link.forget_downtime(now, process, round_trip < limit, self.timeout);
+                }
+                link.record(Probe { ended: now, round_trip, is_loaded }, self.timeout);
+                // With jitter, some answers of a leader are timely, but too few for it to commit or to hand over.
                 if round_trip < limit && link.latency(now, self.timeout).mean < Some(limit) {
                     link.timely_at = now;
                 }
@@ -238,7 +279,7 @@ mod tests {
             let mut latencies = Latencies { voters: (1..=3).map(NodeId).collect(), ..Latencies::default() };
             for ((from, to), link, ends, round_trip) in &mut links {
                 while *ends <= now {
-                    link.record(*ends, *round_trip, timeout);
+                    link.record(Probe { ended: *ends, round_trip: *round_trip, is_loaded: false }, timeout);
                     let sent = *ends + PROBE_INTERVAL.saturating_sub(*round_trip);
                     let round_trips = match (*from, *to) {
                         (1, _) if sent >= fault_at => FROM_LOSSY_LEADER,
@@ -266,11 +307,26 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_or_a_long_outage_is_forgotten_but_a_flapping_link_is_not() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        for (outage, process, is_timely, is_forgotten) in
+            [(2, 8, true, true), (9, 7, true, true), (4, 7, true, false), (9, 7, false, false)]
+        {
+            let mut link = Link { process: 7, ..Link::new(String::new(), start) };
+            for at in 0..outage {
+                link.record(Probe { ended: start + second * at, round_trip: FAILED, is_loaded: false }, second);
+            }
+            link.forget_downtime(start + second * outage, process, is_timely, second);
+            assert_eq!(link.probes.is_empty(), is_forgotten, "{outage} s, process {process}, timely: {is_timely}");
+        }
+    }
+
+    #[test]
     fn a_link_reports_the_slowest_probe_of_each_period_and_keeps_its_baseline() {
         let (start, ms, timeout) = (Instant::now(), Duration::from_millis, Duration::from_secs(1));
         let mut link = Link::new("a:1".to_owned(), start);
         for (at, round_trip) in [(0, ms(1)), (4_000, ms(9)), (5_000, ms(7)), (11_000, FAILED), (14_000, ms(8))] {
-            link.record(start + ms(at), round_trip, timeout);
+            link.record(Probe { ended: start + ms(at), round_trip, is_loaded: false }, timeout);
         }
         let latency = link.latency(start + ms(14_500), timeout);
         assert_eq!(latency.mean, Some(ms(256)));

@@ -53,7 +53,7 @@ pub(crate) fn raft_config(options: &ReplicaOptions, abroad: bool) -> Result<Conf
         // leader. Then it sends again for as long, to find its followers if they elected nobody.
         quorum_loss_probe_interval: Some(2 * longest),
         // Otherwise a former leader would start an election at once, without a pre-vote, and before it has found out whether it
-        // is a copy or has lost entries. `leader_exit::release_earlier_leader` keeps the wait after a restart short.
+        // is a copy or has lost entries.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_after_entries),
         // `log_retention` decides how much of the log is kept.

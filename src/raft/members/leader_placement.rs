@@ -1,6 +1,7 @@
 //! Decides which voter should lead, and hands over to it. One decision covers both rules, so that they never undo each other:
 //! - A leader outside the home region hands over to a voter inside, unless the next rule would take the leadership from it.
 //! - A leader hands over to a voter that reaches a quorum several times faster, or reaches more voters (`election::latencies`).
+//!   The queue of the leader's own transfers does not count (`election::own_queue`).
 //!
 //! Leadership must not move back and forth when a fault comes and goes. So a leader waits before it hands over, twice as long
 //! after each recent handover.
@@ -13,13 +14,14 @@ use std::time::{Duration, Instant};
 use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName, NodeId};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::log_info;
+use quorate_runtime::{log_debug, log_info};
 use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::{MemberChangeError, MemberChanges, safety_rules};
 use crate::Propose;
 use crate::authors::authored;
 use crate::election::latencies::{Advantage, Latencies, Subject};
+use crate::election::own_queue::OwnQueue;
 use crate::election::probes::Probes;
 use crate::handover::{HandoverReason, HandoverWait, Handovers, RecentHandovers};
 use crate::log::LogCounters;
@@ -74,6 +76,61 @@ struct Plan {
     detail: String,
 }
 
+/// Decides whether a voter of the home region gets the leadership back.
+struct HomewardRules<'a> {
+    leader: NodeId,
+    latencies: &'a Latencies,
+    /// The voters that recently needed a snapshot.
+    lagging: &'a BTreeMap<NodeId, Instant>,
+    is_home: &'a dyn Fn(NodeId) -> bool,
+    can_lead: &'a dyn Fn(NodeId) -> bool,
+}
+
+impl HomewardRules<'_> {
+    fn accept(&self, candidate: NodeId) -> bool {
+        if !(self.can_lead)(candidate) {
+            log_debug!(%candidate, "no return to the home region: the voter does not answer, is behind, or cannot lead");
+            return false;
+        }
+        if Mutant::HomeIgnoresLatency.is_on() {
+            return true;
+        }
+        if self.latencies.has_slow_disk(candidate) {
+            log_debug!(%candidate, "no return to the home region: the voter's disk is slow");
+            return false;
+        }
+        if self.would_delay_snapshot(candidate) {
+            log_debug!(%candidate, "no return to the home region: the voter has a slow link, and another needs a snapshot");
+            return false;
+        }
+        if self.would_hand_over(candidate) {
+            log_debug!(%candidate, "no return to the home region: the voter would hand over again");
+            return false;
+        }
+        true
+    }
+
+    /// The leader's snapshot slows its own link to a lagging voter, so a candidate's failed link would seem no worse. The lagging
+    /// voter's reports may be lost too, and only the leader then sees that the candidate is often stopped.
+    fn would_delay_snapshot(&self, candidate: NodeId) -> bool {
+        let receivers = self.lagging.keys().filter(|voter| **voter != candidate);
+        let mut needed = receivers.flat_map(|receiver| [*receiver, self.leader]);
+        needed.any(|voter| self.latencies.misses(candidate, voter, Subject::Candidate))
+    }
+
+    fn would_hand_over(&self, candidate: NodeId) -> bool {
+        let Self { latencies, is_home, can_lead, .. } = *self;
+        match latencies.better_leader(candidate, Subject::Candidate, is_home, can_lead) {
+            // The candidate's own snapshot has just slowed one of its links, so only a lasting fault counts.
+            Some((_, Advantage::Reaches(voter))) if self.lagging.contains_key(&candidate) => {
+                latencies.misses(candidate, voter, Subject::Leader)
+                    || latencies.better_leader(candidate, Subject::Leader, is_home, can_lead).is_some()
+            }
+            better => better.is_some(),
+        }
+    }
+}
+
 pub(crate) struct PlacementTask {
     pub(crate) members: Arc<MemberChanges>,
     pub(crate) probes: Arc<Probes>,
@@ -91,6 +148,7 @@ impl PlacementTask {
         let mut wait = HandoverWait::default();
         let mut appended = VecDeque::new();
         let mut lagging = BTreeMap::new();
+        let mut next_pause = monotonic();
         loop {
             if !leader.leads_others() {
                 wait = HandoverWait::default();
@@ -105,15 +163,20 @@ impl PlacementTask {
             let Some(plan) = self.plan(subject, &lagging) else {
                 // While its links are down, or just after a pause, a leader finds no successor. That is no sign of recovery.
                 if self.members.membership().has_answering_quorum() {
-                    // Between bursts of writes, a leader may not count as busy, and its own queues then look like a fault.
-                    // So a check that finds the leader busy and healthy restarts the wait at once.
-                    let max_gap = if subject == Subject::BusyLeader { Duration::ZERO } else { self.probes.period() };
-                    wait.found_none(now, max_gap);
+                    wait.found_none(now, self.probes.period());
                 }
                 continue;
             };
             let earlier = if plan.reason == HandoverReason::HomeRegion { &mut homeward } else { &mut away };
             if wait.found(plan.reason, now) < BACKOFF.nth(earlier.count(now)) {
+                continue;
+            }
+            let may_be_own_queue = self.probes.own_queues().values().any(|queue| *queue == OwnQueue::Possible);
+            if plan.reason != HandoverReason::HomeRegion && may_be_own_queue && now >= next_pause {
+                log_debug!("large transfers pause, since they may be why {}", plan.detail);
+                self.probes.measure_without_transfers().await;
+                // The probes of this pause stay in the window for longer.
+                next_pause = monotonic() + self.probes.window() / 2;
                 continue;
             }
             // A change to the members holds the lock; the next check is soon.
@@ -136,38 +199,26 @@ impl PlacementTask {
     /// `lagging` has the voters that recently needed a snapshot, each with the time when that was last seen.
     fn plan(&self, subject: Subject, lagging: &BTreeMap<NodeId, Instant>) -> Option<Plan> {
         let (membership, settings) = (self.members.membership(), self.members.tables.settings());
-        let latencies = if self.hands_over_when_slow { self.probes.latencies() } else { Latencies::default() };
-        let me = membership.me;
-        let is_home = |id| settings.is_home(id);
-        let needs_snapshot = self.probes.voters_that_need_snapshot();
-        let can_lead = |id| safety_rules::ready(&membership, id).is_ok() && !needs_snapshot.contains(&id);
-        let would_stay = |id| {
-            if Mutant::HomeIgnoresLatency.is_on() {
-                return true;
-            }
-            // This node's snapshot slows its own link to a lagging voter, so a home voter's failed link would seem no worse.
-            // The lagging voter's reports may be lost too, and only this node then sees that the home voter is often stopped.
-            let misses = |voter| latencies.misses(id, voter, Subject::Candidate);
-            let would_delay_snapshot = lagging.keys().any(|voter| *voter != id && (misses(*voter) || misses(me)));
-            let better_leader = |subject| latencies.better_leader(id, subject, &is_home, &can_lead);
-            let would_hand_over = match better_leader(Subject::Candidate) {
-                // The home voter's own snapshot has just slowed one of its links, so only a lasting fault counts.
-                Some((_, Advantage::Reaches(voter))) if lagging.contains_key(&id) => {
-                    latencies.misses(id, voter, Subject::Leader) || better_leader(Subject::Leader).is_some()
-                }
-                better => better.is_some(),
-            };
-            !would_delay_snapshot && !would_hand_over && !latencies.has_slow_disk(id)
-        };
         if !membership.leads {
             return None;
         }
+        let mut latencies = if self.hands_over_when_slow { self.probes.latencies() } else { Latencies::default() };
+        let (me, needs_snapshot) = (membership.me, self.probes.voters_that_need_snapshot());
+        let is_home = |id| settings.is_home(id);
+        let can_lead = |id| safety_rules::ready(&membership, id).is_ok() && !needs_snapshot.contains(&id);
+        let homeward =
+            HomewardRules { leader: me, latencies: &latencies, lagging, is_home: &is_home, can_lead: &can_lead };
         if !is_home(me)
-            && let Some(to) =
-                safety_rules::successor_at_home(&membership, |id| is_home(id) && can_lead(id) && would_stay(id))
+            && let Some(to) = safety_rules::successor_at_home(&membership, |id| is_home(id) && homeward.accept(id))
         {
             let detail = format!("node {to} is in the home region");
             return Some(Plan { reason: HandoverReason::HomeRegion, to, detail });
+        }
+        for (voter, queue) in self.probes.own_queues() {
+            if let OwnQueue::Present { latency_without } = queue {
+                log_debug!(%voter, ?latency_without, "the queue of this leader's own transfers does not count");
+                latencies.cap(me, voter, latency_without);
+            }
         }
         let (to, advantage) = latencies.better_leader(me, subject, &is_home, &can_lead)?;
         let (reason, detail) = match advantage {

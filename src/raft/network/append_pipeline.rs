@@ -37,6 +37,7 @@ use serde::de::DeserializeOwned;
 
 use super::acknowledgements::AcknowledgedConflict;
 use super::append_limits::{AppendSizeLimits, NearNodes, answer_timeout};
+use super::bulk_traffic::{BulkKind, InFlight};
 use super::envelope::MessageKind;
 use super::message_stream::REQUESTS_IN_FLIGHT;
 use super::peers::Peers;
@@ -53,6 +54,8 @@ const COMMIT_HOLD: Duration = Duration::from_millis(3);
 /// The most appends that wait for their answers: more than are sent during the longest round trip between voters.
 const APPENDS_IN_FLIGHT: usize = 256;
 const _: () = assert!(APPENDS_IN_FLIGHT < REQUESTS_IN_FLIGHT);
+/// With so many bytes on their way, appends are a large transfer (`bulk_traffic`).
+const BULK_BYTES: usize = 4 << 10;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 /// What openraft is told about one append.
@@ -90,6 +93,7 @@ impl Target {
             due: monotonic(),
             hold_end: None,
             expects_entries: false,
+            paused_as: None,
         };
         let outcomes = stream::unfold(Some(pipeline), |pipeline| async move {
             let mut pipeline = pipeline?;
@@ -122,6 +126,8 @@ struct Pipeline<'a> {
     hold_end: Option<Instant>,
     /// Whether entries came before `hold_end` the last time. If writes are rarer, holding back would save nothing.
     expects_entries: bool,
+    /// Set while the unsent request waits for the end of a pause of large transfers.
+    paused_as: Option<BulkKind>,
 }
 
 /// An append that waits for its answer.
@@ -137,6 +143,7 @@ struct SentAppend<'a> {
     /// The bytes on their way when it was sent, its own included, and their limit at that time.
     backlog: usize,
     window: usize,
+    _bulk: Option<InFlight<'a>>,
 }
 
 /// When the next append may be sent.
@@ -145,6 +152,7 @@ enum Clearance {
     Now,
     At(Instant),
     AfterAnswer,
+    AfterPause(BulkKind),
 }
 
 impl Pipeline<'_> {
@@ -156,7 +164,7 @@ impl Pipeline<'_> {
                 self.send(request);
                 continue;
             }
-            if self.in_flight.is_empty() && self.requests.is_done() {
+            if self.in_flight.is_empty() && self.unsent.is_none() && self.requests.is_done() {
                 return None;
             }
             let oldest = OptionFuture::from(self.in_flight.front_mut().map(|append| &mut append.reply));
@@ -169,6 +177,7 @@ impl Pipeline<'_> {
                         let _ = tokio::time::timeout_at(until.into(), demanded).await;
                     }
                     (None, Clearance::At(at)) => tokio::time::sleep_until(at.into()).await,
+                    (None, Clearance::AfterPause(kind)) => target.peers.bulk_traffic.resumed(kind).await,
                     (None, Clearance::Now | Clearance::AfterAnswer) => std::future::pending().await,
                 }
             };
@@ -179,7 +188,7 @@ impl Pipeline<'_> {
                 request = self.requests.next(), if takes_request => if let Some(request) = request {
                     self.take(request);
                 },
-                () = paused => {}
+                () = paused => self.paused_as = None,
             }
         }
     }
@@ -204,6 +213,9 @@ impl Pipeline<'_> {
     }
 
     fn clearance(&self) -> Clearance {
+        if let Some(kind) = self.paused_as {
+            return Clearance::AfterPause(kind);
+        }
         if self.in_flight.is_empty() {
             return Clearance::Now;
         }
@@ -227,7 +239,7 @@ impl Pipeline<'_> {
     }
 
     /// Sends as much of `request` as the window has room for, and keeps the rest. If it sends nothing, the next clearance
-    /// is after an answer.
+    /// is after an answer or a pause.
     fn send(&mut self, mut request: Request) {
         let target = self.target;
         let (node_id, address, now) = (target.node_id, target.address(), monotonic());
@@ -246,9 +258,19 @@ impl Pipeline<'_> {
             (self.needed_bytes, self.unsent) = (bytes, Some(request));
             return;
         }
-        let payload = encode_append(&request, &records);
         let Request { vote, prev_log_id, .. } = request;
         let last_log_id = request.entries[..count].last().map(|entry| entry.log_id).or(prev_log_id);
+        let mut bulk = None;
+        if count > 0 && backlog >= BULK_BYTES {
+            let can_wait = prev_log_id < request.leader_commit || !is_alone;
+            let kind = if can_wait { BulkKind::CatchUp } else { BulkKind::Uncommitted };
+            bulk = target.peers.bulk_traffic.begin(kind);
+            if bulk.is_none() {
+                (self.paused_as, self.unsent) = (Some(kind), Some(request));
+                return;
+            }
+        }
+        let payload = encode_append(&request, &records);
         if count < request.entries.len() {
             request.entries.drain(..count);
             self.unsent = Some(Request { prev_log_id: last_log_id, ..request });
@@ -262,8 +284,18 @@ impl Pipeline<'_> {
                 async move { target.peers.call(target.rpc, &address, node_id, kind, payload, timeout).await }.boxed()
             }
         };
-        let append =
-            SentAppend { reply, vote, prev_log_id, last_log_id, acknowledged, sent: now, bytes, backlog, window };
+        let append = SentAppend {
+            reply,
+            vote,
+            prev_log_id,
+            last_log_id,
+            acknowledged,
+            sent: now,
+            bytes,
+            backlog,
+            window,
+            _bulk: bulk,
+        };
         self.in_flight.push_back(append);
         (self.stream, self.bytes_in_flight, self.needed_bytes) = (id, backlog, 0);
         self.due = if id.is_some() { self.due.max(now) + SPACING } else { now };
@@ -271,6 +303,8 @@ impl Pipeline<'_> {
 
     fn conclude_oldest(&mut self, reply: Result<Vec<u8>, CallError>) -> AppendOutcome {
         let append = self.in_flight.pop_front().expect("the reply is that of the oldest append");
+        // The unsent request may now be one that a commit needs.
+        self.paused_as = None;
         self.bytes_in_flight -= append.bytes;
         let response = decode_reply::<AppendResponse>(reply);
         self.measure(&append, &response);

@@ -35,13 +35,14 @@ use super::introduction::{EmptyNode, Introduction};
 use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;
+use super::snapshot_sender::is_of_later_term;
 use crate::authors::{self, spawn_for_call, with_author};
 use crate::enforcement::PointRequest;
 use crate::formats::{
     self, AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteResponse, decode_append,
 };
 use crate::forward::ForwardedProposal;
-use crate::leader_confirmation::AskerVote;
+use crate::leader_confirmation::{AskerVote, read_core};
 use crate::members::JoinRequest;
 use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
@@ -186,6 +187,9 @@ impl PeerServer {
         };
         let meta = meta.into_meta().map_err(malformed)?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
+        if is_of_later_term(&meta, vote) {
+            return Err(failed(std::io::Error::other("it has entries of a later term than that of its leader")));
+        }
         // A nearby member may start sending for a former leader after the new leader has started its own transfer.
         if replica.snapshots.directory.arrival().is_some()
             && vote.leader_id.term < metrics_of(&replica.raft).current_term
@@ -209,6 +213,11 @@ impl PeerServer {
         replica.fencing.check_leader_completeness(vote, meta.last_log_id.as_slice()).await;
         check_fence(replica, kind)?;
         if let Some(last) = meta.last_log_id {
+            // openraft would end this node. The fence above knows only the entries that are applied.
+            let committed = read_core(&replica.raft, |state| state.local_committed().copied()).await.flatten();
+            if committed.is_some_and(|committed| last > committed && last.index <= committed.index) {
+                return Err(failed(std::io::Error::other("it contradicts an entry that is committed here")));
+            }
             // openraft may truncate the log before the snapshot is on disk. A power cut in between must fence nobody.
             replica.fencing.log.extend_waiver(position_of(last)).await.map_err(stopped)?;
         }
@@ -368,7 +377,8 @@ async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequ
 /// empty log.
 ///
 /// A leader that needs the receiver for its quorum falls silent now and then, if the transfer delays its heartbeats. Another voter
-/// would be elected and start its own transfer, and so on for ever. A `takeover` has no pre-vote, and so stays possible.
+/// would be elected and start its own transfer, and so on for ever. Asking the former sender to resume would not do, since the
+/// new leader may have no link to that sender. A `takeover` has no pre-vote, and so stays possible.
 fn screen_during_snapshot(replica: &Replica, request: &mut VoteRequest<TypeConfig>) {
     let sent_for = replica.snapshots.directory.leader_heard_within(replica.elections.probes.timeout() * 2);
     let receives = replica.leader.followed().is_some_and(|(leader, ..)| sent_for == Some(leader));
@@ -640,9 +650,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::ChangeMembers;
+    use quorate_state_machine::entry::LogPosition;
     use quorate_state_machine::{FeatureLevel, NodeAddress};
 
     use super::*;
+    use crate::openraft_types::{SnapshotMeta, log_id_at};
     use crate::testing::lone_member;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -668,6 +680,20 @@ mod tests {
             code(PeerServer::default().raft(Request::new(own(MessageKind::Append))).await),
             Code::FailedPrecondition
         );
+        replica.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_snapshot_of_a_later_term_than_its_leader_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (server, replica) = lone_member(dir.path()).await;
+        let last_log_id = Some(log_id_at(LogPosition { term: 9, index: 100 }));
+        let meta = SnapshotRecord::from(&SnapshotMeta { last_log_id, ..SnapshotMeta::default() });
+        let payload = codec::encode(&(Vote::new_committed(8, NodeId(2)), meta, Vec::<FileEntry>::new()));
+        let header = replica.peers.envelope(replica.node_id(), MessageKind::Snapshot, payload);
+        let part = SnapshotPart { part: Some(snapshot_part::Part::Header(header)) };
+        let refused = server.take_snapshot(futures::stream::iter([Ok(part)])).await.unwrap_err();
+        assert!(refused.message().contains("entries of a later term"), "{refused}");
         replica.shutdown().await;
     }
 

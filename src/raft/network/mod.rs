@@ -5,12 +5,14 @@
 //! `snapshot_sender` and `snapshot_delegation` send snapshots, at the pace of `snapshot_pacer`. `append_pipeline` sends the log
 //! within `append_limits`, and `append_order` keeps it in order at the receiver. `foreign_servers` finds other binaries at
 //! members' addresses, and `introduction` empty nodes. `commit_demand` knows which nodes wait for commit indexes.
+//! `bulk_traffic` pauses snapshots and large appends.
 
 mod acknowledgements;
 mod announcement;
 mod append_limits;
 mod append_order;
 mod append_pipeline;
+mod bulk_traffic;
 mod commit_demand;
 mod connections;
 mod envelope;

@@ -20,6 +20,7 @@ use tracing::{Instrument as _, Span};
 
 use super::acknowledgements::Acknowledgements;
 use super::announcement::Announcement;
+use super::bulk_traffic::BulkTraffic;
 use super::commit_demand::CommitDemand;
 use super::envelope::MessageKind;
 use super::foreign_calls::ForeignCalls;
@@ -84,6 +85,7 @@ pub(crate) struct Peers {
     removed: watch::Sender<bool>,
     /// The snapshots that this node or a nearby member is sending, to receivers that have answered.
     pub(super) snapshot_streams: SnapshotStreams,
+    pub(crate) bulk_traffic: BulkTraffic,
 }
 
 impl Peers {
@@ -108,6 +110,7 @@ impl Peers {
             measured: Mutex::default(),
             removed: watch::Sender::new(false),
             snapshot_streams: SnapshotStreams::default(),
+            bulk_traffic: BulkTraffic::default(),
         }
     }
 

@@ -34,8 +34,6 @@ use crate::snapshot::Snapshots;
 use crate::state_machine::metrics_of;
 use crate::{blocking, tasks};
 
-/// A member that has not answered within this time is not asked.
-const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// Time limit for a member to report its progress, which it does every three seconds.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node that does not answer the leader's probe within this time has failed, or has a faulty link.
@@ -110,14 +108,12 @@ pub(super) async fn delegate(
 /// The members in the region of `to`, if this node is in another region.
 fn near(peers: &Peers, to: NodeId) -> Vec<NodeId> {
     let heard = peers.heard();
-    let now = monotonic();
     let region = heard.get(&to).and_then(|(_, announced)| announced.locality.region.clone());
     if region.is_none() || region == peers.announcement().locality.region {
         return Vec::new();
     }
-    let near = heard.into_iter().filter(|(node_id, (asked, announced))| {
-        *node_id != to && announced.locality.region == region && now.saturating_duration_since(*asked) < MAX_SILENCE
-    });
+    let near =
+        heard.into_iter().filter(|(node_id, (_, announced))| *node_id != to && announced.locality.region == region);
     near.map(|(node_id, _)| node_id).collect()
 }
 

@@ -5,6 +5,7 @@
 //! that snapshot's files for damage at once.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -18,15 +19,17 @@ use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::codec;
 use quorate_wire::quorate::peer::{SnapshotPart, snapshot_part};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::bulk_traffic::{BulkKind, BulkTraffic};
 use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::snapshot_pacer::{Pacer, Probe};
 use super::transport::{CallError, Rpc};
 use crate::blocking;
 use crate::formats::SnapshotRecord;
-use crate::openraft_types::{Snapshot, Vote};
+use crate::openraft_types::{Snapshot, SnapshotMeta, Vote, position_of};
 use crate::snapshot::SnapshotFiles;
 
 /// The most bytes of a snapshot in one message.
@@ -40,6 +43,9 @@ const INSTALLING: Duration = Duration::from_secs(600);
 const READ_BYTES: u64 = 16 << 20;
 /// Time limit for the answer to a probe of the pacer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// During a pause: how often the receiver is asked what has arrived, and after how long without news the link counts as empty.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
+const DRAIN_SILENCE: Duration = Duration::from_secs(3);
 
 /// How far the bytes of a snapshot were sent.
 enum Progress {
@@ -64,6 +70,12 @@ impl SnapshotStreams {
     }
 }
 
+/// Whether a snapshot has entries that the leader of `vote` cannot have. That happens if a member sends for a leader that has just
+/// been replaced. openraft would end the receiver.
+pub(super) fn is_of_later_term(snapshot: &SnapshotMeta, vote: Vote) -> bool {
+    snapshot.last_log_id.is_some_and(|last| position_of(last).term > vote.leader_id.term)
+}
+
 /// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
 pub(crate) async fn send_snapshot(
     peers: &Arc<Peers>,
@@ -79,28 +91,37 @@ pub(crate) async fn send_snapshot(
     if let Some(damage) = files.damage().get() {
         return Err(CallError::NotSent { address: address.into(), reason: damage.to_string() });
     }
+    if is_of_later_term(&snapshot.meta, vote) {
+        return Err(CallError::NotSent { address: address.into(), reason: "a later term has begun".to_owned() });
+    }
     let all: u64 = files.list().iter().map(|file| file.bytes).sum();
     let (kind, header, have) = match received_bytes(peers, to, address, &files).await? {
         Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
-    log_info!(target_node = to.0, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
+    let there: u64 = have.iter().sum();
+    log_info!(target_node = to.0, bytes = all, there, "sending a snapshot");
     let _stream = peers.snapshot_streams.begin(to);
     let header = peers.envelope(to, kind, header);
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
     let (sent, progress) = watch::channel(0);
     let mut pacer = Pacer::new(probe(peers, to, address));
+    let readers_peers = Arc::clone(peers);
     let reading = tokio::spawn(async move {
         let first = SnapshotPart { part: Some(snapshot_part::Part::Header(header)) };
         if sender.send(first).await.is_ok() {
-            read_chunks(&files, &have, &mut pacer, &sender, &sent).await
+            read_chunks(&files, &have, &mut pacer, &readers_peers.bulk_traffic, &sender, &sent).await
         } else {
             Ok(Progress::ReceiverGone)
         }
     });
     let installing = INSTALLING + Duration::from_secs(all / READ_BYTES);
-    let reply = peers.send_snapshot(address, ReceiverStream::new(receiver), stalled(progress, installing)).await;
+    let reply = tokio::select! {
+        biased;
+        reply = peers.send_snapshot(address, ReceiverStream::new(receiver), stalled(progress.clone(), installing)) => reply,
+        never = count_as_in_flight(peers, to, address, &snapshot.snapshot, || there + *progress.borrow()) => match never {},
+    };
     if reply.is_ok() || reading.is_finished() {
         let read = reading.await;
         if let Ok(Err(error)) = &read {
@@ -114,6 +135,32 @@ pub(crate) async fn send_snapshot(
         reading.abort();
     }
     reply
+}
+
+/// Counts the transfer as in flight, except in a pause once the receiver has all `sent` bytes. Only the receiver can tell: the
+/// buffers of a connection may hold what a narrow link carries in many seconds.
+async fn count_as_in_flight(
+    peers: &Peers,
+    to: NodeId,
+    address: &str,
+    files: &SnapshotFiles,
+    sent: impl Fn() -> u64,
+) -> Infallible {
+    loop {
+        peers.bulk_traffic.resumed(BulkKind::CatchUp).await;
+        let _in_flight = peers.bulk_traffic.begin(BulkKind::CatchUp);
+        peers.bulk_traffic.paused(BulkKind::CatchUp).await;
+        let (mut arrived, mut deadline, target) = (0, Instant::now() + DRAIN_SILENCE, sent());
+        while arrived < target && Instant::now() < deadline {
+            sleep(DRAIN_INTERVAL).await;
+            // This query itself may wait in those buffers.
+            let Ok(Some(have)) = received_bytes(peers, to, address, files).await else { break };
+            let bytes: u64 = have.iter().sum();
+            if bytes > arrived {
+                (arrived, deadline) = (bytes, Instant::now() + DRAIN_SILENCE);
+            }
+        }
+    }
 }
 
 /// Probes the connection of the heartbeats with the cheapest query that there is.
@@ -167,6 +214,7 @@ async fn read_chunks(
     files: &SnapshotFiles,
     have: &[u64],
     pacer: &mut Pacer,
+    traffic: &BulkTraffic,
     sender: &mpsc::Sender<SnapshotPart>,
     sent: &watch::Sender<u64>,
 ) -> io::Result<Progress> {
@@ -184,9 +232,9 @@ async fn read_chunks(
             let mut chunk = vec![0; usize::try_from(take).expect("a chunk fits into memory")];
             blocking::run(|| file.read_exact(&mut chunk))?;
             left -= take;
-            if sender.send(SnapshotPart { part: Some(snapshot_part::Part::Chunk(chunk)) }).await.is_err() {
-                return Ok(Progress::ReceiverGone);
-            }
+            let Ok(slot) = sender.reserve().await else { return Ok(Progress::ReceiverGone) };
+            traffic.resumed(BulkKind::CatchUp).await;
+            slot.send(SnapshotPart { part: Some(snapshot_part::Part::Chunk(chunk)) });
             sent.send_modify(|bytes| *bytes += take);
         }
     }
