@@ -26,7 +26,7 @@ use crate::net::Conditions;
 use crate::run::World;
 use crate::workload::{Query, grant};
 
-/// The seeds from this one on are runs of this mode.
+/// The seeds from this one up to those of `stability` are runs of this mode.
 pub const FIRST_SEED: u64 = 1_000_000_000_000;
 pub const INVARIANT: &str = "a healthy quorum serves";
 const USUAL_FAULTS_MS: u64 = 3_000;
@@ -43,7 +43,7 @@ const SERVING_MS: u64 = 15_000;
 /// Long enough for the probes to forget the usual faults.
 const CALM_MS: u64 = 15_000;
 /// The default of `limits.request_timeout_ms`.
-const DEADLINE: Duration = Duration::from_secs(5);
+pub const DEADLINE: Duration = Duration::from_secs(5);
 const CLIENT_PAUSE: Duration = Duration::from_millis(700);
 
 /// A fault of a node outside the quorum.
@@ -88,7 +88,7 @@ impl Fault {
 
 /// The distances between the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Layout {
+pub enum Layout {
     Near,
     AllDistant,
     /// The home region has always been far from all other voters.
@@ -127,7 +127,7 @@ impl World {
     }
 
     /// Sets the distances, and perhaps a home region, which is returned.
-    fn configure(&mut self, layout: Layout) -> Option<Option<&'static str>> {
+    pub fn configure(&mut self, layout: Layout) -> Option<Option<&'static str>> {
         let highest = SupportedLevels::supported_here().highest;
         self.demand("the members report no regions", |world| {
             let settings = world.leader().map(|leader| leader.settings);
@@ -235,7 +235,7 @@ impl World {
     }
 
     /// Stops `node` until the others have purged the entries that it lacks, and starts it again.
-    fn fall_behind(&mut self, clients: &Clients, node: usize, leader: usize) -> Option<()> {
+    pub fn fall_behind(&mut self, clients: &Clients, node: usize, leader: usize) -> Option<()> {
         let lacks = self.nodes[node - 1].status()?.last_log + 1;
         self.nodes[node - 1].crash(false);
         let end = self.net.now() + 120_000;
@@ -337,7 +337,7 @@ impl Clients {
     }
 
     /// Writes and reads at each of `nodes` until the time `end`, and returns the failures.
-    async fn use_nodes(self, nodes: Vec<usize>, end: u64) -> Vec<String> {
+    pub async fn use_nodes(self, nodes: Vec<usize>, end: u64) -> Vec<String> {
         let use_node = async |node: usize| {
             let mut failures = Vec::new();
             while self.net.now() < end {

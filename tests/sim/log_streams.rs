@@ -17,7 +17,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::net::{Net, address_of, short_hash};
+use crate::net::{Net, Packet, address_of, short_hash};
 
 /// One message of a stream, in either direction.
 pub struct Frame {
@@ -45,15 +45,21 @@ struct Pipe {
 }
 
 impl Pipe {
-    fn send(&mut self, what: String, arrive: impl FnOnce(&PeerServer) -> bool + Send + 'static) {
+    fn send(&mut self, what: String, bytes: usize, arrive: impl FnOnce(&PeerServer) -> bool + Send + 'static) {
         let is_broken = Arc::clone(&self.is_broken);
         let frame = Frame { call: self.call, caller: self.caller, is_broken, what, arrive: Box::new(arrive) };
-        self.last = self.net.send_frame(self.from, self.to, self.last, frame);
+        self.last = self.net.send_in_order(self.from, self.to, self.last, bytes, Packet::Frame(frame));
     }
 
-    fn send_into<T: Send + 'static>(&mut self, what: String, receiver: &mpsc::UnboundedSender<T>, message: T) {
+    fn send_into<T: Send + 'static>(
+        &mut self,
+        what: String,
+        bytes: usize,
+        receiver: &mpsc::UnboundedSender<T>,
+        message: T,
+    ) {
         let receiver = receiver.clone();
-        self.send(what, move |_| receiver.send(message).is_ok());
+        self.send(what, bytes, move |_| receiver.send(message).is_ok());
     }
 }
 
@@ -66,7 +72,7 @@ pub fn open(net: &Net, caller: usize, callee: usize) -> Arc<MessageStream> {
     let (request_sink, requests) = mpsc::unbounded_channel();
     let (reply_sink, replies) = mpsc::unbounded_channel();
     let sink = reply_sink.clone();
-    forth.send("opens".to_owned(), move |peers| {
+    forth.send("opens".to_owned(), 0, move |peers| {
         tokio::spawn(serve(peers.clone(), requests, back, sink));
         true
     });
@@ -88,7 +94,8 @@ pub fn open(net: &Net, caller: usize, callee: usize) -> Arc<MessageStream> {
             let overlaps = request.message.is_some() && request.number > answered.load(Ordering::Relaxed) + 1;
             forth.net.count("appends that overlapped", u64::from(overlaps));
             let content = request.message.as_ref().map(|envelope| short_hash(&envelope.payload));
-            forth.send_into(format!("request {} {content:?}", request.number), &request_sink, Ok(request));
+            let bytes = request.message.as_ref().map_or(0, |envelope| envelope.payload.len());
+            forth.send_into(format!("request {} {content:?}", request.number), bytes, &request_sink, Ok(request));
         }
     });
     Arc::new(messages)
@@ -109,6 +116,6 @@ async fn serve(
         let reply = reply.map(|reply| StreamReply { keeps_order: reply.keeps_order && promises, ..reply });
         let what =
             reply.as_ref().map_or_else(|status| status.message().to_owned(), |reply| format!("reply {}", reply.number));
-        back.send_into(what, &sink, reply);
+        back.send_into(what, 0, &sink, reply);
     }
 }

@@ -4,6 +4,7 @@
 //! - `cargo test --test sim`: the kept seeds, and a few hundred more.
 //! - `QUORATE_SIM_SEEDS=5000 cargo test --test sim`: so many more; `QUORATE_SIM_FIRST=1000` begins there.
 //! - `QUORATE_SIM_FIRST=1000000000000 cargo test --test sim`: the seeds from there on test liveness under permanent faults.
+//! - `QUORATE_SIM_FIRST=2000000000000 cargo test --test sim`: the seeds from there on test that a healthy leader stays.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
 //! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against deliberate bugs, each of which must be found; with `lease,rows`,
 //!   against those whose names have such a word. `QUORATE_MUTANT` and a seed give one run against one bug.
@@ -37,11 +38,13 @@ mod schema_versions;
 mod seeds;
 mod slow_disks;
 mod sources;
+mod stability;
 mod stale_names;
 mod stores;
 mod suspensions;
 mod time_repair;
 mod trace;
+mod uplinks;
 mod volumes;
 mod watcher;
 mod workload;

@@ -3,10 +3,10 @@
 
 use std::process::ExitCode;
 
-use crate::liveness;
 use crate::local_reads::Scenario;
 use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
+use crate::{liveness, stability};
 
 /// Bugs, each with the invariant that finds it.
 const MUTANTS: [(&str, &str); 26] = [
@@ -52,6 +52,8 @@ const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
 ];
 /// The bugs that only the liveness mode can show.
 const MUTANTS_OF_LIVENESS: [&str; 3] = ["follows-unresponsive-leader", "home-ignores-latency", "snapshot-starts-over"];
+/// The same for the stability mode.
+const MUTANTS_OF_STABILITY: [&str; 3] = ["own-queue-counts", "restart-ends-leader-lease", "downtime-counts"];
 /// One of this many seeds, or a kept seed, must find a bug.
 const SEEDS: u64 = 200;
 
@@ -64,9 +66,11 @@ pub fn parent() -> ExitCode {
     let usual: Vec<u64> = (1..=SEEDS).chain(kept()).collect();
     let with_local_reads: Vec<u64> = usual.iter().copied().filter(|seed| Scenario::of(*seed).is_some()).collect();
     let of_liveness: Vec<u64> = (liveness::FIRST_SEED..liveness::FIRST_SEED + SEEDS).collect();
+    let of_stability: Vec<u64> = (stability::FIRST_SEED..stability::FIRST_SEED + SEEDS).collect();
     let bugs = (MUTANTS.map(|bug| (bug, &usual)).into_iter())
         .chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, &with_local_reads)))
-        .chain(MUTANTS_OF_LIVENESS.map(|mutant| ((mutant, liveness::INVARIANT), &of_liveness)));
+        .chain(MUTANTS_OF_LIVENESS.map(|mutant| ((mutant, liveness::INVARIANT), &of_liveness)))
+        .chain(MUTANTS_OF_STABILITY.map(|mutant| ((mutant, stability::INVARIANT), &of_stability)));
     for ((mutant, invariant), seeds) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");

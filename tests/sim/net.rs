@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select};
 use parking_lot::Mutex;
 use quorate_core::model::Error;
 use quorate_raft::simulation::MessageStream;
@@ -27,6 +27,7 @@ use crate::links::{self, LinkFault, MESSAGE_BYTES};
 use crate::log_streams::{self, Frame};
 use crate::observer::Observer;
 use crate::trace::Trace;
+use crate::uplinks::{self, Uplinks};
 
 /// The clients' host; the nodes are 1 and up.
 pub const CLIENTS: usize = 0;
@@ -145,6 +146,8 @@ pub struct Conditions {
     pub snapshot_ms: BTreeMap<usize, u64>,
     /// How long other messages then wait behind that snapshot.
     pub snapshot_queue_ms: u64,
+    /// `None` for unlimited bandwidth.
+    pub uplinks: Option<Uplinks>,
     /// Nodes with a slow network.
     pub slow: BTreeSet<usize>,
     /// Nodes with a slow disk.
@@ -270,16 +273,18 @@ impl Net {
     }
 
     pub fn send(&self, from: usize, to: usize, packet: Packet) {
-        let mut inner = self.inner.lock();
-        let at = inner.arrival(from, to);
-        inner.enqueue(at, Delivery { from, to, packet });
+        let bytes = if let Packet::Peer { envelope, .. } = &packet { envelope.payload.len() } else { 0 };
+        self.send_in_order(from, to, 0, bytes, packet);
     }
 
-    /// Sends a frame of a stream between nodes, to arrive at `earliest` or later. Returns when it does.
-    pub fn send_frame(&self, from: usize, to: usize, earliest: u64, frame: Frame) -> u64 {
+    /// Sends a packet with a payload of so many `bytes`, to arrive at `earliest` or later. Returns when it does.
+    pub fn send_in_order(&self, from: usize, to: usize, earliest: u64, bytes: usize, packet: Packet) -> u64 {
         let mut inner = self.inner.lock();
-        let at = inner.arrival(from, to).max(earliest);
-        inner.enqueue(at, Delivery { from, to, packet: Packet::Frame(frame) });
+        let now = inner.now;
+        let uplinks = inner.conditions.uplinks.as_mut().filter(|_| from != CLIENTS && to != CLIENTS);
+        let queued = uplinks.map_or(0, |uplinks| uplinks.delay(now, from, to, bytes));
+        let at = (inner.arrival(from, to) + queued).max(earliest);
+        inner.enqueue(at, Delivery { from, to, packet });
         at
     }
 
@@ -598,6 +603,13 @@ impl Transport for Wire {
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
         let to = self.connection(address).host;
         let address = address.to_owned();
+        if self.net.inner.lock().conditions.uplinks.is_some() {
+            let (transfer, later) = mpsc::unbounded_channel();
+            let answered = self.net.call(self.me, to, |call| Packet::Snapshot { call, parts: Vec::new(), later });
+            let sending = uplinks::stream_snapshot(self.net.clone(), (self.me, to), parts, transfer);
+            let sending = sending.then(|()| std::future::pending()).boxed();
+            return select(Self::reply(address, answered).boxed(), sending).map(|first| first.factor_first().0).boxed();
+        }
         async move {
             let parts: Vec<SnapshotPart> = parts.collect().await;
             let answered = links::carry_snapshot(&self.net, self.me, to, parts).await;

@@ -159,6 +159,12 @@ impl Node {
         Self { listed: listed.iter().copied().map(address_of).collect(), ..node }
     }
 
+    /// An empty node on the new host `id`, in this node's region.
+    pub fn newcomer(&self, id: usize, voter: bool) -> Self {
+        let dir = self.kept.dir.with_file_name(id.to_string());
+        Self { region: self.region, ..Self::new(id, voter, self.net.clone(), dir, self.settings) }
+    }
+
     pub fn lists_voters(&self) -> bool {
         !self.listed.is_empty()
     }

@@ -22,13 +22,13 @@ use crate::invariants::{
     clock_jumps, exactly_once, expiration_grace, fences, linearizable_answers, monotonic_zookies, no_new_enemy,
     staleness, store_isolation, suspended_stay_out, watch_completeness,
 };
-use crate::liveness;
 use crate::local_reads::{DRIFT, Scenario};
 use crate::model::Model;
 use crate::net::{CLIENTS, Net, Packet};
 use crate::node::{Node, Settings};
 use crate::observer::Violation;
 use crate::registers::Registers;
+use crate::seeds::RunMode;
 use crate::stores::ask_all;
 use crate::trace::{Trace, Tracing};
 
@@ -73,20 +73,20 @@ pub struct World {
 pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let net = Net::new(seed, Trace::new(tracing));
     let scenario = Scenario::of(seed);
-    let tests_liveness = seed >= liveness::FIRST_SEED;
+    let mode = RunMode::of(seed);
     let (voters, learners, settings) = net.random(|rng| {
         let settings = Settings {
             snapshot_after_entries: rng.random_range(15..200),
             keep_entries: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..50) },
             raise_at: match rng.random_range(0..10) {
-                _ if scenario.is_some() || tests_liveness => Some(0),
+                _ if scenario.is_some() || mode != RunMode::Safety => Some(0),
                 0..5 => Some(0),
                 5..8 => Some(rng.random_range(2_000..12_000)),
                 _ => None,
             },
             slowest_rate: scenario
                 .map(|it| if it == Scenario::Silence || rng.random_bool(0.5) { 1000 } else { 1000 - DRIFT })
-                .or(tests_liveness.then_some(1000)),
+                .or((mode != RunMode::Safety).then_some(1000)),
         };
         (if rng.random_bool(0.75) { 3 } else { 5 }, rng.random_range(usize::from(scenario.is_some())..=2), settings)
     });
@@ -104,7 +104,7 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
     }
-    world.run(scenario, tests_liveness);
+    world.run(scenario, mode);
     if settings.raise_at.is_none() && world.try_switch(&["west"]) {
         net.observe(|observer| observer.violation("feature levels", "local reads began at level 1".to_owned()));
     }
@@ -184,8 +184,8 @@ impl World {
         self.net.observe(|observer| observer.violation("liveness", format!("{what}: {}", states.join("; "))));
     }
 
-    fn run(&mut self, scenario: Option<Scenario>, tests_liveness: bool) {
-        if tests_liveness {
+    fn run(&mut self, scenario: Option<Scenario>, mode: RunMode) {
+        if mode != RunMode::Safety {
             self.assign_regions();
         }
         let placed = scenario.map(|scenario| (scenario, self.place_nodes(scenario)));
@@ -202,9 +202,10 @@ impl World {
             return self.stuck("no schema was written");
         }
         let first = self.clients.block_on(schema).expect("the client does not panic");
-        if tests_liveness {
-            self.try_liveness(&clients);
-            return;
+        match mode {
+            RunMode::Liveness => return self.try_liveness(&clients).unwrap_or_default(),
+            RunMode::Stability => return self.try_stability(&clients).unwrap_or_default(),
+            RunMode::Safety => {}
         }
         if self.has_bursts {
             self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());

@@ -11,16 +11,35 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 
 use crate::trace::Tracing;
-use crate::{liveness, run};
+use crate::{liveness, run, stability};
 
 const SEEDS: u64 = 200;
-/// The seeds of the liveness mode that run with them.
-const LIVENESS_SEEDS: u64 = 40;
+/// The seeds of the other modes that run with them.
+const LIVENESS_SEEDS: usize = 40;
+const STABILITY_SEEDS: usize = 20;
 const AT_ONCE: usize = 2;
 /// The processor time after which a run counts as one that spins.
 const MAX_PROCESSOR_TIME: Duration = Duration::from_secs(120);
 /// The time after which a run counts as one that waits forever, however busy the machine is.
 const MAX_TIME: Duration = Duration::from_secs(1_800);
+
+/// What the run of a seed tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RunMode {
+    Safety,
+    Liveness,
+    Stability,
+}
+
+impl RunMode {
+    pub fn of(seed: u64) -> Self {
+        match seed {
+            ..liveness::FIRST_SEED => Self::Safety,
+            liveness::FIRST_SEED..stability::FIRST_SEED => Self::Liveness,
+            stability::FIRST_SEED.. => Self::Stability,
+        }
+    }
+}
 
 /// The process of one seed. Prints one line about it, and exits with 1 if an invariant was broken.
 pub fn child(dir: &Path) -> ExitCode {
@@ -119,6 +138,7 @@ const NEEDED_FOR_LIVENESS: [&str; 3] = [
     "members of a quorum that needed a snapshot",
     "quorums that served beside permanent faults",
 ];
+const NEEDED_FOR_STABILITY: [&str; 2] = ["bytes of snapshots on narrow uplinks", "operations under one leader"];
 /// From this number on, runs are many.
 const MANY: usize = 100;
 
@@ -225,17 +245,21 @@ pub fn parent() -> ExitCode {
     }
     let first = number("QUORATE_SIM_FIRST").unwrap_or(1);
     let more = number("QUORATE_SIM_SEEDS");
-    let of_liveness = (liveness::FIRST_SEED..).take(if more.is_none() { LIVENESS_SEEDS as usize } else { 0 });
-    let seeds: VecDeque<u64> =
-        kept().into_iter().chain(first..first + more.unwrap_or(SEEDS)).chain(of_liveness).collect();
-    let count = seeds.len();
-    let for_liveness = seeds.iter().filter(|seed| **seed >= liveness::FIRST_SEED).count();
-    let mut needed = Vec::new();
-    if count - for_liveness >= MANY {
-        needed.extend(NEEDED);
+    let mut seeds: VecDeque<u64> = kept().into_iter().chain(first..first + more.unwrap_or(SEEDS)).collect();
+    if more.is_none() {
+        seeds.extend((liveness::FIRST_SEED..).take(LIVENESS_SEEDS));
+        seeds.extend((stability::FIRST_SEED..).take(STABILITY_SEEDS));
     }
-    if for_liveness >= LIVENESS_SEEDS as usize {
-        needed.extend(NEEDED_FOR_LIVENESS);
+    let count = seeds.len();
+    let mut needed = Vec::new();
+    for (mode, enough, counters) in [
+        (RunMode::Safety, MANY, &NEEDED[..]),
+        (RunMode::Liveness, LIVENESS_SEEDS, &NEEDED_FOR_LIVENESS),
+        (RunMode::Stability, STABILITY_SEEDS, &NEEDED_FOR_STABILITY),
+    ] {
+        if seeds.iter().filter(|seed| RunMode::of(**seed) == mode).count() >= enough {
+            needed.extend_from_slice(counters);
+        }
     }
     let begun = Instant::now();
     let same = same_twice(&processes, first);

@@ -55,7 +55,7 @@ impl World {
         all.filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)
     }
 
-    fn is_calm(&self) -> bool {
+    pub fn is_calm(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let follows = |status: ReplicaStatus| status.term == leader.term && status.leader == Some(leader.node_id);
         (1..=self.nodes.len()).all(|host| self.status_of(host).is_some_and(follows))
