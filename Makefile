@@ -227,7 +227,7 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 200 seeds of the simulation, 40 of its liveness mode, and the regression seeds
+## test-sim: 200 seeds of the simulation, 40 of its liveness mode, 20 of its stability mode, and the regression seeds
 test-sim: packages-test
 	cargo test --locked --test sim
 
@@ -331,6 +331,10 @@ sim: packages-test
 ## sim-liveness: SEEDS simulations in which a healthy quorum must serve, while the other nodes have permanent faults
 sim-liveness: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((999999999999 + $(FIRST))) cargo test --locked --test sim
+
+## sim-stability: SEEDS simulations in which a healthy leader must stay through restarts, joins, imports and long snapshots
+sim-stability: packages-test
+	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((1999999999999 + $(FIRST))) cargo test --locked --test sim
 
 ## sim-mutants: the same with deliberate bugs, each of which must be caught; ONLY=lease,rows filters them by name
 sim-mutants: packages-test
