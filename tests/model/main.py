@@ -18,6 +18,10 @@ from servers import Cluster, Postgres, Violation
 from world import World
 
 SHRINKING_SECONDS = 300
+PROGRESS_SECONDS = 30
+SEEDS_PER_MUTANT = 30
+# Steps that once failed.
+REGRESSIONS = Path(__file__).parent / "regressions"
 
 # At least one for each rule, with the ways in which it may show.
 MUTANTS = {
@@ -68,9 +72,13 @@ class Runner:
             taken: list[Step] = []
             try:
                 world.start()
+                reported = time.monotonic()
                 for step in steps:
                     taken.append(step)
                     world.take(step)
+                    if time.monotonic() - reported >= PROGRESS_SECONDS:
+                        print(f"  seed {seed}: step {len(taken)} of {len(steps)}", flush=True)
+                        reported = time.monotonic()
                 return None
             except Violation as violation:
                 return Failure(violation, taken, cluster.log_tails())
@@ -94,6 +102,15 @@ class Runner:
         print(*(json.dumps(step) for step in steps), sep="\n")
 
 
+def regressions_pass(runner: Runner, seed: int) -> bool:
+    for file in sorted(REGRESSIONS.iterdir()):
+        if failure := runner.run(seed, [json.loads(line) for line in file.read_text().splitlines()]):
+            print(f"step {len(failure.steps)}: {failure.violation}\n{failure.logs}\n{file.name} ... FAILED")
+            return False
+        print(f"{file.name} ... ok", flush=True)
+    return True
+
+
 def search(runner: Runner, options: argparse.Namespace) -> bool:
     started = time.monotonic()
     kinds: Counter[str] = Counter()
@@ -115,13 +132,16 @@ def search(runner: Runner, options: argparse.Namespace) -> bool:
 
 def catches(runner: Runner, mutant: str, options: argparse.Namespace) -> bool:
     runner.environment = {"QUORATE_MUTANT": mutant}
-    for seed in range(options.seed, options.seed + 30):
+    started = time.monotonic()
+    seeds = range(options.seed, options.seed + SEEDS_PER_MUTANT)
+    for seed in seeds:
+        print(f"{mutant}: trying seed {seed} of {seeds[0]} to {seeds[-1]}, after {time.monotonic() - started:.0f} s", flush=True)
         if failure := runner.run(seed, generate(seed, options.steps)):
             is_caught = failure.violation.kind in MUTANTS[mutant]
             verdict = "caught" if is_caught else "ANOTHER FAULT"
             print(f"{mutant}: {verdict} by seed {seed}, at {json.dumps(failure.steps[-1:])}: {failure.violation}", flush=True)
             return is_caught
-    print(f"{mutant}: NOT CAUGHT")
+    print(f"{mutant}: NOT CAUGHT", flush=True)
     return False
 
 
@@ -139,8 +159,12 @@ def main() -> int:
     with Postgres() as postgres:
         runner = Runner(options.program, postgres, {})
         if options.mutants is None:
-            return 0 if search(runner, options) else 1
-        missed = [mutant for mutant in options.mutants or MUTANTS if not catches(runner, mutant, options)]
+            return 0 if (options.replay or regressions_pass(runner, options.seed)) and search(runner, options) else 1
+        mutants, missed = options.mutants or list(MUTANTS), []
+        for number, mutant in enumerate(mutants, 1):
+            if not catches(runner, mutant, options):
+                missed.append(mutant)
+            print(f"{number} of {len(mutants)} mutants tried; missed: {', '.join(missed) or 'none'}", flush=True)
         return 1 if missed else 0
 
 

@@ -27,6 +27,8 @@ pub(super) struct Reversal {
     pub(super) obstacle: Option<UndoResult>,
     /// Whether a later write that counts has changed it.
     pub(super) is_changed_since: bool,
+    /// Whether later entries, such as a first run of this undo, have already made it what it was before.
+    is_reverted: bool,
     /// The undo that has taken back the write that `before` is from.
     pub(super) revoked_by: Option<Revision>,
     /// Whether access that the write gave remains after the undo.
@@ -80,6 +82,7 @@ impl ReversalReader<'_> {
             written: self.state(&keys, at)?.0,
             updates,
             is_single,
+            is_reverted: current == before && changes.last().is_some_and(|last| *last > at),
             target: before.clone(),
             before,
             current,
@@ -181,10 +184,11 @@ impl Reversal {
         results
     }
 
-    /// Updates that change nothing, where a later write has done the work of the undo. Their intents keep an undo of that
-    /// write from bringing back what this one did.
+    /// Updates that change nothing, where a later write or undo has done the work of this undo. Their intents keep an undo
+    /// of that entry from bringing back what this one did.
     pub(super) fn idle_updates(&self) -> impl Iterator<Item = TupleUpdate> {
-        self.updates.iter().filter(|_| self.is_changed_since).filter_map(|TupleUpdate { kind, tuple }| {
+        let may_be_done = self.is_changed_since || self.is_reverted;
+        self.updates.iter().filter(move |_| may_be_done).filter_map(|TupleUpdate { kind, tuple }| {
             match find(&self.current, &tuple.key) {
                 None if *kind != UpdateKind::Delete => {
                     Some(TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(tuple.key.clone()) })

@@ -253,6 +253,21 @@ const STORIES: &[[&str; 3]] = &[
     ],
     // A repeated undo of a grant stays a revocation.
     ["doc:a#viewer@user:u, undo 0, undo 0, undo 1, undo 1", "", ""],
+    // Also if another undo had restored the grant in between, or has done the work.
+    ["doc:a#viewer@user:u, -doc:a#viewer@user:u, undo 1, undo 0, undo 0, undo 3", "", ""],
+    ["doc:a#viewer@user:u, undo 0, undo 1, undo 2, undo 0, undo 3", "", ""],
+    ["doc:a#viewer@user:u, -doc:a#viewer@user:u, undo 1, undo 0, undo 3", "doc:a#viewer@user:u", ""],
+    // The same keeps a restored ban, and names a ban that returns.
+    [
+        "doc:a#banned@user:u, -doc:a#banned@user:u, undo 1, undo 2, undo 1, undo 1, undo 4",
+        "doc:a#banned@user:u",
+        "doc:a#banned@user:u",
+    ],
+    [
+        "doc:a#banned@user:u, -doc:a#banned@user:u, undo 1, undo 0, undo 0, undo 3",
+        "doc:a#banned@user:u",
+        "doc:a#banned@user:u",
+    ],
     // The cluster's removal of what expired is no later change, but somebody's deletion of it is.
     ["doc:a#banned@user:u, doc:a#banned@user:u~, expire, undo 1", "doc:a#banned@user:u", ""],
     ["doc:a#viewer@user:u, doc:a#viewer@user:u~, -doc:a#viewer@user:u, expire, undo 1", "", ""],
