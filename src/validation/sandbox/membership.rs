@@ -8,7 +8,7 @@ use quorate_core::model::{Decision, Error, ErrorCode, ObjectId, ObjectRef, Subje
 use quorate_core::schema::{AttributeHolder, Member, Rewrite, subject_types};
 
 use super::data::{ObjectRelation, SandboxData};
-use super::membership_trace::{MembershipAnswer, MembershipTracer, TracedSubject};
+use super::membership_trace::{MembershipAnswer, MembershipTracer, RowIndex, TracedSubject};
 
 /// A subject that has a relation or permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,13 +35,14 @@ pub(super) fn members(facts: &SandboxData<'_>, userset: &ObjectRelation) -> Resu
     facts.plan.schema().check_member(&userset.object.object_type, &userset.relation)?;
     let named = named_below(facts, userset)?;
     let mut members = Vec::new();
+    let mut index = RowIndex::default();
     for subject in &named {
         let who = if subject.is_wildcard() {
             TracedSubject::Everyone { wildcard: subject.clone(), someone: anyone_else(&named, subject) }
         } else {
             TracedSubject::One(subject.clone())
         };
-        let trace = MembershipTracer::new(facts, &who).at(userset)?;
+        let trace = MembershipTracer::new(facts, &who, &mut index).at(userset)?;
         if trace.holds == MembershipAnswer::No || !trace.named {
             continue;
         }

@@ -118,9 +118,35 @@ impl MembershipTrace {
 /// of which a check at the deepest one may take two thirds.
 const MAX_DEPTH: usize = 2_000;
 
+/// The relationships of the places that were traced, so that each place is read once for all subjects.
+#[derive(Default)]
+pub(super) struct RowIndex(HashMap<ObjectRelation, IndexedRows>);
+
+/// The subjects of one place, each with whether its relationship has a caveat.
+struct IndexedRows {
+    objects: HashMap<SubjectRef, bool>,
+    /// Subject sets and wildcards, which may include any subject.
+    sets: Vec<(SubjectRef, bool)>,
+}
+
+impl IndexedRows {
+    fn new(rows: Vec<(SubjectRef, bool)>) -> Self {
+        let (sets, objects): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|(subject, _)| subject.relation.is_some() || subject.is_wildcard());
+        Self { objects: objects.into_iter().collect(), sets }
+    }
+
+    /// The rows that may include `subject`.
+    fn concerning(&self, subject: &SubjectRef) -> Vec<(SubjectRef, bool)> {
+        let own = self.objects.get(subject).map(|conditional| (subject.clone(), *conditional));
+        self.sets.iter().cloned().chain(own).collect()
+    }
+}
+
 pub(super) struct MembershipTracer<'a> {
     facts: &'a SandboxData<'a>,
     who: &'a TracedSubject,
+    index: &'a mut RowIndex,
     /// The results by place. A place that is still being traced has a preliminary result without places, which ends
     /// cycles.
     known: HashMap<ObjectRelation, MembershipTrace>,
@@ -128,8 +154,8 @@ pub(super) struct MembershipTracer<'a> {
 }
 
 impl<'a> MembershipTracer<'a> {
-    pub(super) fn new(facts: &'a SandboxData<'a>, who: &'a TracedSubject) -> Self {
-        Self { facts, who, known: HashMap::new(), depth: 0 }
+    pub(super) fn new(facts: &'a SandboxData<'a>, who: &'a TracedSubject, index: &'a mut RowIndex) -> Self {
+        Self { facts, who, index, known: HashMap::new(), depth: 0 }
     }
 
     /// Traces the subject at `userset`.
@@ -174,7 +200,10 @@ impl<'a> MembershipTracer<'a> {
 
     fn relation(&mut self, userset: &ObjectRelation) -> Result<MembershipTrace, Error> {
         let mut branches = Vec::new();
-        for (subject, conditional) in self.facts.rows(userset)? {
+        if !self.index.0.contains_key(userset) {
+            self.index.0.insert(userset.clone(), IndexedRows::new(self.facts.rows(userset)?));
+        }
+        for (subject, conditional) in self.index.0[userset].concerning(self.who.named()) {
             let mut branch = if subject == *self.who.named() {
                 MembershipTrace::here(userset, true)
             } else if let Some(relation) = subject.relation {
@@ -256,5 +285,21 @@ impl<'a> MembershipTracer<'a> {
 
     fn rewrites(&mut self, userset: &ObjectRelation, operands: &[Rewrite]) -> Result<Vec<MembershipTrace>, Error> {
         operands.iter().map(|operand| self.rewrite(userset, operand)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trace_reads_no_rows_of_other_members() {
+        let row = |of: &str, id: &str, relation: &str| (SubjectRef::new(of, id, relation).expect("valid"), id == "7");
+        let sets = [row("team", "a", "member"), row("user", "*", "")];
+        let rows =
+            IndexedRows::new((0..3_000).map(|id| row("user", &id.to_string(), "")).chain(sets.clone()).collect());
+        let member = row("user", "7", "");
+        assert_eq!(rows.concerning(&member.0), [sets[0].clone(), sets[1].clone(), member.clone()]);
+        assert_eq!(rows.concerning(&sets[0].0), sets);
     }
 }
