@@ -4,8 +4,15 @@
 //! share still gets more, from a reserve. The limit is divided equally among the stores that hold any of it, and a store's part
 //! among its keys. With a limit of 100, for example, a store that holds all 100 is refused, and another store gets up to 20.
 //!
-//! Invariants: the reserve is as large as the limit, and a store gets only a part of what is left of it, however many keys the store
-//! has. Changes can always have a quarter of the limit, whatever reads hold. The state has an entry only for each client with a claim.
+//! Invariants, which the tests check on random histories:
+//!
+//! 1. A claim that fits into the limit is granted. So is a change that keeps all changes within a quarter of the limit.
+//! 2. Any other claim is borrowed from the reserve. It leaves its client within its share, and a lone client gets none.
+//! 3. What a key and its store have borrowed, plus the claim, is at most half of what is left of the reserve. So a store with one
+//!    key gets a fifth of the reserve in small claims: 20 + 20 = (100 - 20) / 2.
+//! 4. A store that holds nothing gets one unit, as long as any of the reserve is left.
+//! 5. The reserve is as large as the limit. So granted claims never exceed 2¼ times the limit.
+//! 6. The state has an entry only for each client with a claim.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -166,6 +173,13 @@ impl FairLimit {
         ledger.grant(client, amount, ledger.has_room(amount)).is_some()
     }
 
+    /// Whether `client` holds more than `amount`, and no less than the average of the clients that hold anything.
+    pub fn is_heavy(&self, client: &Client, amount: usize) -> bool {
+        let ledger = self.0.lock();
+        let Holdings { total, keys, .. } = &ledger.all;
+        keys.get(&key_of(client)).is_some_and(|key| key.held > amount && key.held >= total.held / keys.len())
+    }
+
     /// The sum of all claims.
     pub fn held(&self) -> usize {
         self.0.lock().all.total.held
@@ -183,6 +197,10 @@ pub struct Claim {
 impl Claim {
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    pub fn amount(&self) -> usize {
+        self.holding.held
     }
 
     /// Claims `amount` more, unless the limit is reached and the client is over its share.
@@ -218,6 +236,9 @@ impl Drop for Claim {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::hash::{DefaultHasher, Hasher as _};
+
     use super::*;
 
     /// Claims one after the other, until one is refused.
@@ -300,5 +321,72 @@ mod tests {
             claim.resize(amount);
             assert_eq!((limit.held(), limit.0.lock().all.total.borrowed), (150 + amount, borrowed));
         }
+    }
+
+    /// Checks the invariants 1 to 4 for one decision, from the claims that were open before it.
+    fn check_decision(size: usize, open: &[Claim], client: &Client, amount: usize, granted: Option<Holding>) {
+        let sum = |counts: &dyn Fn(&Client) -> bool| {
+            let mut sum = Holding::default();
+            open.iter().filter(|claim| counts(&claim.client)).for_each(|claim| sum.add(claim.holding));
+            sum
+        };
+        let all = sum(&|_| true);
+        let fits = all.held + amount <= size
+            || (client.is_change && sum(&|it| it.is_change).held + amount <= size.div_ceil(4));
+        let Some(granted) = granted else {
+            let is_newcomer = amount == 1 && sum(&|it| it.store == client.store).held == 0;
+            assert!(!fits, "1");
+            assert!(!is_newcomer || all.borrowed == size, "4");
+            return;
+        };
+        assert_eq!((granted.held, granted.borrowed), (amount, if fits { 0 } else { amount }), "1, 2");
+        if !fits {
+            let competes = |it: &Client| it.is_change || !client.is_change;
+            let keys: BTreeSet<_> =
+                open.iter().map(Claim::client).chain([client]).filter(|it| competes(it)).map(key_of).collect();
+            let stores: BTreeSet<_> = keys.iter().map(|(store, _)| store).collect();
+            let share = size / stores.len() / keys.iter().filter(|(store, _)| *store == client.store).count();
+            let of_key = sum(&|it| competes(it) && key_of(it) == key_of(client));
+            let of_store = sum(&|it| competes(it) && it.store == client.store);
+            assert!(of_key.held + amount <= share.max(1) && of_key.held < all.held, "2");
+            assert!(of_key.borrowed + of_store.borrowed + amount <= (size - all.borrowed).div_ceil(2), "3");
+        }
+    }
+
+    #[test]
+    fn the_invariants_hold_on_random_histories() {
+        let (mut borrowed, mut refused) = (0, 0);
+        for seed in 0..200 {
+            let mut hasher = DefaultHasher::new();
+            let mut below = |end: usize| {
+                hasher.write_u32(seed);
+                hasher.finish() as usize % end
+            };
+            let (size, stores, largest) = (1 + below(60), 1 + below(30), 1 + below(8));
+            let (limit, mut open) = (FairLimit::new(size), Vec::<Claim>::new());
+            for _ in 0..200 {
+                if !open.is_empty() && below(4) == 0 {
+                    let mut claim = open.swap_remove(below(open.len()));
+                    claim.resize(below(claim.amount()));
+                    open.extend((claim.amount() > 0).then_some(claim));
+                }
+                let client = Client {
+                    is_change: below(3) == 0,
+                    ..Client::new(&below(stores).to_string(), &below(3).to_string())
+                };
+                let amount = 1 + below(largest);
+                let claim = limit.try_claim(&client, amount);
+                let granted = claim.as_ref().map(|claim| claim.holding);
+                check_decision(size, &open, &client, amount, granted);
+                borrowed += granted.map_or(0, |granted| granted.borrowed);
+                refused += usize::from(granted.is_none());
+                open.extend(claim);
+                assert_eq!(limit.held(), open.iter().map(Claim::amount).sum::<usize>());
+                assert!(limit.held() <= 2 * size + size.div_ceil(4), "5, seed {seed}");
+                let clients: BTreeSet<_> = open.iter().map(|claim| key_of(&claim.client)).collect();
+                assert_eq!(limit.0.lock().all.keys.len(), clients.len(), "6, seed {seed}");
+            }
+        }
+        assert!(borrowed > 1_000 && refused > 1_000, "{borrowed} borrowed, {refused} refused");
     }
 }
