@@ -2,6 +2,7 @@
 //!
 //! A few messages are pending at a time. Proposals that arrive meanwhile are collected for the next one, so that a busy
 //! node sends few messages and an idle one sends each proposal at once.
+//! Bulk writes have a lane of their own: they wait at the leader, and a message is answered only as a whole.
 //!
 //! Invariant: a proposal that was not sent by its deadline certainly did not enter a log, and is withdrawn. A proposal
 //! that was sent and not answered may have.
@@ -21,11 +22,12 @@ use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
 
 use crate::attempt::Attempt;
+use crate::flow_control::bulk_tuples;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc, forwarding};
 use crate::proposal::ProposeError;
 use crate::tasks;
 
-/// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
+/// The maximum number of unanswered messages in one lane. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.
 const MAX_MESSAGES_IN_FLIGHT: usize = 4;
 /// A distant leader gets one message for each such part of the round trip, so that a proposal seldom waits for the answer to
@@ -87,6 +89,12 @@ impl Drop for WithdrawGuard {
 
 type Leader = (NodeId, String);
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    leader: Leader,
+    is_bulk: bool,
+}
+
 #[derive(Default)]
 struct LeaderQueue {
     /// Bounded by the proposers: each has a permit.
@@ -123,7 +131,7 @@ impl LeaderQueue {
 /// Sends proposals to the leader.
 pub(crate) struct Forwarder {
     peers: Arc<Peers>,
-    lanes: Mutex<BTreeMap<Leader, LeaderQueue>>,
+    lanes: Mutex<BTreeMap<Lane, LeaderQueue>>,
     /// The leader that did not understand a message of several proposals, and when.
     unbatched: Mutex<Option<(Leader, Instant)>>,
 }
@@ -145,12 +153,13 @@ impl Forwarder {
         deposed: impl Future<Output = ()>,
     ) -> Attempt {
         let (answer, mut answered) = oneshot::channel();
+        let lane = Lane { leader: leader.clone(), is_bulk: bulk_tuples(body).is_some() };
         let body = Arc::clone(body);
         let span = Span::current();
         let waiting = QueuedProposal { op_id, body, bytes, deadline, span, answer };
         let slot = Arc::new(Mutex::new(Some(waiting)));
         let withdraw = WithdrawGuard(Arc::clone(&slot));
-        self.enqueue(leader.clone(), slot);
+        self.enqueue(lane, slot);
         let attempt = async {
             tokio::select! {
                 biased;
@@ -171,45 +180,45 @@ impl Forwarder {
         }
     }
 
-    fn enqueue(self: &Arc<Self>, leader: Leader, slot: Slot) {
+    fn enqueue(self: &Arc<Self>, to: Lane, slot: Slot) {
         let mut lanes = self.lanes.lock();
-        let lane = lanes.entry(leader.clone()).or_default();
+        let lane = lanes.entry(to.clone()).or_default();
         // Nothing removes withdrawn proposals while the leader does not answer, and their proposers have made room for
         // others.
         while lane.waiting.front().is_some_and(|slot| slot.lock().is_none()) {
             lane.waiting.pop_front();
         }
         lane.waiting.push_back(slot);
-        let by_distance = || messages_for(self.peers.round_trip(leader.0).unwrap_or_default());
+        let by_distance = || messages_for(self.peers.round_trip(to.leader.0).unwrap_or_default());
         if lane.under_way < MAX_MESSAGES_IN_FLIGHT
             || lane.under_way < *lane.distant_limit.get_or_insert_with(by_distance)
         {
             lane.under_way += 1;
-            tasks::spawn(Arc::clone(self).drain_queue(leader));
+            tasks::spawn(Arc::clone(self).drain_queue(to));
         }
     }
 
     /// Sends messages one after another until no proposal waits.
-    async fn drain_queue(self: Arc<Self>, leader: Leader) {
+    async fn drain_queue(self: Arc<Self>, to: Lane) {
         // Clients that were answered together ask again together. Without this pause, the runtime runs this task before
         // those of the other requests, and sends the first few alone: a message costs far more than a proposal in it.
         tokio::task::yield_now().await;
-        while let Some(message) = self.next(&leader) {
-            self.send(&leader, message).await;
+        while let Some(message) = self.next(&to) {
+            self.send(&to.leader, message).await;
         }
     }
 
-    /// Returns the next message to `leader`; if there is none, counts one less pending message.
-    fn next(&self, leader: &Leader) -> Option<Vec<QueuedProposal>> {
+    /// Returns the next message of a lane; if there is none, counts one less pending message.
+    fn next(&self, to: &Lane) -> Option<Vec<QueuedProposal>> {
         let mut lanes = self.lanes.lock();
-        let lane = lanes.get_mut(leader).expect("it is there while something is under way");
+        let lane = lanes.get_mut(to).expect("it is there while something is under way");
         let message = lane.take();
         if !message.is_empty() {
             return Some(message);
         }
         lane.under_way -= 1;
         if lane.under_way == 0 {
-            lanes.remove(leader);
+            lanes.remove(to);
         }
         None
     }

@@ -6,6 +6,9 @@
 //! would need another snapshot, and during constant writes yet another after that. So the leader keeps them until the
 //! member has caught up, as long as the log does not exceed its disk budget.
 //! Every node does the same for the continuous backups that read from it, within half of that budget.
+//!
+//! Large entries can exceed the budget before a snapshot is due by their number. Then the node takes a snapshot early, and purges
+//! the oldest entries that no member and no backup needs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,7 +34,9 @@ use crate::state_machine::Raft;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The log's size is measured at every n-th check.
-const MEASURE_EVERY: u32 = 10;
+const MEASURE_EVERY: u32 = 4;
+/// A smaller log is never purged for its size, since its write-ahead log alone may take half of this.
+const MIN_BUDGET_BYTES: u64 = 64 << 20;
 /// Nothing is kept for a member that has not answered for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
@@ -162,16 +167,18 @@ impl LogPurger {
     pub(crate) async fn run(self) {
         let mut looks = 0_u32;
         let mut bytes = 0;
+        let mut excess = 0;
         let mut ends = LogEndHistory::default();
         loop {
-            if looks.is_multiple_of(MEASURE_EVERY) {
+            let measures = looks.is_multiple_of(MEASURE_EVERY);
+            if measures {
                 bytes = size_of(&self.log.dir);
                 METRICS.store_bytes.get_or_create(&PartLabels { part: "log" }).set(gauge(bytes));
                 measure_disk(&self.log.dir);
             }
             looks = looks.wrapping_add(1);
             let now = monotonic();
-            let (ordinary, purged, needed) = {
+            let (snapshot, purged, needed) = {
                 let metrics = self.raft.metrics();
                 let metrics = metrics.borrow_watched();
                 let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
@@ -188,17 +195,27 @@ impl LogPurger {
                     None => ends.forget(),
                 }
                 let needed = needed(&catching_up(&metrics), &self.log.transfers.last_indexes(), purged);
-                (snapshot.saturating_sub(self.entries), purged, needed.filter(|(_, after)| *after < snapshot))
+                if measures {
+                    excess = last_excess_entry(purged, index(&metrics.last_applied), bytes, self.log.budget);
+                }
+                // Only the limit of entries may cost a member a snapshot, or a backup its log.
+                excess = excess
+                    .min(needed.map_or(u64::MAX, |(_, after)| after))
+                    .min(self.log.needless_for_backups(0, purged));
+                (snapshot, purged, needed.filter(|(_, after)| *after < snapshot))
             };
+            let ordinary = snapshot.saturating_sub(self.entries);
             let kept = needed.filter(|(_, after)| *after < ordinary);
             let kept = kept.map(|(node_id, after)| CatchUpRetention { node_id, after, bytes, budget: self.log.budget });
             let upto = kept.as_ref().filter(|kept| kept.bytes <= kept.budget).map_or(ordinary, |kept| kept.after);
-            let upto = upto.min(self.log.needless_for_backups(bytes, purged));
+            let upto = upto.min(self.log.needless_for_backups(bytes, purged)).max(excess.min(snapshot));
             self.publish_retention(kept);
             if upto > purged && self.raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
-            if self.snapshots.build_status().is_due(now) && self.raft.trigger().snapshot().await.is_err() {
+            let status = self.snapshots.build_status();
+            let is_due_by_size = measures && excess > snapshot && status.watch().borrow().is_none();
+            if (is_due_by_size || status.is_due(now)) && self.raft.trigger().snapshot().await.is_err() {
                 return;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -221,6 +238,16 @@ impl LogPurger {
             changed
         });
     }
+}
+
+/// The last entry to purge so that a log of `bytes` shrinks to at most half of its budget, if its entries are of equal size; 0 for a log
+/// within its budget.
+fn last_excess_entry(purged: u64, applied: u64, bytes: u64, budget: u64) -> u64 {
+    let budget = budget.max(MIN_BUDGET_BYTES);
+    if bytes <= budget {
+        return 0;
+    }
+    applied - applied.saturating_sub(purged) / bytes.div_ceil(budget / 2)
 }
 
 /// The members that answer this leader, with the last index that each is known to have.
@@ -298,5 +325,12 @@ mod tests {
         assert_eq!(needed(&[(2, 900)], 100), Some((NodeId(2), 900)), "it does not answer any more");
         drop(under_way);
         assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((NodeId(2), 900)));
+    }
+
+    #[test]
+    fn only_a_log_beyond_its_budget_loses_entries_for_its_size() {
+        let excess = |mib: u64, budget_mib: u64| last_excess_entry(1_000, 2_200, mib << 20, budget_mib << 20);
+        assert_eq!([excess(2_048, 2_048), excess(64, 0)], [0, 0]);
+        assert_eq!([excess(2_049, 2_048), excess(320, 16)], [1_800, 2_080]);
     }
 }

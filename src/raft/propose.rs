@@ -32,7 +32,7 @@ use crate::leader::LeaderWatch;
 use crate::leader_confirmation::LeaderConfirmation;
 use crate::network::{Peers, Rejection};
 use crate::node_clock::NodeClock;
-use crate::overload::OverloadDetector;
+use crate::overload::WriteAdmission;
 use crate::proposal::{Propose, ProposeError};
 use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
@@ -45,8 +45,8 @@ const PAUSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a new leader may take to apply what is committed, before a proposal that depends on it is rejected, to be
 /// tried again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The upper limit of concurrent proposals on a node.
-const MAX_IN_FLIGHT: u32 = 1 << 20;
+/// The permits of a node: more than it ever admits proposals. A pause takes all of them.
+const PERMITS: u32 = 1 << 24;
 /// Largest command: an append must hold at least one with its envelope.
 pub(crate) const COMMAND_BYTES: usize = RECORD_BYTES - (1 << 20);
 
@@ -60,10 +60,7 @@ pub struct Proposer {
     confirmation: Arc<LeaderConfirmation>,
     /// A permit for each proposal that Raft, or the leader on behalf of this node, is still processing.
     in_flight: Arc<Semaphore>,
-    /// The total number of permits.
-    capacity: u32,
-    /// The lateness of proposals made here, for this node or for others.
-    backlog: Arc<OverloadDetector>,
+    admission: WriteAdmission,
     flow: Arc<FlowControl>,
     /// Whether proposals are held back.
     paused: watch::Sender<bool>,
@@ -72,14 +69,6 @@ pub struct Proposer {
     /// The results of requests, for a deliberate bug: other nodes do not know them.
     #[cfg(feature = "testing")]
     answered: parking_lot::Mutex<std::collections::HashMap<quorate_core::model::IdempotencyKey, Applied>>,
-}
-
-/// Why a proposal is not accepted.
-enum QueueFull {
-    /// Proposals are held back.
-    Paused,
-    /// Too many are in progress.
-    Full,
 }
 
 /// While this value lives, this node accepts no proposal, and none is in progress.
@@ -106,9 +95,6 @@ impl Proposer {
         stable: Arc<StableIndex>,
         in_flight: usize,
     ) -> Self {
-        // Limited, so that a pause can take all permits at once.
-        let capacity = u32::try_from(in_flight).unwrap_or(u32::MAX).min(MAX_IN_FLIGHT);
-        let in_flight = Arc::new(Semaphore::new(capacity as usize));
         let clock = ClusterClock::new(clock, Arc::clone(&peers), leader.clone());
         Self {
             confirmation: Arc::new(LeaderConfirmation::new(raft.clone(), Arc::clone(&peers))),
@@ -118,9 +104,8 @@ impl Proposer {
             peers,
             leader,
             clock,
-            in_flight,
-            capacity,
-            backlog: Arc::default(),
+            in_flight: Arc::new(Semaphore::new(PERMITS as usize)),
+            admission: WriteAdmission::new(in_flight),
             paused: watch::Sender::new(false),
             settings,
             stable,
@@ -147,16 +132,10 @@ impl Proposer {
         if let Some(refused) = self.lacks_level(body.level()).await {
             return refused;
         }
-        let permit = match self.permit() {
-            Ok(permit) => permit,
-            Err(QueueFull::Full) => return Attempt::Abandoned(ProposeError::Overloaded),
-            Err(QueueFull::Paused) => return self.pause_rejection().await,
-        };
-        let backlog = Arc::clone(&self.backlog);
-        let proposed = monotonic();
-        if backlog.has_backlog(self.in_flight(), proposed) {
+        let Some(permit) = self.permit() else { return self.pause_rejection().await };
+        let Some(admitted) = self.admission.admit(&body, monotonic()) else {
             return Attempt::Abandoned(ProposeError::Overloaded);
-        }
+        };
         let mut reserved = None;
         if let Some(tuples) = bulk_tuples(&body) {
             // A pause waits for the permit.
@@ -164,7 +143,7 @@ impl Proposer {
             reserved = tokio::select! {
                 biased;
                 _ = paused.wait_for(|paused| *paused) => None,
-                admitted = self.flow.admit(tuples) => Some(admitted),
+                reservation = self.flow.admit(tuples) => Some(reservation),
             };
             if reserved.is_none() {
                 drop(permit);
@@ -188,7 +167,7 @@ impl Proposer {
             let written = raft.client_write(command).instrument(of_task).await;
             drop(permit);
             if let Ok(response) = &written {
-                backlog.through(proposed, monotonic());
+                admitted.committed(monotonic());
                 flow.applied_here(reserved, &response.data);
                 span.record("quorate.index", response.data.revision.index());
             }
@@ -262,27 +241,19 @@ impl Proposer {
         &self.confirmation
     }
 
-    /// The number of proposals in progress.
-    fn in_flight(&self) -> usize {
-        self.capacity as usize - self.in_flight.available_permits()
-    }
-
-    /// Takes the permit for one more proposal.
-    fn permit(&self) -> Result<OwnedSemaphorePermit, QueueFull> {
+    /// Takes the permit for one more proposal; `None` during a pause.
+    fn permit(&self) -> Option<OwnedSemaphorePermit> {
         let permit = Arc::clone(&self.in_flight).try_acquire_owned();
         // Checked after taking the permit: a pause is announced before it takes the permits, so it waits for proposals
         // that took one without seeing it.
-        if *self.paused.borrow() {
-            return Err(QueueFull::Paused);
-        }
-        permit.map_err(|_| QueueFull::Full)
+        permit.ok().filter(|_| !*self.paused.borrow())
     }
 
     /// Holds back proposals and waits until none is in progress; `None` if some still are at `deadline`.
     pub(crate) async fn pause(&self, deadline: Instant) -> Option<Pause> {
         self.paused.send_replace(true);
         let mut pause = Pause { paused: self.paused.clone(), permits: None };
-        let all = Arc::clone(&self.in_flight).acquire_many_owned(self.capacity);
+        let all = Arc::clone(&self.in_flight).acquire_many_owned(PERMITS);
         let permits = tokio::time::timeout_at(deadline.into(), all).await.ok()?;
         pause.permits = Some(permits.expect("the semaphore is never closed"));
         Some(pause)
@@ -299,15 +270,10 @@ impl Proposer {
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
             return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::Abandoned(late()));
         }
-        let _permit = match self.permit() {
-            Ok(permit) => permit,
-            Err(QueueFull::Full) => return Attempt::Abandoned(ProposeError::Overloaded),
-            Err(QueueFull::Paused) => return Attempt::Rejected(Rejection::NotLeader { leader: None }),
-        };
-        let begun = monotonic();
-        if self.backlog.has_backlog(self.in_flight(), begun) {
+        let Some(_permit) = self.permit() else { return Attempt::Rejected(Rejection::NotLeader { leader: None }) };
+        let Some(admitted) = self.admission.admit(body, monotonic()) else {
             return Attempt::Abandoned(ProposeError::Overloaded);
-        }
+        };
         // The client may read here next.
         self.peers.commit_demand().note_request();
         let deposed = self.leader.await_other_leader(leader, &address.peer);
@@ -315,7 +281,7 @@ impl Proposer {
         let attempt = self.forwarder.forward(to, op_id, body, bytes, deadline, deposed).await;
         if let Attempt::Applied(_) | Attempt::Unstable(_) = &attempt {
             // Proposals that waited here for their turn are late too, and the leader does not know.
-            self.backlog.through(begun, monotonic());
+            admitted.committed(monotonic());
         }
         attempt
     }

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_core::model::{Lineage, NodeId, NodeIdentity};
-use quorate_state_machine::NodeAddress;
+use quorate_core::model::{
+    Lineage, NodeId, NodeIdentity, ObjectRef, RelationName, Revision, StoreId, SubjectRef, Tuple, TupleKey,
+    TupleUpdate, UpdateKind,
+};
+use quorate_state_machine::{CommandBody, NodeAddress, WriteTuples};
 use quorate_storage::store::StoreOptions;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tokio_stream::wrappers::ReceiverStream;
@@ -66,4 +69,21 @@ where
     fn send_snapshot(&self, address: &str, _: ReceiverStream<SnapshotPart>) -> BoxFuture<'_, Result<Reply, CallError>> {
         self.call(Rpc::Snapshot, address, Envelope::default())
     }
+}
+
+/// A write of so many tuples to a store.
+pub fn write(store: u32, tuples: usize) -> CommandBody {
+    let key = TupleKey {
+        resource: ObjectRef::new("doc", "a").unwrap(),
+        relation: RelationName::new("viewer").unwrap(),
+        subject: SubjectRef::new("user", "ann", "").unwrap(),
+    };
+    CommandBody::WriteTuples(WriteTuples {
+        store: StoreId::new(store),
+        schema_revision: Revision::ZERO,
+        preconditions: Vec::new(),
+        updates: vec![TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(key) }; tuples],
+        metadata_json: String::new(),
+        request: None,
+    })
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::Announcement;
-use crate::testing::Answers;
+use crate::testing::{Answers, write};
 
 const LEADER: NodeId = NodeId(1);
 
@@ -256,4 +256,25 @@ async fn the_failure_of_a_message_is_that_of_each_in_it() {
             assert_eq!(became, expected, "{failure}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_small_write_does_not_wait_behind_bulk_writes() {
+    let (forwarder, mut arrived) = leader();
+    let mut unanswered = Vec::new();
+    for op_id in 0..2 * MAX_MESSAGES_IN_FLIGHT {
+        let forwarder = Arc::clone(&forwarder);
+        tokio::spawn(async move {
+            let (to, body) = ((LEADER, "a:1".to_owned()), Arc::new(write(2, 100)));
+            forwarder.forward(to, op_id as u128, &body, MAX_BYTES, soon(), std::future::pending()).await
+        });
+        if op_id < MAX_MESSAGES_IN_FLIGHT {
+            unanswered.push(arrived.recv().await.unwrap());
+        }
+    }
+    let small = tokio::spawn(propose(forwarder, 99, 100, soon()));
+    let got = arrived.recv().await.unwrap();
+    assert_eq!(got.operations, [99]);
+    got.apply();
+    assert_eq!(index(small.await.unwrap()), 99);
 }

@@ -32,7 +32,7 @@ section! {
         /// Log entries to keep after a snapshot, for nodes that are slightly behind [default: 10000]
         #[arg(value_name = "ENTRIES")]
         keep_entries: u64 = 10_000, "keep-entries", "QUORATE_KEEP_ENTRIES";
-        /// Disk space, in MiB, that the log may use to keep more entries for nodes that are catching up [default: 2048]
+        /// Disk space, in MiB, that the log may use, also for nodes that are catching up [default: 2048]
         #[arg(value_name = "MIB")]
         keep_log_mib: u64 = 2_048, "keep-log-mib", "QUORATE_KEEP_LOG_MIB";
     }
