@@ -13,14 +13,17 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs, millis};
 use quorate_raft::{AppliedMark, CommitDemand, Fence, Replica};
+use quorate_state_machine::apply::ClusterSettings;
+use quorate_storage::recent_changes::ChangelogHeads;
 use quorate_storage::store::{ChangeRecord, ExpiredChanges, StateStore, StoreError};
 use tokio::sync::watch;
 
 /// Limit of records kept in memory, for all stores together.
 const KEPT_RECORDS: usize = 1024;
-/// Limit of updates kept in memory, so that a few huge transactions do not fill it. A read also ends at this number,
-/// but never within a transaction.
-const KEPT_UPDATES: usize = 50_000;
+/// Limit of their memory.
+const KEPT_BYTES: usize = 16 << 20;
+/// A read ends once its decoded records take this much memory, but never within a transaction.
+const READ_BYTES: usize = 128 << 10;
 /// Limit of stores whose latest changes are kept in memory. Stores without changes count, too.
 const KEPT_STORES: usize = 256;
 
@@ -40,6 +43,17 @@ pub struct Changes {
 pub trait ChangeSource: Send + Sync {
     /// Waits until a revision after `revision` is applied. An error means that the node is stopping or was removed.
     fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Like [`ChangeSource::applied_after`], but may sleep through entries that do not change `store`. Returns the revision to
+    /// continue after: the store has no transaction between `after` and that revision.
+    fn store_changed_after(&self, _store: StoreId, after: Revision) -> BoxFuture<'_, Result<Revision, Error>> {
+        self.applied_after(after).map(move |applied| applied.map(|()| after)).boxed()
+    }
+
+    /// The newest revision up to which `store` is known to have no transaction after `after`. Reads no disk.
+    fn unchanged_through(&self, _store: StoreId, after: Revision) -> Revision {
+        after
+    }
 
     /// Like [`ChangeSource::changes`], but from memory alone; `None` if a disk must be read. Takes microseconds, so
     /// that thousands of watchers at the end need no thread of their own for changes that do not concern them.
@@ -71,6 +85,9 @@ pub struct ReplicaChanges {
     /// How long a state stays readable after it was the newest.
     retain: Duration,
     recent: Mutex<ChangelogCache>,
+    heads: Option<Arc<ChangelogHeads>>,
+    /// Closes with `applied` when the state machine stops, but does not change with each entry.
+    settings: Option<watch::Receiver<Arc<ClusterSettings>>>,
 }
 
 impl ReplicaChanges {
@@ -78,7 +95,15 @@ impl ReplicaChanges {
     pub fn new(replica: &Replica) -> Self {
         let changes = Self::from_store(Arc::clone(replica.store()), replica.applied(), replica.removed());
         let commit_demand = Arc::clone(replica.commit_demand());
-        Self { retain: replica.history().retain, fence: replica.fencing().fence(), commit_demand, ..changes }
+        let heads = Some(Arc::clone(replica.recent_changes().changelog_heads()));
+        Self {
+            retain: replica.history().retain,
+            fence: replica.fencing().fence(),
+            commit_demand,
+            heads,
+            settings: Some(replica.tables().settings.clone()),
+            ..changes
+        }
     }
 
     /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.
@@ -95,21 +120,24 @@ impl ReplicaChanges {
             commit_demand: Arc::default(),
             retain: Duration::ZERO,
             recent: Mutex::default(),
+            heads: None,
+            settings: None,
         }
     }
 
     fn read(&self, id: StoreId, after: Revision, through: Revision, max_records: usize) -> Result<Changes, Error> {
         let mut records = Vec::new();
-        let mut updates = 0;
+        let mut bytes = 0;
         let mut cut = false;
         self.store.changes(id, after, through, &mut |at, record| {
-            cut = records.len() == max_records || updates >= KEPT_UPDATES;
+            cut = records.len() == max_records;
             if cut {
                 return ControlFlow::Break(());
             }
-            updates += record.updates.len();
+            bytes += record.memory_bytes();
             records.push((at, Arc::new(record)));
-            ControlFlow::Continue(())
+            cut = bytes >= READ_BYTES;
+            if cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         let through = match records.last() {
             Some((last, _)) if cut => *last,
@@ -117,28 +145,51 @@ impl ReplicaChanges {
         };
         Ok(Changes { records, through })
     }
+
+    /// Waits for `revision`, and then until a later revision is applied.
+    async fn await_next(&self, revision: impl Future<Output = Revision>) -> Result<Revision, Error> {
+        const REMOVED: &str = "this node was removed from the cluster; continue at another one";
+        let (mut applied, mut removed, mut fence) = (self.applied.clone(), self.removed.clone(), self.fence.clone());
+        let _waiter = self.commit_demand.waiter();
+        let next = async {
+            let revision = revision.await;
+            let stopping = |_| Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one");
+            applied.wait_for(|mark| mark.revision > revision).await.map(|_| revision).map_err(stopping)
+        };
+        tokio::select! {
+            // First, so that a removed node reports no more changes.
+            biased;
+            Ok(_) = removed.wait_for(|removed| *removed) => Err(Error::new(ErrorCode::Unavailable, REMOVED)),
+            Ok(_) = fence.wait_for(Option::is_some) => Err(Fence::refusal()),
+            next = next => next,
+        }
+    }
 }
 
 impl ChangeSource for ReplicaChanges {
     fn applied_after(&self, revision: Revision) -> BoxFuture<'_, Result<(), Error>> {
-        let mut applied = self.applied.clone();
-        let mut removed = self.removed.clone();
-        let mut fence = self.fence.clone();
-        async move {
-            let _waiter = self.commit_demand.waiter();
-            let stopping = |_| Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one");
+        self.await_next(std::future::ready(revision)).map(|next| next.map(drop)).boxed()
+    }
+
+    fn store_changed_after(&self, store: StoreId, after: Revision) -> BoxFuture<'_, Result<Revision, Error>> {
+        let Some((heads, mut settings)) = self.heads.as_ref().zip(self.settings.clone()) else {
+            return self.await_next(std::future::ready(after)).boxed();
+        };
+        let change = async move {
+            let stopped = async { while settings.changed().await.is_ok() {} };
             tokio::select! {
-                // First, so that a removed node reports no more changes.
                 biased;
-                Ok(_) = removed.wait_for(|removed| *removed) => {
-                    Err(Error::new(ErrorCode::Unavailable, "this node was removed from the cluster; continue at another \
-                                                            one"))
-                }
-                Ok(_) = fence.wait_for(Option::is_some) => Err(Fence::refusal()),
-                applied = applied.wait_for(|mark| mark.revision > revision) => applied.map(drop).map_err(stopping),
+                unchanged = heads.await_change(store, after) => unchanged,
+                () = stopped => after,
             }
-        }
-        .boxed()
+        };
+        self.await_next(change).boxed()
+    }
+
+    fn unchanged_through(&self, store: StoreId, after: Revision) -> Revision {
+        let applied = self.applied.borrow().revision;
+        let is_unchanged = self.heads.as_ref().is_some_and(|heads| heads.is_unchanged(store, after, applied));
+        if is_unchanged { applied.max(after) } else { after }
     }
 
     fn remembered(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Option<Changes>, Error> {
@@ -150,6 +201,10 @@ impl ChangeSource for ReplicaChanges {
         let oldest = self.store.oldest();
         if after < oldest {
             return Err(StoreError::Expired { asked: after, oldest }.into());
+        }
+        let through = self.unchanged_through(store, after);
+        if through > after {
+            return Ok(Some(Changes { records: Vec::new(), through }));
         }
         Ok(self.recent.lock().get(store, after, applied, max_records))
     }
@@ -210,13 +265,13 @@ impl ChangelogCache {
             let Some(idle) = idle else { break };
             self.by_store.remove(&idle);
         }
-        let count = |(records, updates), end: &ChangelogTail| (records + end.records.len(), updates + end.updates);
-        let (mut records, mut updates) = self.by_store.values().fold((0, 0), count);
-        while records > KEPT_RECORDS || updates > KEPT_UPDATES {
+        let count = |(records, bytes), end: &ChangelogTail| (records + end.records.len(), bytes + end.bytes);
+        let (mut records, mut bytes) = self.by_store.values().fold((0, 0), count);
+        while records > KEPT_RECORDS || bytes > KEPT_BYTES {
             let with_records = self.by_store.values_mut().filter(|end| !end.records.is_empty());
             let oldest = with_records.min_by_key(|end| end.records.front().map(|(at, _)| *at));
             let Some(forgotten) = oldest.and_then(ChangelogTail::forget_first) else { break };
-            (records, updates) = (records - 1, updates - forgotten);
+            (records, bytes) = (records - 1, bytes - forgotten);
         }
     }
 }
@@ -226,12 +281,12 @@ struct ChangelogTail {
     from: Revision,
     through: Revision,
     records: VecDeque<Change>,
-    updates: usize,
+    bytes: usize,
 }
 
 impl ChangelogTail {
     fn at(revision: Revision) -> Self {
-        Self { from: revision, through: revision, records: VecDeque::new(), updates: 0 }
+        Self { from: revision, through: revision, records: VecDeque::new(), bytes: 0 }
     }
 
     fn get(&self, after: Revision, through: Revision, max_records: usize) -> Option<Changes> {
@@ -257,18 +312,19 @@ impl ChangelogTail {
             *self = Self::at(after);
         }
         for (at, record) in read.records.iter().filter(|(at, _)| *at > self.through) {
-            self.updates += record.updates.len();
+            self.bytes += record.memory_bytes();
             self.records.push_back((*at, Arc::clone(record)));
         }
         self.through = read.through;
     }
 
-    /// Removes the first record and returns its number of updates.
+    /// Removes the first record and returns its memory.
     fn forget_first(&mut self) -> Option<usize> {
         let (at, record) = self.records.pop_front()?;
-        self.updates -= record.updates.len();
+        let bytes = record.memory_bytes();
+        self.bytes -= bytes;
         self.from = at;
-        Some(record.updates.len())
+        Some(bytes)
     }
 }
 
@@ -303,7 +359,8 @@ mod tests {
         let update = TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple::unqualified(key) };
         let store = MemoryStore::new();
         for at in 1..=3 {
-            let updates = vec![update.clone(); KEPT_UPDATES - 1];
+            let updates =
+                vec![update.clone(); READ_BYTES / (size_of::<TupleUpdate>() + update.tuple.text_bytes()) * 3 / 4];
             let metadata_json = String::new();
             let record = ChangeRecord { updates, metadata_json, ..ChangeRecord::default() };
             let mut batch = store.batch();

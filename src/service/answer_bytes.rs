@@ -6,8 +6,8 @@ use quorate_core::model::{ObjectId, Tuple, TupleUpdate};
 use crate::{ExportPage, PointEvent, ResourceWithCursor, TupleWithCursor, WatchEvent};
 
 pub(crate) trait StreamItem {
-    /// The memory to claim before a first item is made. It is 0 for streams of changes, which carry revocations: those never wait
-    /// for memory while their reader keeps up.
+    /// The memory to claim before a first item is made. It is 0 for streams of changes, which carry revocations: sending never
+    /// waits for memory while their reader keeps up.
     const EXPECTED_BYTES: usize;
 
     fn bytes(&self) -> usize;

@@ -33,6 +33,7 @@ use tokio::time::timeout_at;
 use crate::fair_queue::FairQueue;
 use crate::load_shedding::shortest_wait;
 use crate::runtime_lag::RuntimeLag;
+use crate::walk_memory::WalkMemory;
 
 /// The memory for answers that their clients have not read, and what a node with little memory keeps of it.
 const UNREAD_BYTES: usize = 128 << 20;
@@ -62,6 +63,7 @@ pub(crate) struct EvaluationPool {
     admitted: FairLimit,
     /// The bytes of results that wait for their clients.
     pub(crate) unread: FairLimit,
+    pub(crate) walks: WalkMemory,
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
     network: Arc<RuntimeLag>,
@@ -177,7 +179,7 @@ impl EvaluationPool {
         let admitted = FairLimit::new(concurrent + WAITING);
         let unread = FairLimit::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES));
         if concurrent == 0 {
-            return Self { admitted, unread, queue: None, network: Arc::default() };
+            return Self { admitted, unread, walks: WalkMemory::default(), queue: None, network: Arc::default() };
         }
         let jobs = FairQueue::new(concurrent);
         let threads = jobs.threads_with_spares();
@@ -194,7 +196,13 @@ impl EvaluationPool {
                 })
                 .expect("a node that cannot start its threads at the start of its life cannot serve");
         }
-        Self { admitted, unread, queue: Some(Arc::new(Queue(jobs))), network: Arc::default() }
+        Self {
+            admitted,
+            unread,
+            walks: WalkMemory::default(),
+            queue: Some(Arc::new(Queue(jobs))),
+            network: Arc::default(),
+        }
     }
 
     /// Whether the network threads have time for work that needs next to none. If they are late for anything, they have

@@ -50,6 +50,7 @@ pub mod testing;
 mod tests;
 mod trail;
 mod tuples;
+mod walk_memory;
 mod watch;
 
 pub use backend::{QueryState, ServiceLimits, WriteReceipt, with_author};

@@ -1,18 +1,29 @@
 //! A cache of schemas that are ready for use: parsed, and planned for evaluation. A schema version is immutable, so an
-//! entry never goes stale; the least recently used one is evicted.
+//! entry never goes stale; the least recently used ones are evicted. Versions with the same text share one plan, whatever
+//! their stores.
 
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use quorate_core::engine::Plan;
 use quorate_core::model::{Error, ErrorCode, Language, ModelUlid, Revision, StoreId};
 use quorate_core::schema::{self, Schema};
+use quorate_runtime::config::MemorySize;
 use quorate_storage::store::{ReadView, StoreError, StoredModel, StoredSchema};
 
-/// Limit of versions: a handful of stores, each with the latest and a few that old zookies still ask for.
-const KEPT: usize = 64;
-/// Limit of the bytes of their texts. A ready schema takes some thirty times the memory of its text.
-const KEPT_TEXT_BYTES: usize = 16 << 20;
+/// Limit of the versions of one store: the latest, its releases, and a few that old zookies still ask for.
+const VERSIONS_OF_STORE: usize = 64;
+/// Limit of the memory of all versions, and that limit on the smallest node.
+const BUDGET: MemorySize = MemorySize::Percent(25);
+const MIN_BUDGET_BYTES: usize = 32 << 20;
+/// The memory of a plan for each byte of its text or JSON, as measured, and that of a version without its plan.
+const PLAN_BYTES_PER_TEXT_BYTE: usize = 26;
+const PLAN_BYTES_PER_JSON_BYTE: usize = 8;
+const VERSION_BYTES: usize = 512;
+
+/// The language of a schema, and the hash of its text.
+type PlanKey = (Language, blake3::Hash);
 
 /// One version of a schema, ready for use. If no schema was ever written, an empty one without a revision.
 #[derive(Debug)]
@@ -24,7 +35,9 @@ pub(crate) struct ReadySchema {
     /// The text as it was written. One copy, however many explanations show it.
     pub(crate) text: Arc<str>,
     /// The evaluation plan, which includes the schema.
-    pub(crate) plan: Plan,
+    pub(crate) plan: Arc<Plan>,
+    /// `None` if the plan depends on more than the text, and so cannot be shared.
+    plan_key: Option<PlanKey>,
     /// The decisions made with it, for a deliberate bug: a decision also depends on the state.
     #[cfg(feature = "testing")]
     pub(crate) decisions:
@@ -43,12 +56,13 @@ impl ReadySchema {
         Self::with_plan(self.revision, Arc::clone(&self.text), plan)
     }
 
-    fn with_plan(revision: Option<Revision>, text: Arc<str>, plan: Plan) -> Self {
+    fn with_plan(revision: Option<Revision>, text: Arc<str>, plan: impl Into<Arc<Plan>>) -> Self {
         Self {
             revision,
             model: None,
             text,
-            plan,
+            plan: plan.into(),
+            plan_key: None,
             #[cfg(feature = "testing")]
             decisions: Mutex::default(),
         }
@@ -84,10 +98,10 @@ impl Key {
     }
 }
 
-/// The versions in use, the most recently used one last.
+/// The versions in use.
 #[derive(Debug, Default)]
 pub(crate) struct SchemaCache {
-    entries: Mutex<Vec<Entry>>,
+    entries: Mutex<Entries>,
     /// The versions that are being prepared. Threads that need the same one wait for its lock, so that it is prepared
     /// once; threads that need another one do not wait.
     making: Mutex<Vec<(Key, Arc<Mutex<()>>)>>,
@@ -97,12 +111,106 @@ pub(crate) struct SchemaCache {
 struct Entry {
     key: Key,
     ready: Arc<ReadySchema>,
+    /// The value of [`Entries::uses`] at its last use.
+    last_use: u64,
+}
+
+#[derive(Debug)]
+struct SharedPlan {
+    text: Arc<str>,
+    plan: Arc<Plan>,
+    versions: usize,
+}
+
+#[derive(Debug)]
+struct Entries {
+    by_store: HashMap<StoreId, Vec<Entry>>,
+    plans: HashMap<PlanKey, SharedPlan>,
+    uses: u64,
+    bytes: usize,
+    budget: usize,
+}
+
+impl Default for Entries {
+    fn default() -> Self {
+        let budget = BUDGET.bytes().max(MIN_BUDGET_BYTES);
+        Self { by_store: HashMap::default(), plans: HashMap::default(), uses: 0, bytes: 0, budget }
+    }
+}
+
+impl Entries {
+    fn find(&mut self, store: StoreId, is_wanted: impl Fn(&Entry) -> bool) -> Option<Arc<ReadySchema>> {
+        let entry = self.by_store.get_mut(&store)?.iter_mut().rfind(|entry| is_wanted(entry))?;
+        self.uses += 1;
+        entry.last_use = self.uses;
+        Some(Arc::clone(&entry.ready))
+    }
+
+    fn add(&mut self, key: Key, mut ready: ReadySchema) -> Arc<ReadySchema> {
+        let mut owns_plan = true;
+        if let Some(plan_key) = ready.plan_key {
+            let new = SharedPlan { text: ready.text, plan: ready.plan, versions: 0 };
+            let shared = self.plans.entry(plan_key).or_insert(new);
+            shared.versions += 1;
+            owns_plan = shared.versions == 1;
+            ready.text = Arc::clone(&shared.text);
+            ready.plan = Arc::clone(&shared.plan);
+        }
+        self.bytes += bytes_of(&ready, owns_plan);
+        self.uses += 1;
+        let ready = Arc::new(ready);
+        self.by_store.entry(key.store).or_default().push(Entry { key, ready: Arc::clone(&ready), last_use: self.uses });
+        ready
+    }
+
+    fn remove(&mut self, key: Key) -> Option<Entry> {
+        let versions = self.by_store.get_mut(&key.store)?;
+        let position = versions.iter().position(|entry| entry.key == key)?;
+        let entry = versions.remove(position);
+        if versions.is_empty() {
+            self.by_store.remove(&key.store);
+        }
+        let owns_plan = entry.ready.plan_key.is_none_or(|plan_key| {
+            let shared = self.plans.get_mut(&plan_key).expect("a plan stays while a version has it");
+            shared.versions -= 1;
+            shared.versions == 0 && self.plans.remove(&plan_key).is_some()
+        });
+        self.bytes -= bytes_of(&entry.ready, owns_plan);
+        Some(entry)
+    }
+
+    /// Removes the least recently used versions beyond the limits, but never `newest`. Frees an eighth of the budget at once,
+    /// since finding those versions takes a pass over all stores.
+    fn evict(&mut self, newest: Key) -> Vec<Entry> {
+        let versions = &self.by_store[&newest.store];
+        let excess = versions.iter().min_by_key(|entry| entry.last_use).filter(|_| versions.len() > VERSIONS_OF_STORE);
+        let excess = excess.map(|entry| entry.key);
+        let mut evicted = Vec::from_iter(excess.and_then(|key| self.remove(key)));
+        if self.bytes > self.budget {
+            let mut by_use: Vec<_> =
+                self.by_store.values().flatten().map(|entry| (entry.last_use, entry.key)).collect();
+            by_use.sort_unstable_by_key(|(last_use, _)| *last_use);
+            for (_, key) in by_use {
+                if key == newest || self.bytes <= self.budget / 8 * 7 {
+                    break;
+                }
+                evicted.extend(self.remove(key));
+            }
+        }
+        evicted
+    }
+}
+
+fn bytes_of(ready: &ReadySchema, with_plan: bool) -> usize {
+    let per_byte =
+        if ready.text.trim_start().starts_with('{') { PLAN_BYTES_PER_JSON_BYTE } else { PLAN_BYTES_PER_TEXT_BYTE };
+    VERSION_BYTES + if with_plan { per_byte * ready.text.len() } else { 0 }
 }
 
 impl SchemaCache {
     /// The active schema in `view`. Reads storage and may parse: not for network threads.
     pub(crate) fn active(&self, store: StoreId, view: &dyn ReadView) -> Result<Arc<ReadySchema>, Error> {
-        self.ready(Key::active(store, view)?, || Self::make(view))
+        self.ready(Key::active(store, view)?, || self.make(view))
     }
 
     /// The schema that the entry at `kept_at` kept, for relationships as the active one in `view` allows them.
@@ -117,7 +225,7 @@ impl SchemaCache {
 
     /// The model that the entry at `at` wrote.
     pub(crate) fn model(&self, store: StoreId, view: &dyn ReadView, at: Revision) -> Result<Arc<ReadySchema>, Error> {
-        self.ready(Key::model(store, at), || Self::make_model(view, at))
+        self.ready(Key::model(store, at), || self.make_model(view, at))
     }
 
     fn ready(&self, key: Key, make: impl FnOnce() -> Result<ReadySchema, Error>) -> Result<Arc<ReadySchema>, Error> {
@@ -127,7 +235,7 @@ impl SchemaCache {
         let turn = self.turn(key);
         let made = {
             let _turn = turn.lock();
-            self.lookup(key).map_or_else(|| make().map(|ready| self.insert(key, Arc::new(ready))), Ok)
+            self.lookup(key).map_or_else(|| make().map(|ready| self.insert(key, ready)), Ok)
         };
         self.making.lock().retain(|(other, _)| *other != key);
         made
@@ -144,23 +252,32 @@ impl SchemaCache {
         turn
     }
 
-    fn make(view: &dyn ReadView) -> Result<ReadySchema, Error> {
+    fn make(&self, view: &dyn ReadView) -> Result<ReadySchema, Error> {
         let Some(stored) = view.metadata().schema()? else {
             return Ok(ReadySchema::new(None, Arc::default(), Schema::default()));
         };
         if stored.language == Language::Openfga {
-            return Self::make_model(view, stored.revision);
+            return self.make_model(view, stored.revision);
         }
-        let schema = read(&stored)?;
-        Ok(ReadySchema::new(Some(stored.revision), stored.text, schema))
+        self.compile(stored)
     }
 
-    fn make_model(view: &dyn ReadView, at: Revision) -> Result<ReadySchema, Error> {
+    /// Compiles `stored`, unless a cached version has the same text.
+    fn compile(&self, stored: StoredSchema) -> Result<ReadySchema, Error> {
+        let plan_key = (stored.language, blake3::hash(stored.text.as_bytes()));
+        let shared = self.entries.lock().plans.get(&plan_key).map(|shared| Arc::clone(&shared.plan));
+        let plan = match shared {
+            Some(plan) => plan,
+            None => Arc::new(Plan::new(Arc::new(read(&stored)?))),
+        };
+        Ok(ReadySchema { plan_key: Some(plan_key), ..ReadySchema::with_plan(Some(stored.revision), stored.text, plan) })
+    }
+
+    fn make_model(&self, view: &dyn ReadView, at: Revision) -> Result<ReadySchema, Error> {
         let newest = view.metadata().models().list(Revision::new(at.index().saturating_add(1)), 1)?.pop();
         let missing = || Error::new(ErrorCode::Internal, format!("the model written at {at} is missing"));
         let StoredModel { id, schema } = newest.filter(|it| it.schema.revision == at).ok_or_else(missing)?;
-        let ready = ReadySchema::new(Some(at), Arc::clone(&schema.text), read(&schema)?);
-        Ok(ReadySchema { model: Some(id), ..ready })
+        Ok(ReadySchema { model: Some(id), ..self.compile(schema)? })
     }
 
     fn make_kept(&self, store: StoreId, view: &dyn ReadView, kept_at: Revision) -> Result<ReadySchema, Error> {
@@ -186,9 +303,7 @@ impl SchemaCache {
 
     /// The model with this id, if it is ready already.
     pub(crate) fn named_model(&self, store: StoreId, id: ModelUlid) -> Option<Arc<ReadySchema>> {
-        let entries = self.entries.lock();
-        let is_named = |entry: &&Entry| entry.key.store == store && entry.ready.model == Some(id);
-        entries.iter().rev().find(is_named).map(|entry| Arc::clone(&entry.ready))
+        self.entries.lock().find(store, |entry| entry.ready.model == Some(id))
     }
 
     /// The version that the entry at `kept_at` kept, if it is ready already.
@@ -204,28 +319,25 @@ impl SchemaCache {
     /// The version that was used last, for a deliberate bug: another one may be in force.
     #[cfg(feature = "testing")]
     pub(crate) fn last_used(&self) -> Option<Arc<ReadySchema>> {
-        self.entries.lock().last().map(|entry| Arc::clone(&entry.ready))
+        self.entries
+            .lock()
+            .by_store
+            .values()
+            .flatten()
+            .max_by_key(|entry| entry.last_use)
+            .map(|entry| Arc::clone(&entry.ready))
     }
 
     fn lookup(&self, key: Key) -> Option<Arc<ReadySchema>> {
-        let mut entries = self.entries.lock();
-        let at = entries.iter().rposition(|entry| entry.key == key)?;
-        // The last position is by far the most common one, and then nothing moves.
-        entries[at..].rotate_left(1);
-        entries.last().map(|entry| Arc::clone(&entry.ready))
+        self.entries.lock().find(key.store, |entry| entry.key == key)
     }
 
-    fn insert(&self, key: Key, ready: Arc<ReadySchema>) -> Arc<ReadySchema> {
+    fn insert(&self, key: Key, ready: ReadySchema) -> Arc<ReadySchema> {
         let mut entries = self.entries.lock();
-        let mut bytes = ready.text.len() + entries.iter().map(|entry| entry.ready.text.len()).sum::<usize>();
-        let fits = |count: usize, bytes: usize| count < KEPT && bytes <= KEPT_TEXT_BYTES;
-        let mut oldest = 0;
-        while oldest < entries.len() && !fits(entries.len() - oldest, bytes) {
-            bytes -= entries[oldest].ready.text.len();
-            oldest += 1;
-        }
-        entries.drain(..oldest);
-        entries.push(Entry { key, ready: Arc::clone(&ready) });
+        let ready = entries.add(key, ready);
+        // Freed without the lock, which every check needs.
+        let _evicted = entries.evict(key);
+        drop(entries);
         ready
     }
 }
@@ -243,27 +355,51 @@ mod tests {
 
     use super::*;
 
-    fn ready(text_bytes: usize) -> Arc<ReadySchema> {
-        Arc::new(ReadySchema::new(None, " ".repeat(text_bytes).into(), Schema::default()))
+    fn ready(text_bytes: usize) -> ReadySchema {
+        ReadySchema::new(None, " ".repeat(text_bytes).into(), Schema::default())
     }
 
     #[test]
     fn the_least_recently_used_version_makes_room() {
         let cache = SchemaCache::default();
         let key = |n: usize| Key { store: StoreId::DEFAULT, revision: Some(Revision::new(n as u64)), beside: None };
-        for n in 0..KEPT {
+        for n in 0..VERSIONS_OF_STORE {
             cache.insert(key(n), ready(1));
         }
         assert!(cache.lookup(key(0)).is_some());
-        cache.insert(key(KEPT), ready(1));
+        cache.insert(key(VERSIONS_OF_STORE), ready(1));
         assert!(cache.lookup(key(0)).is_some(), "was used");
         assert!(cache.lookup(key(1)).is_none(), "was the oldest");
-        assert_eq!(cache.entries.lock().len(), KEPT);
-        cache.insert(key(KEPT + 1), ready(KEPT_TEXT_BYTES - 2));
-        assert_eq!(cache.entries.lock().len(), 3, "two small ones have room beside it");
-        cache.insert(key(KEPT + 2), ready(2 * KEPT_TEXT_BYTES));
-        assert!(cache.lookup(key(KEPT + 2)).is_some(), "the one in use is kept whatever its size");
-        assert_eq!(cache.entries.lock().len(), 1);
+        let count = || cache.entries.lock().by_store[&StoreId::DEFAULT].len();
+        assert_eq!(count(), VERSIONS_OF_STORE);
+        cache.entries.lock().budget = (bytes_of(&ready(100), true) + 2 * bytes_of(&ready(1), true)).div_ceil(7) * 8;
+        cache.insert(key(VERSIONS_OF_STORE + 1), ready(100));
+        assert_eq!(count(), 3, "two small ones have room beside it");
+        cache.insert(key(VERSIONS_OF_STORE + 2), ready(10_000));
+        assert!(cache.lookup(key(VERSIONS_OF_STORE + 2)).is_some(), "the one in use is kept whatever its size");
+        assert_eq!(count(), 1);
+    }
+
+    #[test]
+    fn a_thousand_stores_stay_cached_and_equal_texts_share_one_plan() {
+        let (state, cache) = (MemoryStore::new(), SchemaCache::default());
+        let texts = ["definition user {}", "definition team {}"];
+        let mut ready = Vec::new();
+        for number in 1..=1_000_u32 {
+            let (store, at) = (StoreId::new(number), Revision::new(number.into()));
+            let mut batch = state.batch();
+            batch.put_schema(store, at, texts[ready.len() % 2]).expect("writes");
+            batch.commit(at).expect("commits");
+            let version = cache.active(store, &*state.view(store, at).expect("there")).expect("valid");
+            assert_eq!((version.revision, &*version.text), (Some(at), texts[ready.len() % 2]));
+            ready.push((Key::model(store, at), version));
+        }
+        assert!(!Arc::ptr_eq(&ready[0].1.plan, &ready[1].1.plan));
+        assert!(ready.windows(3).all(|three| Arc::ptr_eq(&three[0].1.plan, &three[2].1.plan)));
+        let mut entries = cache.entries.lock();
+        assert_eq!(entries.bytes, 1_000 * VERSION_BYTES + PLAN_BYTES_PER_TEXT_BYTE * texts.concat().len());
+        assert!(ready.iter().all(|(key, _)| entries.remove(*key).is_some()));
+        assert!(entries.bytes == 0 && entries.plans.is_empty() && entries.by_store.is_empty());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::sharing::{Claim, Client, FairLimit, count_refusal};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::answer_bytes::StreamItem;
 
@@ -24,7 +24,7 @@ use crate::answer_bytes::StreamItem;
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// The most memory that a stream waits for, so that it fits into the limit of any node.
-const MAX_EXPECTED_BYTES: usize = 4 << 20;
+const MAX_AWAITED_BYTES: usize = 4 << 20;
 
 type Queued<T> = Result<(T, Claim), Error>;
 
@@ -125,6 +125,33 @@ impl<T: StreamItem> StreamSender<T> {
         }
     }
 
+    /// A claim of nothing, for what the writer holds before it makes items of that.
+    pub(crate) fn no_memory(&self) -> Claim {
+        self.limits.unread.claim_for(self.client.clone())
+    }
+
+    /// Whether the stream's client could claim `bytes` now.
+    pub(crate) fn has_memory(&self, bytes: usize) -> bool {
+        self.limits.unread.admits(&self.client, bytes)
+    }
+
+    /// Waits until `bytes` are claimed. The writer must hold no other claim, or streams could wait for each other.
+    pub(crate) async fn await_memory(&self, bytes: usize) -> Result<Claim, StreamError> {
+        let stalled_at = monotonic() + self.limits.reader_timeout;
+        let (mut memory, mut pause) = (self.no_memory(), FIRST_PAUSE);
+        while !memory.try_grow(bytes.min(MAX_AWAITED_BYTES)) {
+            if monotonic() >= stalled_at {
+                return Err(Some(self.memory_error()));
+            }
+            if let Ok(ended) = timeout(pause, self.over()).await {
+                return Err(ended);
+            }
+            pause = LONGEST_PAUSE.min(2 * pause);
+        }
+        memory.resize(bytes);
+        Ok(memory)
+    }
+
     /// Sends the first item, which is made already.
     pub(crate) fn send_first(&self, item: T) {
         let slot = self.items.try_reserve().expect("a new stream has a reader, and room");
@@ -209,7 +236,7 @@ impl<T: StreamItem> SendPermit<'_, T> {
     pub(crate) fn send(mut self, item: T) {
         let bytes = item.bytes();
         self.memory.resize(bytes);
-        self.expected_bytes.store(bytes.min(MAX_EXPECTED_BYTES), Ordering::Relaxed);
+        self.expected_bytes.store(bytes.min(MAX_AWAITED_BYTES), Ordering::Relaxed);
         self.slot.send(Ok((item, self.memory)));
     }
 }

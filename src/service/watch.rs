@@ -3,6 +3,9 @@
 //! Invariants: a transaction is sent whole or not at all; between the start and the last token, none is sent twice and
 //! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
 //! A watcher that reads nothing keeps its position but no data, and gets an error after a while.
+//!
+//! What a watcher has read counts against the memory for unread answers. While its client is over its share of that memory, a
+//! watcher still sends small transactions, which may be revocations. It drops a large one, waits, and reads it again.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,12 +19,13 @@ use quorate_core::model::{
     WriteRecord, limits,
 };
 use quorate_core::mutant::Mutant;
-use quorate_runtime::sharing::Client;
+use quorate_runtime::sharing::{Claim, Client};
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::Call;
+use crate::answer_bytes::StreamItem;
 use crate::backend::Backend;
 use crate::consistency::lost;
 use crate::evaluation_pool::EvaluationPool;
@@ -33,6 +37,12 @@ use crate::tuples::validation;
 const MESSAGES_AHEAD: usize = 16;
 /// Transactions read from the changelog at once.
 const TRANSACTIONS_AT_ONCE: usize = 128;
+/// The same while memory is short, when most of a larger read would be dropped.
+const TRANSACTIONS_WITHOUT_MEMORY: usize = 8;
+/// A batch of transactions or a page of a snapshot ends at this much memory.
+const BATCH_BYTES: usize = 256 << 10;
+/// The memory that a batch gets whatever its client holds.
+const FREE_BYTES: usize = 8 << 10;
 /// Tuples in one message of a snapshot.
 const TUPLES_AT_ONCE: usize = 500;
 /// Rows that are read at once for it, whether they match or not.
@@ -149,8 +159,7 @@ impl WatchService {
             };
             // If the start is too old, the call fails at once, and not the stream.
             let source = Arc::clone(&changes);
-            let first =
-                self.backend.pool.run(call.deadline, move || source.changes(store, from, TRANSACTIONS_AT_ONCE)).await?;
+            self.backend.pool.run(call.deadline, move || source.changes(store, from, 1).map(drop)).await?;
             let stream_limits = self.backend.stream_limits(call, "continue after the last token");
             let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let watcher = Watcher {
@@ -164,7 +173,7 @@ impl WatchService {
                 views: Arc::clone(self.backend.views()?),
             };
             tokio::spawn(Client::current().serve(async move {
-                let ended = watcher.run(&sender, from, snapshot, first).await;
+                let ended = watcher.run(&sender, from, snapshot).await;
                 sender.end(ended);
             }));
             Ok(events)
@@ -207,6 +216,13 @@ fn start_revision(zookie: Zookie, zookie_origin: ZookieOrigin) -> Result<Revisio
 
 type Events = StreamSender<WatchEvent>;
 
+/// The events of consecutive transactions.
+struct Batch {
+    events: Vec<Result<WatchEvent, Error>>,
+    through: Revision,
+    memory: Claim,
+}
+
 struct Watcher {
     pool: EvaluationPool,
     read_timeout: Duration,
@@ -226,14 +242,13 @@ impl Watcher {
         events: &Events,
         from: Revision,
         snapshot: Option<Arc<dyn ReadView>>,
-        first: Changes,
     ) -> Result<(), StreamError> {
         if let Some(view) = snapshot {
             self.send_snapshot(events, view).await?;
             // The only token of a snapshot: a client that gets it has the whole snapshot.
             self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(from) }).await?;
         }
-        let mut sent = self.send_changes(events, first).await?;
+        let mut sent = from;
         let mut announced = from;
         let mut ticks = tokio::time::interval(CHECKPOINT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -245,29 +260,38 @@ impl Watcher {
                 () = self.stopping.cancelled() => return Err(Some(stopping())),
                 ended = events.over() => return Err(ended),
                 _ = ticks.tick(), if due => {
+                    sent = self.changes.unchanged_through(self.store, sent);
                     announced = sent;
                     self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(sent) }).await?;
                 }
                 () = tokio::time::sleep(LONGEST_SILENCE), if checkpoints => {
                     self.send(events, WatchEvent::Checkpoint { zookie: self.zookie(sent) }).await?;
                 }
-                waited = self.changes.applied_after(sent) => {
+                unchanged = self.changes.store_changed_after(self.store, sent) => {
+                    // Boxed, so that a waiting watcher stays small.
+                    sent = Box::pin(self.send_changes(events, unchanged.map_err(Some)?)).await?;
+                }
+                // An entry of any store makes a checkpoint due.
+                waited = async { self.changes.applied_after(sent).await }, if checkpoints && !due => {
                     waited.map_err(Some)?;
-                    let next = self.read(events, sent).await?;
-                    sent = self.send_changes(events, next).await?;
+                    sent = Box::pin(self.send_changes(events, sent)).await?;
                 }
             }
         }
     }
 
     async fn read(&self, events: &Events, after: Revision) -> Result<Changes, StreamError> {
-        if let Some(known) = self.changes.remembered(self.store, after, TRANSACTIONS_AT_ONCE).map_err(Some)? {
+        let count = if events.has_memory(BATCH_BYTES) { TRANSACTIONS_AT_ONCE } else { TRANSACTIONS_WITHOUT_MEMORY };
+        if let Some(known) = self.changes.remembered(self.store, after, count).map_err(Some)? {
             return Ok(known);
         }
         let source = Arc::clone(&self.changes);
         let store = self.store;
-        let read = move |_: &CancelToken| source.changes(store, after, TRANSACTIONS_AT_ONCE);
-        self.step(events, read).await
+        self.step(events, move |_: &CancelToken| source.changes(store, after, count)).await
+    }
+
+    async fn await_memory(&self, events: &Events, bytes: usize) -> Result<Claim, StreamError> {
+        self.stopping.run_until_cancelled(events.await_memory(bytes)).await.unwrap_or_else(|| Err(Some(stopping())))
     }
 
     /// Runs a step of the work, as long as it is of use. Every watch at the end of the log takes one at the same time,
@@ -284,28 +308,61 @@ impl Watcher {
         }
     }
 
-    /// Sends `changes`, and returns the revision up to which everything was sent.
-    async fn send_changes(&self, events: &Events, changes: Changes) -> Result<Revision, StreamError> {
-        for (at, record) in &changes.records {
-            // The last message about a store that was deleted.
-            if record.schema_changed
-                && !self.views.directory().has_store(self.store).map_err(|error| Some(error.into()))?
-            {
-                return Err(Some(deleted()));
+    /// Sends some transactions after `after`, and returns the revision up to which everything was sent.
+    async fn send_changes(&self, events: &Events, after: Revision) -> Result<Revision, StreamError> {
+        let mut memory = events.no_memory();
+        let mut batch = loop {
+            match self.batch(self.read(events, after).await?, memory) {
+                Ok(batch) => break batch,
+                Err(bytes) => memory = self.await_memory(events, bytes).await?,
             }
-            let updates = self.wanted_updates(record);
-            if !updates.is_empty() {
-                let metadata_json = record.metadata_json.clone();
-                let record = record.write_record();
-                self.send(events, WatchEvent::Tuples { updates, metadata_json, record, zookie: self.zookie(*at) })
-                    .await?;
+        };
+        for event in batch.events {
+            let event = event.map_err(Some)?;
+            let bytes = event.bytes();
+            self.send(events, event).await?;
+            batch.memory.resize(batch.memory.amount().saturating_sub(bytes));
+        }
+        Ok(batch.through)
+    }
+
+    /// The events of as many of `changes` as `memory` can grow for. The error is the memory that the first transaction needs.
+    fn batch(&self, changes: Changes, memory: Claim) -> Result<Batch, usize> {
+        let mut batch = Batch { events: Vec::new(), through: changes.through, memory };
+        let (mut bytes, mut previous) = (0, None);
+        for (at, record) in changes.records {
+            let events = self.events_of(at, &record);
+            let needed = bytes + events.iter().flatten().map(StreamItem::bytes).sum::<usize>();
+            let lacking = needed.saturating_sub(batch.memory.amount());
+            if bytes >= BATCH_BYTES || (needed > FREE_BYTES && !batch.memory.try_grow(lacking)) {
+                batch.through = previous.ok_or(needed)?;
+                break;
             }
-            if record.schema_changed && self.wanted.kinds.schema {
-                self.send(events, WatchEvent::Schema { record: record.write_record(), zookie: self.zookie(*at) })
-                    .await?;
+            batch.events.extend(events);
+            (bytes, previous) = (needed, Some(at));
+        }
+        Ok(batch)
+    }
+
+    fn events_of(&self, at: Revision, change: &ChangeRecord) -> Vec<Result<WatchEvent, Error>> {
+        if change.schema_changed {
+            match self.views.directory().has_store(self.store) {
+                Ok(true) => {}
+                // The last message about a store that was deleted.
+                Ok(false) => return vec![Err(deleted())],
+                Err(error) => return vec![Err(error.into())],
             }
         }
-        Ok(changes.through)
+        let (mut events, zookie) = (Vec::new(), self.zookie(at));
+        let updates = self.wanted_updates(change);
+        if !updates.is_empty() {
+            let metadata_json = change.metadata_json.clone();
+            events.push(Ok(WatchEvent::Tuples { updates, metadata_json, record: change.write_record(), zookie }));
+        }
+        if change.schema_changed && self.wanted.kinds.schema {
+            events.push(Ok(WatchEvent::Schema { record: change.write_record(), zookie }));
+        }
+        events
     }
 
     async fn send_snapshot(&self, events: &Events, view: Arc<dyn ReadView>) -> Result<(), StreamError> {
@@ -320,6 +377,7 @@ impl Watcher {
         for (position, filter) in filters.iter().enumerate() {
             let mut after = None;
             loop {
+                let _memory = self.await_memory(events, BATCH_BYTES).await?;
                 let view = Arc::clone(&view);
                 let filter = filter.clone();
                 let page = move |_: &CancelToken| page_of(view.as_ref(), &filter, after.as_ref());
@@ -388,11 +446,14 @@ fn page_of(
     after: Option<&TupleKey>,
 ) -> Result<(Vec<Tuple>, Option<TupleKey>), Error> {
     let mut page: Vec<Tuple> = Vec::new();
+    let (mut bytes, mut is_full) = (0, false);
     let passed = view.tuples().scan_some(filter, after, ROWS_AT_ONCE, &mut |row| {
+        bytes += row.tuple.text_bytes();
         page.push(row.tuple);
-        if page.len() < TUPLES_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        is_full = page.len() == TUPLES_AT_ONCE || bytes >= BATCH_BYTES;
+        if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    let full = page.last().filter(|_| page.len() == TUPLES_AT_ONCE);
+    let full = page.last().filter(|_| is_full);
     let next = full.map(|last| last.key.clone()).or(passed);
     Ok((page, next))
 }

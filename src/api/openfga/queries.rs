@@ -214,7 +214,7 @@ async fn find_objects(
 fn objects(found: StreamReceiver<Vec<ObjectId>>, of: TypeName) -> impl Stream<Item = Result<String, Status>> {
     found.flat_map(move |batch| {
         stream::iter(match batch {
-            Ok(ids) => ids.into_iter().map(|id| Ok(format!("{of}:{id}"))).collect(),
+            Ok(ids) => ids.into_iter().map(|id| Ok([of.as_str(), ":", id.as_str()].concat())).collect(),
             Err(error) => vec![Err(refuse_list(error.into()))],
         })
     })

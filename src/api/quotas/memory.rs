@@ -3,7 +3,7 @@
 //! Nothing waits for memory: two half-read bodies could wait for each other forever.
 
 use quorate_core::model::limits;
-use quorate_runtime::config::buffer_size;
+use quorate_runtime::config::{MemorySize, buffer_size};
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
 use tonic::Status;
 
@@ -11,6 +11,12 @@ use super::refusals;
 
 /// The number of bytes in one unit of memory.
 const MEMORY_UNIT_BYTES: usize = 4 << 10;
+/// Decoded and converted, a message of many short names takes about this many times its size.
+const DECODED_FACTOR: usize = 12;
+/// The memory for decoded messages.
+const DECODED_BUDGET: MemorySize = MemorySize::Percent(20);
+/// The most that one decoded message counts for. Requests have a limited number of items, so larger ones consist of long texts.
+const MAX_DECODED_BYTES: usize = limits::MESSAGE_BYTES;
 
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
@@ -32,6 +38,11 @@ impl MemoryBudget {
     /// The same, but smaller on a node with little memory. The largest message of gRPC always fits.
     pub(crate) fn at_most(bytes: usize) -> Self {
         Self::new(buffer_size(bytes).max(2 * limits::MESSAGE_BYTES))
+    }
+
+    /// The budget for the decoded messages of gRPC requests.
+    pub(super) fn for_decoded() -> Self {
+        Self::new(DECODED_BUDGET.bytes().max(2 * MAX_DECODED_BYTES))
     }
 
     pub(crate) fn share(&self) -> MemoryShare {
@@ -58,6 +69,12 @@ pub(crate) struct MemoryShare {
 }
 
 impl MemoryShare {
+    /// Reserves what `bytes` more of a message take when the message is decoded.
+    pub(super) fn reserve_decoded(&mut self, bytes: usize) -> Result<(), Status> {
+        let used = self.reserved.amount() * MEMORY_UNIT_BYTES - self.left;
+        self.reserve(bytes.saturating_mul(DECODED_FACTOR).min(MAX_DECODED_BYTES.saturating_sub(used)))
+    }
+
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
         if let Some(left) = self.left.checked_sub(bytes) {
             self.left = left;
@@ -97,5 +114,15 @@ mod tests {
         assert_eq!(one.reserve(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
         drop(one);
         assert_eq!(memory.pieces.held(), 0);
+    }
+
+    #[test]
+    fn a_message_counts_with_its_decoded_size_and_the_largest_fits() {
+        let memory = MemoryBudget::new(MAX_DECODED_BYTES);
+        let mut share = memory.share();
+        share.reserve_decoded(MEMORY_UNIT_BYTES).expect("room");
+        assert_eq!(memory.pieces.held(), DECODED_FACTOR);
+        (0..limits::MESSAGE_BYTES / 1_000).for_each(|_| share.reserve_decoded(1_000).expect("it is alone"));
+        assert!(memory.share().reserve_decoded(1).is_err());
     }
 }

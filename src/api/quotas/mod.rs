@@ -52,6 +52,7 @@ pub(crate) struct Quotas {
     watches: FairLimit,
     max_watches: usize,
     memory: MemoryBudget,
+    decoded_memory: MemoryBudget,
     /// The admission to the evaluation threads.
     admission_control: Option<AdmissionControl>,
 }
@@ -67,6 +68,7 @@ struct ReservedPermits {
     _of_node: Option<Claim>,
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
+    decoded_share: Mutex<MemoryShare>,
     unread: Option<FairLimit>,
 }
 
@@ -95,7 +97,8 @@ impl RequestPermit {
 
     /// Reserves memory for this many more bytes of the request.
     pub(crate) fn reserve_memory(&self, bytes: usize) -> Result<(), Status> {
-        let reserved = self.0.share.lock().reserve(bytes);
+        let reserved =
+            self.0.share.lock().reserve(bytes).and_then(|()| self.0.decoded_share.lock().reserve_decoded(bytes));
         reserved.map_err(|status| to_status(Error::new(ErrorCode::ResourceExhausted, status.message())))
     }
 }
@@ -127,6 +130,7 @@ impl Quotas {
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
+            decoded_memory: MemoryBudget::for_decoded(),
             admission_control: None,
         }
     }
@@ -185,6 +189,7 @@ impl Quotas {
             _of_node: of_node,
             _watch: watch,
             share: Mutex::new(self.memory.share_of(client.clone())),
+            decoded_share: Mutex::new(self.decoded_memory.share_of(client.clone())),
             unread: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
             client,
         })))

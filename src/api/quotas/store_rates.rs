@@ -12,7 +12,7 @@ use quorate_runtime::sharing::Client;
 use super::refusals::{QuotaOwner, refused};
 
 /// The maximum number of stores counted at the same time. With more, all counts are reset.
-const MAX_COUNTED_STORES: usize = 10_000;
+const MAX_COUNTED_STORES: usize = quorate_core::model::limits::STORES as usize;
 
 /// The current request rate of each store.
 #[derive(Debug)]

@@ -88,6 +88,14 @@ impl Graph {
         self.states.store(Arc::new(next));
     }
 
+    /// Removes the states that no view at `revision` or later needs.
+    pub(super) fn forget_before(&self, revision: Revision) {
+        let states = self.states.load();
+        if let Some(first @ 1..) = states.iter().rposition(|kept| kept.from <= revision) {
+            self.states.store(Arc::new(states[first..].to_vec()));
+        }
+    }
+
     /// Removes all states.
     pub(super) fn end(&self) {
         self.states.store(Arc::default());

@@ -110,6 +110,16 @@ impl GraphWriter {
         self.graph.publish(between, count, self.next.clone());
     }
 
+    /// The number of changes since the last published state.
+    pub fn unpublished_changes(&self) -> usize {
+        self.changes.map_or(0, |changes| changes.count)
+    }
+
+    /// Frees the states that no view at `revision` or later needs. Existing views stay valid.
+    pub fn forget_before(&self, revision: Revision) {
+        self.graph.forget_before(revision);
+    }
+
     /// Ends the graph: from now on it holds nothing; existing views stay valid. This must happen before [`GraphRevision`]
     /// advances beyond what this writer received. Dropping the writer does the same.
     pub fn end(&self) {

@@ -266,6 +266,12 @@ pub struct ChangeRecord {
 }
 
 impl ChangeRecord {
+    /// The approximate memory of the decoded record.
+    pub fn memory_bytes(&self) -> usize {
+        let texts: usize = self.updates.iter().map(|update| update.tuple.text_bytes()).sum();
+        size_of::<Self>() + size_of_val(self.updates.as_slice()) + texts + self.metadata_json.len()
+    }
+
     /// The record of the write, if it has one.
     pub fn write_record(&self) -> Option<WriteRecord> {
         Some(WriteRecord { time: self.time?, author: self.author.clone()? })
@@ -438,6 +444,8 @@ pub enum StoreChange {
     Updates(Vec<TupleUpdate>),
     /// The store was deleted, with all of its tuples.
     DeleteStore,
+    /// The store's changelog got a record. The tuples of the record are reported separately.
+    Logged,
 }
 
 /// Keeps something beside a store that follows from its tuples, such as the graph in memory.

@@ -356,6 +356,7 @@ impl StateBatch for MemoryBatch<'_> {
     fn put_change(&mut self, store: StoreId, at: Revision, change: &ChangeRecord) -> Result<(), StoreError> {
         self.order.note(at);
         self.staged.changes.push((store, at, change.clone()));
+        self.permit.note(store, at, StoreChange::Logged);
         Ok(())
     }
 

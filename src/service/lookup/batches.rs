@@ -20,6 +20,7 @@ use crate::backend::{ReadContext, SchemaChoice};
 use crate::evaluation_pool::EvaluationPool;
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
+use crate::walk_memory::Walk;
 
 /// The longest time that a lookup takes on a network thread.
 const INLINE_TIME: Duration = Duration::from_micros(300);
@@ -48,7 +49,7 @@ impl LookupService {
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
-        L: Send + 'static,
+        L: Walk,
         B: Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError> + Send + 'static,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>
             + Clone
@@ -160,7 +161,7 @@ impl BatchRunner {
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
-        L: Send + 'static,
+        L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
         let ended = self.look_up(&batches, lookup, next).await;
@@ -171,11 +172,18 @@ impl BatchRunner {
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
-        L: Send + 'static,
+        L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
         let mut under_way = Some((lookup, next));
+        let mut memory = self.pool.walks.claim_for(Client::current());
         while let Some((lookup, mut next)) = under_way.take() {
+            let objects = lookup.objects();
+            tokio::select! {
+                biased;
+                () = memory.await_room(objects) => {}
+                ended = batches.over() => return Err(ended),
+            }
             let permit = batches.reserve().await?;
             let view = Arc::clone(&self.view);
             let ready = Arc::clone(&self.ready);

@@ -17,6 +17,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_consistency::Zookie;
 use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::sharing::Client;
 use tokio::time::timeout;
 
 use super::write::WriteTuples;
@@ -99,8 +100,8 @@ impl TupleService {
             const BUSY: &str = "nothing was imported: this node has too many imports in progress; try again later";
             let _permit = self
                 .imports
-                .try_acquire()
-                .map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
+                .try_claim(&Client::current(), 1)
+                .ok_or_else(|| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
             let mut progress = ImportProgress::default();
             let ended = self.import_all(call, batches, &mut progress).await;
             if let Some(error) = ended.err().or(progress.skipped.take()) {

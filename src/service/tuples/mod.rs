@@ -22,9 +22,9 @@ pub use delete_object::DeletedObject;
 pub use export::{ExportPage, ExportStream, ExportTuples};
 pub use import::ImportAnswer;
 use quorate_core::model::limits;
+use quorate_runtime::sharing::FairLimit;
 pub(super) use read::scope;
 pub use read::{ReadTuples, TupleStream, TupleWithCursor};
-use tokio::sync::Semaphore;
 pub use write::WriteTuples;
 
 use crate::backend::Backend;
@@ -37,12 +37,12 @@ pub struct TupleService {
     backend: Arc<Backend>,
     /// Stored rows that apply may read for one filter. Larger searches are prescans.
     pub(crate) near_rows: usize,
-    /// A permit for each running import.
-    imports: Semaphore,
+    /// A claim for each running import.
+    imports: FairLimit,
 }
 
 impl TupleService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { backend: Arc::clone(backend), near_rows: NEAR_ROWS, imports: Semaphore::new(limits::CONCURRENT_IMPORTS) }
+        Self { backend: Arc::clone(backend), near_rows: NEAR_ROWS, imports: FairLimit::new(limits::CONCURRENT_IMPORTS) }
     }
 }

@@ -7,6 +7,7 @@
 //! The state machine checks only a limited number of writes after the prescan, so a finished scan is moved to the
 //! newest revision before which no write matched its filters.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
@@ -191,7 +192,9 @@ impl Search<'_> {
         let mut bytes = 0;
         let mut position = after.clone();
         let mut rows = self.near_rows;
+        let has_match = Cell::new(false);
         let mut collect = |key: TupleKey, has_expired: bool| {
+            has_match.set(true);
             let (count, max_count) = if has_expired {
                 (&mut expired, DeleteTuples::MAX_EXPIRED_PER_DELETION)
             } else {
@@ -210,6 +213,8 @@ impl Search<'_> {
         if !matches!(end, End::More) {
             return Ok(None);
         }
+        // A first page without a match may have skipped any number of rows, all of which apply would read.
+        let are_rows_known = has_match.get();
         while matches!(end, End::More) {
             rows += PAGE_ROWS;
             end = self.page(filter, &mut position, PAGE_ROWS, &mut collect)?;
@@ -217,7 +222,7 @@ impl Search<'_> {
         if !may_stop && living > *limit {
             return Err(validation::too_many_deletes(*limit as u64, filter));
         }
-        if keys.len() * ROWS_FOR_EACH >= rows || bytes > NAMES_BYTES {
+        if (are_rows_known && keys.len() * ROWS_FOR_EACH >= rows) || bytes > NAMES_BYTES {
             return Ok(None);
         }
         Ok(Some(FilterMatches { keys, all: matches!(end, End::All) }))
@@ -245,6 +250,7 @@ pub(crate) fn advance_scan(
     until: Instant,
 ) -> Revision {
     while monotonic() < until {
+        let newest = changes.state().applied();
         // Unreadable changes are left to apply, which reports that the search is too old.
         let Ok(read) = changes.changes(store, at, TRANSACTIONS_AT_ONCE) else { return at };
         for (revision, record) in &read.records {
@@ -255,7 +261,7 @@ pub(crate) fn advance_scan(
             at = *revision;
         }
         at = at.max(read.through);
-        if read.records.len() < TRANSACTIONS_AT_ONCE {
+        if read.records.is_empty() || at >= newest {
             return at;
         }
     }

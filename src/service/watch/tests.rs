@@ -119,3 +119,40 @@ async fn a_watch_ends_when_its_reader_has_gone() {
         tokio::task::yield_now().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn resumed_watches_stay_within_the_memory_for_answers_and_miss_nothing() {
+    const ROOM: usize = 1 << 20;
+    let inline = crate::ServiceLimits { concurrent_evaluations: 0, ..crate::testing::limits() };
+    let (_, services) = TestNode::start_with(Services::new(inline));
+    let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
+    let sizes = [1, 400, 2, 400, 400, 1];
+    for (part, size) in sizes.into_iter().enumerate() {
+        let updates =
+            (0..size).map(|n| update(UpdateKind::Touch, &format!("document:d{part}-{n}#viewer@user:b"))).collect();
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+    }
+    let unread = &services.backend.pool.unread;
+    let mut other_streams = unread.claim_for(Client::default());
+    while other_streams.try_grow(1 << 10) {}
+    let limit = unread.held();
+    let next_size = async |events: &mut WatchStream| match events.recv().await {
+        Some(Ok(WatchEvent::Tuples { updates, .. })) => updates.len(),
+        other => panic!("not a transaction: {other:?}"),
+    };
+    let mut watches = Vec::new();
+    for _ in 0..40 {
+        let mut events = services.watches.watch(call(), from(WatchStart::After(start.encode()))).await.expect("begins");
+        assert_eq!(next_size(&mut events).await, 1, "a small transaction needs no memory");
+        watches.push(events);
+    }
+    other_streams.resize(limit - ROOM);
+    let reading = watches.into_iter().map(async |mut events| {
+        for size in &sizes[1..] {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            assert!(unread.held() <= limit + 40 * FREE_BYTES, "{} bytes beyond the limit", unread.held() - limit);
+            assert_eq!(next_size(&mut events).await, *size);
+        }
+    });
+    futures::future::join_all(reading).await;
+}

@@ -1,11 +1,11 @@
 //! Manages the in-memory graphs (indexes of relationships) of all stores: how readers find a graph, and how commits
 //! keep it up to date.
 //!
-//! Readers use a table that is replaced as a whole. The state machine and the filling thread (which loads graphs) share
+//! Readers use a persistent map, without a lock. The state machine and the filling thread (which loads graphs) share
 //! a lock, which the latter holds for moments. The filling thread also drops removed graphs: freeing millions of
 //! relationships takes a while.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -16,12 +16,19 @@ use quorate_core::graph::{Graph, GraphRevision, GraphView, GraphWriter};
 use quorate_core::model::{Revision, StoreId};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::{log_info, log_warn};
+use rpds::HashTrieMapSync;
 
 use super::view::GraphedView;
 use crate::store::{CommitObserver, CommittedChange, ReadView, StateStore, StoreChange};
 
 /// A graph that nobody has requested for this long may be removed to make room for another store's.
 const IDLE: Duration = Duration::from_secs(60);
+/// The most superseded states of all graphs together, and the most changes since those states. Superseded states serve
+/// reads that a write has overtaken. Each change keeps a few kilobytes alive, which the budget does not count.
+pub(super) const MAX_OLD_STATES: usize = 256;
+const MAX_OLD_CHANGES: usize = 2_000;
+/// A graph is filled again to free the ids of deleted objects only if it has at least this many.
+const MIN_UNUSED_IDS: usize = 1_000;
 
 /// The graph of a store, for readers.
 struct StoreGraph {
@@ -48,15 +55,51 @@ pub(super) struct MaintainedGraphs {
     gone: Vec<GraphWriter>,
     /// Memory use of all `stores`.
     bytes: usize,
+    /// The commits that have superseded a state, oldest first, each with its number of changes.
+    superseding: VecDeque<(StoreId, Revision, usize)>,
+    old_changes: usize,
+    /// The last second in which a search found no idle graph.
+    none_idle_at: Option<u64>,
+}
+
+impl MaintainedGraphs {
+    /// Notes that `changes` at `applied` have superseded a state of `store`, and frees the oldest states beyond the limits.
+    fn limit_old_states(&mut self, store: StoreId, applied: Revision, changes: usize) {
+        self.superseding.push_back((store, applied, changes));
+        self.old_changes += changes;
+        while (self.superseding.len() > MAX_OLD_STATES || self.old_changes > MAX_OLD_CHANGES)
+            && let Some((store, at, changes)) = self.superseding.pop_front()
+        {
+            self.old_changes -= changes;
+            if let Some(kept) = self.stores.get(&store) {
+                kept.writer.forget_before(at);
+            }
+        }
+    }
+
+    /// The store whose graph has the most ids of deleted objects. A relationship uses at most two ids.
+    fn most_wasteful(&self) -> Option<StoreId> {
+        let sizes = self.stores.iter().map(|(store, kept)| (kept.writer.size(), *store));
+        let (unused, store) =
+            sizes.map(|(size, store)| (size.ids.saturating_sub(2 * size.relationships), store)).max()?;
+        (unused >= MIN_UNUSED_IDS).then_some(store)
+    }
+}
+
+/// The stores whose graphs wait to be filled, each once.
+#[derive(Default)]
+struct FillQueue {
+    order: VecDeque<StoreId>,
+    stores: HashSet<StoreId>,
 }
 
 pub struct Graphs {
     budget: usize,
     begin: Instant,
     reached: GraphRevision,
-    store_graphs: ArcSwap<HashMap<StoreId, Arc<StoreGraph>>>,
+    store_graphs: ArcSwap<HashTrieMapSync<StoreId, Arc<StoreGraph>>>,
     maintained: Mutex<MaintainedGraphs>,
-    wanted: Mutex<VecDeque<StoreId>>,
+    wanted: Mutex<FillQueue>,
     /// Called when there is something to fill or to drop.
     wake: Box<dyn Fn() + Send + Sync>,
 }
@@ -123,8 +166,8 @@ impl Graphs {
     /// Requests that the graph of `store` is filled.
     pub(super) fn want(&self, store: StoreId) {
         let mut wanted = self.wanted.lock();
-        if !wanted.contains(&store) {
-            wanted.push_back(store);
+        if wanted.stores.insert(store) {
+            wanted.order.push_back(store);
             self.publish(store, None);
         }
         drop(wanted);
@@ -132,25 +175,19 @@ impl Graphs {
     }
 
     pub(super) fn next_wanted(&self) -> Option<StoreId> {
-        self.wanted.lock().pop_front()
+        let mut wanted = self.wanted.lock();
+        let store = wanted.order.pop_front()?;
+        wanted.stores.take(&store)
     }
 
     /// Lets readers find the graph; `None` is a graph that is yet to be filled.
     fn publish(&self, store: StoreId, graph: Option<Arc<Graph>>) {
         let entry = Arc::new(StoreGraph { graph, asked_at: AtomicU64::new(self.now()) });
-        self.store_graphs.rcu(|graphs| {
-            let mut graphs = (**graphs).clone();
-            graphs.insert(store, Arc::clone(&entry));
-            graphs
-        });
+        self.store_graphs.rcu(|graphs| graphs.insert(store, Arc::clone(&entry)));
     }
 
     fn withdraw(&self, store: StoreId) {
-        self.store_graphs.rcu(|graphs| {
-            let mut graphs = (**graphs).clone();
-            graphs.remove(&store);
-            graphs
-        });
+        self.store_graphs.rcu(|graphs| graphs.remove(&store));
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, MaintainedGraphs> {
@@ -186,6 +223,9 @@ impl Graphs {
         let mut maintained = self.maintained.lock();
         let store_graphs = self.store_graphs.load();
         let now = self.now();
+        if maintained.none_idle_at == Some(now) {
+            return false;
+        }
         let is_idle = |store: &StoreId| {
             let asked_at =
                 store_graphs.get(store).map_or(0, |store_graph| store_graph.asked_at.load(Ordering::Relaxed));
@@ -196,6 +236,7 @@ impl Graphs {
             self.drop_graph(&mut maintained, idle);
             self.withdraw(idle);
         }
+        maintained.none_idle_at = idle.is_none().then_some(now);
         idle.is_some()
     }
 
@@ -226,6 +267,7 @@ impl CommitObserver for Graphs {
                 continue;
             }
             let taken = match &change {
+                StoreChange::Logged => continue,
                 StoreChange::Put(tuple) => writer.put(at, tuple),
                 StoreChange::Updates(updates) => writer.update_all(at, updates),
                 StoreChange::Delete(key) => {
@@ -255,10 +297,13 @@ impl CommitObserver for Graphs {
         for store in changed {
             let MaintainedGraphs { stores, bytes, .. } = &mut *maintained;
             let Some(kept) = stores.get_mut(&store) else { continue };
+            let changes = kept.writer.unpublished_changes();
             kept.writer.publish(applied);
             let before = std::mem::replace(&mut kept.bytes, kept.writer.size().bytes);
             *bytes = (*bytes + kept.bytes).saturating_sub(before);
-            if *bytes > self.budget {
+            maintained.limit_old_states(store, applied, changes);
+            while maintained.bytes > self.budget && maintained.stores.contains_key(&store) {
+                let store = maintained.most_wasteful().unwrap_or(store);
                 // A refilled graph has no names of deleted objects, and holds only the relations that fit into the budget.
                 log_info!(%store, "the graph in memory has exceeded its budget, and is filled again");
                 self.drop_graph(&mut maintained, store);
@@ -278,7 +323,7 @@ impl CommitObserver for Graphs {
         }
         // Both under one lock, as in `want`: a store in `store_graphs` that is not in `wanted` would never be filled.
         let mut wanted = self.wanted.lock();
-        wanted.clear();
+        *wanted = FillQueue::default();
         self.store_graphs.store(Arc::default());
         drop(wanted);
         self.reached.advance(applied);

@@ -337,3 +337,47 @@ fn an_installed_snapshot_is_seen_at_once() {
     assert_eq!(answers(&*before.tuples()), shown, "a view stays as it is");
     assert!(matches!(store.state.view(StoreId::DEFAULT, rev(9_999)), Err(StoreError::NotApplied { .. })));
 }
+
+#[test]
+fn the_old_states_of_all_graphs_share_one_limit() {
+    let store = graphed(MemoryStore::new(), MAX_GRAPH_BYTES);
+    begun(&store.state);
+    store.graphs.fill_soon(StoreId::DEFAULT);
+    store.graphs.fill_soon(OTHER);
+    store.fill_all();
+    (0..10).for_each(|number| write(&store.state, &[(true, vec![(number, Some(0))])]));
+    let held_states = || (1..=11).filter(|at| store.graphs.view(OTHER, rev(*at)).is_some()).count();
+    assert_eq!(held_states(), 11);
+    for number in 0..super::graphs::MAX_OLD_STATES {
+        write(&store.state, &[(false, vec![(0, (number % 2 == 0).then_some(0))])]);
+    }
+    assert_eq!(held_states(), 1);
+    let at = store.state.applied();
+    assert!(store.is_held(OTHER) && store.graphs.view(StoreId::DEFAULT, rev(at.index() - 1)).is_some());
+    for at in [rev(5), at] {
+        assert_eq!(answers(&*store.view(OTHER, at).tuples()), answers(&*store.state.view(OTHER, at).unwrap().tuples()));
+    }
+}
+
+#[test]
+fn the_deleted_ids_of_one_store_do_not_displace_the_graph_of_another() {
+    let store = graphed(MemoryStore::new(), 1 << 20);
+    begun(&store.state);
+    store.graphs.fill_soon(StoreId::DEFAULT);
+    store.graphs.fill_soon(OTHER);
+    store.fill_all();
+    let write_new_id = |id: StoreId| {
+        let at = rev(store.state.applied().index() + 1);
+        let key = TupleKey { resource: ObjectRef::new("doc", &format!("{:0300}", at.index())).unwrap(), ..key(0) };
+        let mut batch = store.state.batch();
+        batch.put(id, at, &Tuple::unqualified(key.clone())).unwrap();
+        if id == OTHER {
+            batch.delete(id, at, &key).unwrap();
+        }
+        batch.commit(at).unwrap();
+    };
+    (0..2_000).for_each(|_| write_new_id(OTHER));
+    assert!(store.is_held(OTHER));
+    (0..1_500).for_each(|_| write_new_id(StoreId::DEFAULT));
+    assert!(store.is_held(StoreId::DEFAULT) && !store.is_held(OTHER));
+}

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use foldhash::quality::FixedState;
 use quorate_core::model::{ObjectId, RelationName, Revision, StoreId, Tuple, TupleKey, TypeName};
 
+use super::ChangelogHeads;
 use crate::store::{CommitObserver, CommittedChange, StateStore, StoreChange};
 
 /// Half a megabyte. While 100 changed tuples are not stable, one read in 30,000 is taken for changed by mistake.
@@ -55,6 +56,7 @@ pub struct RecentChanges {
     everything: AtomicU64,
     /// All changes up to this revision are recorded. Written last and read first, so it orders the other fields.
     through: AtomicU64,
+    heads: Arc<ChangelogHeads>,
 }
 
 impl RecentChanges {
@@ -63,9 +65,14 @@ impl RecentChanges {
     pub fn follow(state: &dyn StateStore, next: Option<Arc<dyn CommitObserver>>) -> Arc<Self> {
         let applied = state.applied().index();
         let slots = std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect();
-        let record = Arc::new(Self { slots, everything: applied.into(), through: applied.into() });
+        let heads = Arc::new(ChangelogHeads::new(state.applied()));
+        let record = Arc::new(Self { slots, everything: applied.into(), through: applied.into(), heads });
         state.observe(Arc::new(Recorder { record: Arc::clone(&record), next }));
         record
+    }
+
+    pub fn changelog_heads(&self) -> &Arc<ChangelogHeads> {
+        &self.heads
     }
 
     /// Records that the entry at `at` may change more than tuples. Must be called before that entry is committed.
@@ -101,6 +108,7 @@ impl RecentChanges {
             }
         };
         match change {
+            StoreChange::Logged => {}
             StoreChange::Put(Tuple { key, .. }) | StoreChange::Delete(key) => note_key(key),
             StoreChange::Updates(updates) => updates.iter().for_each(|update| note_key(&update.tuple.key)),
             StoreChange::DeleteAll(keys) if keys.len() <= MAX_TUPLES_OF_COMMIT => keys.iter().for_each(note_key),
@@ -117,8 +125,11 @@ struct Recorder {
 
 impl CommitObserver for Recorder {
     fn committed(&self, changes: Vec<CommittedChange>, applied: Revision) {
-        let tuples =
-            |it: &CommittedChange| if let StoreChange::Updates(updates) = &it.change { updates.len() } else { 1 };
+        self.record.heads.committed(&changes, applied);
+        let tuples = |it: &CommittedChange| match &it.change {
+            StoreChange::Updates(updates) => updates.len(),
+            other => usize::from(*other != StoreChange::Logged),
+        };
         if changes.iter().map(tuples).sum::<usize>() > MAX_TUPLES_OF_COMMIT {
             self.record.note_change_of_everything(applied);
         } else {
@@ -131,6 +142,7 @@ impl CommitObserver for Recorder {
     }
 
     fn replaced(&self, applied: Revision) {
+        self.record.heads.replaced(applied);
         self.record.note_change_of_everything(applied);
         self.record.through.store(applied.index(), Ordering::Release);
         if let Some(next) = &self.next {

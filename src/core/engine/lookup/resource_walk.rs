@@ -197,6 +197,10 @@ impl ResourceWalk {
         self.candidates.pop_front()
     }
 
+    pub(super) fn seen_objects(&self) -> usize {
+        self.seen.len()
+    }
+
     pub(super) fn is_over(&self) -> bool {
         let has_scans = self.has_calls_left || self.type_scan.is_some() || !self.pending_scans.is_empty();
         !has_scans && self.candidates.is_empty() && self.nodes.is_empty()

@@ -111,6 +111,11 @@ impl ResourceLookup {
         self.walk.scans_type()
     }
 
+    /// The number of objects that the lookup remembers between batches.
+    pub fn seen_objects(&self) -> usize {
+        self.walk.seen_objects()
+    }
+
     /// Whether it is certain that there is no more, without another batch.
     pub fn is_over(&self) -> bool {
         self.failed.is_none() && self.walk.is_over()

@@ -165,6 +165,10 @@ impl SubjectWalk {
         self.candidates.pop_front()
     }
 
+    pub(super) fn seen_objects(&self) -> usize {
+        self.seen.len()
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.candidates.is_empty() && self.pending_scans.is_empty() && self.nodes.is_empty()
     }

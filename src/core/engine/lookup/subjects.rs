@@ -185,6 +185,11 @@ impl SubjectLookup {
             .transpose()?)
     }
 
+    /// The number of objects that the lookup remembers between batches.
+    pub fn seen_objects(&self) -> usize {
+        self.walk.seen_objects() + self.met.len()
+    }
+
     /// Whether it is certain that there is no more, without another batch.
     pub fn is_over(&self) -> bool {
         match self.stage {

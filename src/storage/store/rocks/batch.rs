@@ -55,8 +55,8 @@ pub struct RocksBatch<'a> {
     expirations: bool,
     /// The last revision whose time is unknown, if this batch begins to keep the times of writes.
     write_times: Option<Revision>,
-    /// Whether a store is deleted or renamed.
-    removes_names: bool,
+    /// The stores that are deleted or renamed.
+    outdated_stores: Vec<StoreId>,
     order: WriteOrder,
     permit: WriterPermit<'a>,
 }
@@ -87,7 +87,7 @@ impl<'a> RocksBatch<'a> {
             written_values: BTreeMap::new(),
             expirations,
             write_times: None,
-            removes_names: false,
+            outdated_stores: Vec::new(),
             order,
             permit,
         }
@@ -281,14 +281,14 @@ impl StateBatch for RocksBatch<'_> {
 
     fn rename_store(&mut self, store: &StoreRecord, name: &StoreName) -> Result<(), StoreError> {
         store_catalog::rename(&self.generation, &mut self.batch, store, name);
-        self.removes_names = true;
+        self.outdated_stores.push(store.id);
         Ok(())
     }
 
     fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError> {
         self.order.note(at);
         store_catalog::delete(&self.generation, &mut self.batch, at, store);
-        self.removes_names = true;
+        self.outdated_stores.push(store.id);
         self.permit.note(store.id, at, StoreChange::DeleteStore);
         Ok(())
     }
@@ -393,6 +393,7 @@ impl StateBatch for RocksBatch<'_> {
         self.order.note(at);
         let family = self.generation.handle(Family::Changelog);
         self.batch.put_cf(family, keys::change_key(store, at), codec::encode_change(change)?);
+        self.permit.note(store, at, StoreChange::Logged);
         Ok(())
     }
 
@@ -468,8 +469,8 @@ impl StateBatch for RocksBatch<'_> {
         if let Some(unknown) = self.write_times {
             self.generation.keep_write_times(unknown);
         }
-        if self.removes_names {
-            self.generation.stores().forget();
+        for store in self.outdated_stores {
+            self.generation.stores().forget(store);
         }
         self.generation.publish(retained);
         self.permit.committed(applied);

@@ -58,6 +58,20 @@ const MAX_SKIPPED_DELETIONS: u64 = 32;
 const MERGE_EVERY: Duration = Duration::from_secs(15);
 /// Removed records after which the engine has to reclaim their space.
 const RECLAIM_AFTER: u64 = 20_000;
+/// The most stores whose changelogs are compacted to reclaim space. The engine compacts the others in its own time.
+const RECLAIMED_STORES: u64 = 16;
+/// Fewer records are deleted one by one: a range deletion for each of many stores would slow every read of the changelog.
+const MIN_RANGE_RECORDS: usize = if cfg!(test) { 3 } else { 256 };
+/// Deleted stores whose data one step removes.
+const STEP_STORES: usize = 32;
+
+/// One pass over the changelogs of all stores, which may take many steps.
+#[derive(Clone, Copy)]
+struct Pass {
+    limit: Revision,
+    /// The key in the changelog at which the pass continues.
+    cursor: (StoreId, Revision),
+}
 
 /// Collects the history of one store, step by step. Also adds tuples that are older than the expiration index to it.
 pub struct Collector {
@@ -68,8 +82,11 @@ pub struct Collector {
     through: Revision,
     /// Records removed since space was last reclaimed.
     removed: u64,
-    /// The revision up to which each store's changelog was emptied since then.
-    emptied: BTreeMap<StoreId, Revision>,
+    /// The part of `removed` that each store had.
+    emptied: BTreeMap<StoreId, u64>,
+    pass: Option<Pass>,
+    /// Whether a schema may be obsolete. To find out, the collector reads the schemas of all stores.
+    has_old_schemas: bool,
     /// When small files were last merged.
     merged: Option<Instant>,
 }
@@ -77,12 +94,21 @@ pub struct Collector {
 impl Collector {
     /// Creates the collector of `store`. A store has only one.
     pub fn new(store: Arc<RocksStore>) -> Self {
-        Self { store, generation: None, through: Revision::ZERO, removed: 0, emptied: BTreeMap::new(), merged: None }
+        Self {
+            store,
+            generation: None,
+            through: Revision::ZERO,
+            removed: 0,
+            emptied: BTreeMap::new(),
+            pass: None,
+            has_old_schemas: true,
+            merged: None,
+        }
     }
 
     /// Removes a part of the obsolete history, and returns whether there may be more. Takes a fraction of a second,
     /// except for a record with very many updates, for reclaiming space, and for merging small files, which happens
-    /// when nothing is left to remove and every 15 seconds. After an error, the next step begins where this one began.
+    /// when nothing is left to remove and every 15 seconds. After an error, the next step repeats the failed part.
     pub fn step(&mut self) -> Result<bool, StoreError> {
         let generation = self.store.generation();
         if self.generation != Some(generation.id()) {
@@ -104,32 +130,52 @@ impl Collector {
     }
 
     fn collect(&mut self, generation: &DatabaseInstance) -> Result<bool, StoreError> {
-        let limit = limit(generation);
+        let Pass { limit, mut cursor } = self
+            .pass
+            .unwrap_or_else(|| Pass { limit: current_limit(generation), cursor: (StoreId::new(0), Revision::ZERO) });
         if limit <= self.through {
             return Ok(false);
         }
-        if let Some(store) = store_catalog::first_deleted(generation, limit)? {
-            store_catalog::remove_data(generation, store)?;
-            self.emptied.remove(&store);
+        if self.pass.is_none() && self.remove_deleted_stores(generation, limit)? {
             return Ok(true);
         }
-        if let Some(part) = collect_tuples(generation, limit)? {
+        let mut updates = 0;
+        while let Some(part) = collect_tuples(generation, Pass { limit, cursor })? {
+            cursor = (part.store, part.end);
+            self.pass = Some(Pass { limit, cursor });
             self.removed += part.removed;
-            self.emptied.insert(part.store, part.through);
-            return Ok(true);
+            *self.emptied.entry(part.store).or_default() += part.removed;
+            self.has_old_schemas |= part.has_schema;
+            updates += part.updates;
+            if updates >= STEP_UPDATES {
+                return Ok(true);
+            }
         }
-        for family in [Family::Schemas, Family::Counters] {
-            self.removed += collect_versions(generation, family, limit)?;
+        if self.has_old_schemas {
+            self.removed += collect_versions(generation, Family::Schemas, limit)?;
+            self.has_old_schemas = false;
         }
+        self.removed += collect_versions(generation, Family::Counters, limit)?;
         if generation.has_releases() {
             self.removed += schema_releases::collect(generation.db(), limit)?;
         }
         collect_intents(generation, limit)?;
         self.through = limit;
+        self.pass = None;
         if self.removed >= RECLAIM_AFTER {
             self.reclaim(generation)?;
         }
-        Ok(false)
+        Ok(current_limit(generation) > limit)
+    }
+
+    /// Removes the data of some stores that were deleted at or below `limit`. Returns whether there were any.
+    fn remove_deleted_stores(&mut self, generation: &DatabaseInstance, limit: Revision) -> Result<bool, StoreError> {
+        let stores = store_catalog::deleted(generation, limit, STEP_STORES)?;
+        for store in &stores {
+            store_catalog::remove_data(generation, *store)?;
+            self.emptied.remove(store);
+        }
+        Ok(!stores.is_empty())
     }
 
     /// Makes the engine reclaim the space of removed records: deletions free nothing while they are only in memory. The
@@ -141,9 +187,10 @@ impl Collector {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let changelog = generation.handle(Family::Changelog);
-        for (store, through) in std::mem::take(&mut self.emptied) {
+        let emptied = std::mem::take(&mut self.emptied).into_iter();
+        for (store, _) in emptied.filter(|(_, removed)| *removed >= self.removed / RECLAIMED_STORES) {
             let first = keys::change_key(store, Revision::ZERO);
-            let last = keys::change_key(store, through);
+            let last = keys::change_key(store, self.through);
             generation.db().compact_range_cf_opt(changelog, Some(first), Some(last), &options);
         }
         log_debug!(removed = self.removed, through = %self.through, "freed the disk space of old history");
@@ -153,7 +200,7 @@ impl Collector {
 }
 
 /// The revision up to which history may be removed. The proof above depends on the order of the two reads.
-fn limit(generation: &DatabaseInstance) -> Revision {
+fn current_limit(generation: &DatabaseInstance) -> Revision {
     let oldest = generation.retained().oldest;
     generation.pins().oldest().map_or(oldest, |pinned| pinned.min(oldest))
 }
@@ -185,16 +232,23 @@ fn collect_intents(generation: &DatabaseInstance, limit: Revision) -> Result<(),
 /// A collected part of the changelog.
 struct CollectedPart {
     store: StoreId,
-    through: Revision,
+    /// The revision after its last record.
+    end: Revision,
+    /// A record without updates counts as one.
+    updates: usize,
     removed: u64,
+    has_schema: bool,
 }
 
-/// Takes the first changelog records at or below `limit`, removes the versions that they made obsolete, then the
+/// Takes the next changelog records of one store in a pass, removes the versions that they made obsolete, then the
 /// records.
-fn collect_tuples(generation: &DatabaseInstance, limit: Revision) -> Result<Option<CollectedPart>, StoreError> {
+fn collect_tuples(
+    generation: &DatabaseInstance,
+    Pass { limit, cursor }: Pass,
+) -> Result<Option<CollectedPart>, StoreError> {
     let changelog = generation.handle(Family::Changelog);
     let mut iterator = generation.db().raw_iterator_cf(changelog);
-    iterator.seek_to_first();
+    iterator.seek(keys::change_key(cursor.0, cursor.1));
     let (store, first) = loop {
         let Some(key) = iterator.key() else { return iterator.status().map_err(engine).map(|()| None) };
         let (store, at) = keys::split_change_key(key)?;
@@ -204,22 +258,23 @@ fn collect_tuples(generation: &DatabaseInstance, limit: Revision) -> Result<Opti
         let Some(next) = Prefix::new(store).end() else { return Ok(None) };
         iterator.seek(next);
     };
-    let mut part = CollectedPart { store, through: first, removed: 0 };
+    let mut part = CollectedPart { store, end: first, updates: 0, removed: 0, has_schema: false };
     let mut newest: BTreeMap<TupleKey, LastChange> = BTreeMap::new();
-    let mut updates = 0;
+    let mut records = Vec::new();
     let mut time = None;
     let mut writes = write_times::CollectedWrites::default();
     while let Some((key, value)) = iterator.item() {
         let (of, at) = keys::split_change_key(key)?;
-        if of != store || at > limit || updates >= STEP_UPDATES {
+        if of != store || at > limit || part.updates >= STEP_UPDATES {
             break;
         }
         let record = codec::decode_change(value)?;
         time = record.written_at();
         writes.add(at, &record);
         let bare_time = time.filter(|_| record.author.is_none());
+        part.updates += record.updates.len().max(1);
+        part.has_schema |= record.schema_changed;
         for update in record.updates {
-            updates += 1;
             newest.insert(update.tuple.key, LastChange { at, time: bare_time });
             if newest.len() >= BATCH_TUPLES {
                 let mut batch = WriteBatch::default();
@@ -228,14 +283,18 @@ fn collect_tuples(generation: &DatabaseInstance, limit: Revision) -> Result<Opti
             }
         }
         part.removed += 1;
-        part.through = at;
+        part.end = Revision::new(at.index().saturating_add(1));
+        records.push(at);
         iterator.next();
     }
     iterator.status().map_err(engine)?;
     let mut batch = WriteBatch::default();
     part.removed += remove_versions(generation, store, newest, &mut batch)?;
-    let end = Revision::new(part.through.index().saturating_add(1));
-    batch.delete_range_cf(changelog, keys::change_key(store, first), keys::change_key(store, end));
+    if records.len() < MIN_RANGE_RECORDS {
+        records.into_iter().for_each(|at| batch.delete_cf(changelog, keys::change_key(store, at)));
+    } else {
+        batch.delete_range_cf(changelog, keys::change_key(store, first), keys::change_key(store, part.end));
+    }
     writes.keep(generation, &mut batch, store)?;
     write_times::note_removed(generation, &mut batch, store, time)?;
     generation.db().write(batch).map_err(engine)?;

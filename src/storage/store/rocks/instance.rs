@@ -18,6 +18,7 @@ use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
 use super::data_directory::{DataDirectory, GenerationId};
 use super::database::{Database, engine, handle, read_meta, write_times_unknown_through};
+use super::empty_ranges::EmptyRanges;
 use super::key_values::ValueCache;
 use super::keys::MetaRecord;
 use super::mvcc::LATEST;
@@ -67,6 +68,7 @@ pub(super) struct DatabaseInstance {
     /// The cache of stores that were looked up.
     stores: StoreCache,
     values: ValueCache,
+    empty_ranges: EmptyRanges,
     /// The empty overlay of the last batch, for its buffers.
     spare_overlay: Mutex<TupleOverlay>,
     files: InstanceFiles,
@@ -162,6 +164,7 @@ impl DatabaseInstance {
             releases,
             stores,
             values,
+            empty_ranges: EmptyRanges::default(),
             spare_overlay,
             files,
         })
@@ -221,6 +224,10 @@ impl DatabaseInstance {
 
     pub(super) fn values(&self) -> &ValueCache {
         &self.values
+    }
+
+    pub(super) fn empty_ranges(&self) -> &EmptyRanges {
+        &self.empty_ranges
     }
 
     pub(super) fn spare_overlay(&self) -> MutexGuard<'_, TupleOverlay> {

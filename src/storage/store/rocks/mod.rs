@@ -11,6 +11,7 @@ mod compaction;
 mod data_directory;
 mod database;
 mod durable_files;
+mod empty_ranges;
 mod expiration_index;
 mod file_verification;
 mod full_compaction;

@@ -117,7 +117,10 @@ impl Family {
         // file with some million tuples would exceed a shard: each read would load them from the file again, and unpack
         // megabytes to find one key. Split into parts that fit, they would make each read a quarter slower.
         table.set_cache_index_and_filter_blocks(false);
-        let mut options = Options::default();
+        // The first read after a range deletion sorts all range deletions in the write buffer again.
+        let mut options = Options::default()
+            .get_options_from_string("memtable_max_range_deletions=500")
+            .expect("the engine knows this option");
         options.set_write_buffer_size(store.write_buffer_bytes);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
@@ -146,10 +149,10 @@ impl Family {
             // Nearly every key that is looked up is new.
             Self::Requests => table.set_bloom_filter(10.0, false),
             // Expired entries are removed at the front, where each search for more begins.
-            Self::Meta => {
+            Self::Meta | Self::Changelog => {
                 options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETIONS, DELETED_PART);
             }
-            Self::Schemas | Self::Counters | Self::Changelog | Self::RequestOrder => {}
+            Self::Schemas | Self::Counters | Self::RequestOrder => {}
         }
         options.set_block_based_table_factory(&table);
         options

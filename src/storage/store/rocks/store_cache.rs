@@ -1,17 +1,14 @@
 //! Caches the catalog records of stores (the namespaces of tenants): each request that names a store looks it up, and
 //! should not have to read the database for that.
 //!
-//! The cache holds only existing stores, and each deletion clears it. So it never returns a store that is deleted in
-//! the published state.
+//! The cache holds only existing stores, and a deletion removes its store. So it never returns a store that is deleted in
+//! the published state, and the limit of stores bounds its size.
 
-use foldhash::{HashMap, HashSet};
+use foldhash::HashMap;
 use parking_lot::RwLock;
 use quorate_core::model::{StoreId, StoreRecord, StoreRef};
 
 use super::super::StoreError;
-
-/// The maximum number of cached lookups: more than are ever in use at the same time.
-const MAX_CACHED: usize = 4096;
 
 /// The cache of stores; see the module's documentation.
 #[derive(Default)]
@@ -20,7 +17,8 @@ pub(super) struct StoreCache(RwLock<CachedStores>);
 #[derive(Default)]
 struct CachedStores {
     called: HashMap<StoreRef, StoreRecord>,
-    numbers: HashSet<StoreId>,
+    /// The keys of `called` for each store: its name, its id, or both.
+    numbers: HashMap<StoreId, Vec<StoreRef>>,
     /// The number of deletions so far. Results read before a deletion must not be cached after it.
     deletions: u64,
 }
@@ -48,13 +46,16 @@ impl StoreCache {
 
     /// Whether the store with this number is cached, and so exists.
     pub(super) fn has(&self, store: StoreId) -> bool {
-        self.0.read().numbers.contains(&store)
+        self.0.read().numbers.contains_key(&store)
     }
 
-    /// Clears the cache after the deletion of a store. Must be called after the write, but before it is published.
-    pub(super) fn forget(&self) {
+    /// Removes a store that is deleted or renamed. Must be called after the write, but before it is published.
+    pub(super) fn forget(&self, store: StoreId) {
         let mut known = self.0.write();
-        *known = CachedStores { deletions: known.deletions + 1, ..CachedStores::default() };
+        known.deletions += 1;
+        for called in known.numbers.remove(&store).unwrap_or_default() {
+            known.called.remove(&called);
+        }
     }
 
     fn keep(&self, called: &StoreRef, store: &StoreRecord, deletions: u64) {
@@ -62,11 +63,11 @@ impl StoreCache {
         if known.deletions != deletions {
             return;
         }
-        if known.called.len() >= MAX_CACHED {
-            *known = CachedStores { deletions, ..CachedStores::default() };
-        }
         known.called.insert(called.clone(), store.clone());
-        known.numbers.insert(store.id);
+        let keys = known.numbers.entry(store.id).or_default();
+        if !keys.contains(called) {
+            keys.push(called.clone());
+        }
     }
 }
 
@@ -87,10 +88,10 @@ mod tests {
         assert_eq!(known.find(&called, || Ok(Some(store.clone()))).expect("read").as_ref(), Some(&store));
         assert_eq!(known.find(&called, unread).expect("known").as_ref(), Some(&store));
         assert!(known.has(store.id));
-        known.forget();
+        known.forget(store.id);
         assert!(!known.has(store.id));
         let late = || {
-            known.forget();
+            known.forget(store.id);
             Ok(Some(store.clone()))
         };
         assert!(known.find(&called, late).expect("read").is_some());
@@ -98,13 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn the_store_cache_is_bounded() {
+    fn the_cache_keeps_all_stores_and_a_deletion_removes_only_its_own() {
         let known = StoreCache::default();
-        for number in 1..=MAX_CACHED + 1 {
+        for number in 1..=10_000_usize {
             let id = StoreId::new(u32::try_from(number).expect("few"));
             let called = StoreRef::Ulid(StoreUlid::from_bytes((number as u128).to_be_bytes()));
             known.find(&called, || Ok(Some(StoreRecord { id, ..StoreRecord::of_default() }))).expect("read");
         }
-        assert_eq!(known.0.read().called.len(), 1);
+        known.forget(StoreId::new(7));
+        assert_eq!(known.0.read().called.len(), 9_999);
     }
 }

@@ -210,12 +210,7 @@ pub(super) fn is_deleted(generation: &DatabaseInstance, store: StoreId) -> Resul
     Ok(store != StoreId::DEFAULT && get(generation, &numbered(DELETED, store))?.is_some())
 }
 
-/// A store that was deleted at or below `limit`, and whose data is not yet removed.
-pub(super) fn first_deleted(generation: &DatabaseInstance, limit: Revision) -> Result<Option<StoreId>, StoreError> {
-    Ok(deleted(generation, limit, 1)?.pop())
-}
-
-/// At most `max_count` such stores.
+/// At most `max_count` stores that were deleted at or below `limit`, and whose data is not yet removed.
 pub(super) fn deleted(
     generation: &DatabaseInstance,
     limit: Revision,

@@ -5,6 +5,7 @@ mod checkpoints;
 mod crashes;
 mod damage;
 mod gc;
+mod growth;
 mod readers;
 mod stores;
 

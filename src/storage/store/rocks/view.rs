@@ -12,6 +12,7 @@
 //! So each call may open an iterator of its own at any time, and still see the same tuples. A [`RocksReader`] opens one
 //! for many calls.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use super::super::{
     TupleRow, TupleVersion, ViewMetadata,
 };
 use super::database::engine;
+use super::empty_ranges::{self, EmptyRange};
 use super::instance::DatabaseInstance;
 use super::keys::{Prefix, TupleNames};
 use super::mvcc::{ScanEnd, SeekRange, StoredVersion, Visit};
@@ -276,6 +278,53 @@ impl<'a> RocksReader<'a> {
         }
     }
 
+    /// Like [`Self::walk`] over the matches of `filter`, but skips the filter's [`EmptyRange`], and extends that range.
+    fn scan_page(
+        &self,
+        filter: &TupleFilter,
+        (within, span): (&Prefix, SeekRange),
+        from: &[u8],
+        mut rows: usize,
+        visit: &mut dyn FnMut(TupleRow) -> ControlFlow<()>,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let order = ScanOrder::for_filter(filter);
+        let ranges = self.view.generation().empty_ranges();
+        let known = ranges.find(self.view, filter, from)?;
+        if let Some(range) = known.as_ref().filter(|range| from < range.end.as_slice()) {
+            // Skipped rows count: a prescan must learn that other nodes would have to read them.
+            if range.rows >= rows {
+                return Ok(Some(keys::split_version(order, &range.end)?.0.to_vec()));
+            }
+            rows -= range.rows;
+        }
+        let is_before_matches = Cell::new(known.is_some() || from == within.bytes());
+        let mut on_match = |row: TupleRow| {
+            is_before_matches.set(false);
+            visit(row)
+        };
+        let mut on_version = matching(filter, &mut on_match);
+        let (mut passed, mut last_passed) = (0, Vec::new());
+        let from = known.as_ref().map_or(from, |range| range.end.as_slice());
+        let last = self.walk(order, within, span, from, rows, &mut |version| {
+            let flow = on_version(version)?;
+            if is_before_matches.get() {
+                passed += 1;
+                version.tuple.clone_into(&mut last_passed);
+            }
+            Ok(flow)
+        })?;
+        if let Some(last) = last.as_ref().filter(|_| is_before_matches.get()) {
+            (passed, last_passed) = (rows, last.clone());
+        }
+        let at = self.view.revision();
+        let (since, rows) = known.map_or((at, passed), |range| (range.since, range.rows + passed));
+        if passed > 0 && rows >= empty_ranges::MIN_ROWS {
+            let end = keys::versioned(&last_passed, Revision::ZERO);
+            ranges.set(self.view, filter, Some(EmptyRange { end, rows, since, at }));
+        }
+        Ok(last)
+    }
+
     /// Visits the subjects of tuples whose keys begin with `within`, which must be at least a whole group prefix.
     fn rows(&self, within: &Prefix, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.walk(ScanOrder::ByResource, within, SeekRange::OneGroup, within.bytes(), usize::MAX, visit).map(drop)
@@ -328,7 +377,11 @@ impl TupleReader for RocksReader<'_> {
         if prefix.end().is_some_and(|end| *from >= *end) {
             return Ok(None);
         }
-        let last = self.walk(order, &prefix, span, from, rows, &mut matching(filter, visit))?;
+        let last = if self.reach == StorageTier::Disk && rows < usize::MAX {
+            self.scan_page(filter, (&prefix, span), from, rows, visit)?
+        } else {
+            self.walk(order, &prefix, span, from, rows, &mut matching(filter, visit))?
+        };
         last.map(|tuple| keys::decode_names(order, &tuple)?.to_key(order)).transpose()
     }
 

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 use quorate_core::model::{Qualifiers, Revision, StoreId, TimestampMs, TupleKey, UpdateKind, WriteRecord};
-use rocksdb::WriteBatch;
+use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::{ChangeRecord, ExpiredChanges, ScanOrder, StoreError, codec};
 use super::database::engine;
@@ -207,7 +207,9 @@ pub(super) fn note_removed(
 
 /// What is known of the changes of `store` that can no longer be read, whether their records exist or not.
 pub(super) fn expired_changes(generation: &DatabaseInstance, store: StoreId) -> Result<ExpiredChanges, StoreError> {
-    let mut iterator = generation.db().raw_iterator_cf(generation.handle(Family::Changelog));
+    let mut options = ReadOptions::default();
+    options.set_iterate_lower_bound(Prefix::new(store).bytes());
+    let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(Family::Changelog), options);
     iterator.seek_for_prev(keys::change_key(store, generation.retained().oldest));
     let time = match iterator.item() {
         Some((key, value)) if key.starts_with(Prefix::new(store).bytes()) => codec::decode_change(value)?.written_at(),

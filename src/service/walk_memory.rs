@@ -1,0 +1,110 @@
+//! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen, until the lookup ends.
+//!
+//! While the limit is reached, the lookups of a client that is over its share pause between batches. Paused lookups free
+//! nothing, so they could wait for each other for ever. Therefore one lookup at a time may exceed the limit, and runs to its end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::engine::{ResourceLookup, SubjectLookup};
+use quorate_runtime::config::MemorySize;
+use quorate_runtime::sharing::{Claim, Client, FairLimit};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// The limit, and that limit on the smallest node.
+const BUDGET: MemorySize = MemorySize::Percent(15);
+const MIN_BUDGET_BYTES: usize = 32 << 20;
+/// The memory of a seen object, with its place in an answer that is one message.
+const OBJECT_BYTES: usize = 160;
+/// How often a paused lookup checks for room.
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) trait Walk: Send + 'static {
+    fn objects(&self) -> usize;
+}
+
+impl Walk for ResourceLookup {
+    fn objects(&self) -> usize {
+        self.seen_objects()
+    }
+}
+
+impl Walk for SubjectLookup {
+    fn objects(&self) -> usize {
+        self.seen_objects()
+    }
+}
+
+/// A clone is the same limit.
+#[derive(Debug, Clone)]
+pub(crate) struct WalkMemory {
+    limit: FairLimit,
+    /// Held by the lookup that may exceed the limit.
+    overdraft: Arc<Mutex<()>>,
+}
+
+/// The memory of one lookup, released on drop.
+pub(crate) struct WalkClaim<'a> {
+    memory: &'a WalkMemory,
+    claim: Claim,
+    overdraft: Option<OwnedMutexGuard<()>>,
+}
+
+impl Default for WalkMemory {
+    fn default() -> Self {
+        Self { limit: FairLimit::new(BUDGET.bytes().max(MIN_BUDGET_BYTES)), overdraft: Arc::default() }
+    }
+}
+
+impl WalkMemory {
+    pub(crate) fn claim_for(&self, client: Client) -> WalkClaim<'_> {
+        WalkClaim { memory: self, claim: self.limit.claim_for(client), overdraft: None }
+    }
+}
+
+impl WalkClaim<'_> {
+    /// Counts the `objects` that the walk has seen, and waits until the walk may grow.
+    pub(crate) async fn await_room(&mut self, objects: usize) {
+        self.claim.resize(objects * OBJECT_BYTES);
+        if self.overdraft.is_some() {
+            return;
+        }
+        let room = async {
+            while !self.memory.limit.admits(self.claim.client(), 1) {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        let overdraft = tokio::select! {
+            biased;
+            () = room => None,
+            overdraft = Arc::clone(&self.memory.overdraft).lock_owned() => Some(overdraft),
+        };
+        self.overdraft = overdraft;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_walks_stay_near_the_limit_and_all_end_and_delay_no_other_client() {
+        const WALKS: usize = 20;
+        const OBJECTS: usize = 150;
+        let memory = WalkMemory { limit: FairLimit::new(100 * OBJECT_BYTES), overdraft: Arc::default() };
+        let walks = (0..WALKS).map(async |_| {
+            let mut walk = memory.claim_for(Client::new("noisy", "app"));
+            for objects in 0..OBJECTS {
+                walk.await_room(objects).await;
+                assert!(memory.limit.held() <= (100 + WALKS + OBJECTS) * OBJECT_BYTES);
+                assert!(memory.claim_for(Client::new("quiet", "app")).await_room(10).now_or_never().is_some());
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        tokio::time::timeout(Duration::from_secs(60), join_all(walks)).await.expect("none waits for ever");
+        assert_eq!(memory.limit.held(), 0);
+    }
+}
