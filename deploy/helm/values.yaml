@@ -56,6 +56,8 @@ voters:
   storageClass: ""
   resources:
     requests: { cpu: 500m, memory: 512Mi }
+  # The memory that a node's caches and buffers follow. 0: the pod's memory limit, or without one, the memory of the whole machine.
+  memoryMiB: 0
   nodeSelector: {}
   tolerations: []
   # The Service for clients: `annotations`, `labels`, and fields of its spec, such as `type: LoadBalancer`.

@@ -21,7 +21,7 @@ Objects = dict[tuple[str, str], Any]
 CLIENT = {"keySecret": "key", "replicas": 1, "args": ["--timeout=5s"], "envFromSecret": "more"}
 EVERYTHING: Values = {
     "image": {"tag": "1.1", "pullSecrets": [{"name": "registry"}]},
-    "voters": {"replicas": 5, "region": "north", "storageClass": "fast"},
+    "voters": {"replicas": 5, "region": "north", "storageClass": "fast", "memoryMiB": 2048},
     "learners": {"south": {"replicas": 1}, "west": None},
     "settings": {"history": {"retain_ms": 604800000}},
     "tls": {"issuer": {"kind": "Issuer", "name": "own"}, "names": ["quorate.example.com", "192.0.2.1"]},

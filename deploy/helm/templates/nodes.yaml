@@ -152,6 +152,9 @@ spec:
             - { name: QUORATE_CONFIG, value: /etc/quorate/configuration/quorate.toml }
             - { name: QUORATE_CLIENT_ADVERTISE, value: "$(POD_NAME).{{ $domain }}:50051" }
             - { name: QUORATE_PEER_ADVERTISE, value: "$(POD_NAME).{{ $domain }}:50151" }
+            {{- with int $group.memoryMiB }}
+            - { name: QUORATE_MEMORY_MIB, value: "{{ . }}" }
+            {{- end }}
             {{- if $.Values.keys.operator }}
             - name: QUORATE_KEYS
               valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ }}, key: key } }

@@ -11,6 +11,9 @@ section! {
     /// Bounds on the work of one node.
     #[derive(Debug)]
     LimitsSection, LimitsOverrides, "limits" {
+        /// Memory of this node, in MiB, from which its caches and buffers follow; 0: that of the machine or cgroup [default: 0]
+        #[arg(value_name = "MIB")]
+        memory_mib: u64 = 0, "memory-mib", "QUORATE_MEMORY_MIB";
         /// Time limit, in milliseconds, of requests whose client sets no deadline [default: 5000]
         #[arg(value_name = "MS")]
         request_timeout_ms: u64 = 5_000, "request-timeout-ms", "QUORATE_REQUEST_TIMEOUT_MS";
@@ -21,11 +24,11 @@ section! {
         /// 1000]
         #[arg(value_name = "MS")]
         evaluation_wait_ms: u64 = 1_000, "evaluation-wait-ms", "QUORATE_EVALUATION_WAIT_MS";
-        /// Writes in progress on this node; more are refused [default: 10000]
+        /// Small writes in progress on this node, and as many bulk writes; clients share them fairly [default: 10000]
         #[arg(value_name = "COUNT")]
         waiting_writes: usize = 10_000, "waiting-writes", "QUORATE_WAITING_WRITES";
         /// Connections of clients, for gRPC, the gateway and the console each; beyond it, connections without a key are
-        /// closed [default: 10000]
+        /// closed, then those of the key that has most [default: 10000]
         #[arg(value_name = "COUNT")]
         connections: usize = 10_000, "connections", "QUORATE_CONNECTIONS";
         /// Connections of clients from one address; 0: no limit [default: 0]
@@ -90,6 +93,11 @@ impl LimitsSection {
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        if self.memory_mib > 0 && !(256..=1 << 24).contains(&self.memory_mib) {
+            let problem =
+                format!("is {}; use 256 to 16777216 (in MiB), or 0 for the memory of the machine", self.memory_mib);
+            return Err(invalid("limits.memory_mib", problem));
+        }
         if !(1..=3_600_000).contains(&self.request_timeout_ms) {
             let problem = format!("is {}; use 1 to 3600000 (an hour)", self.request_timeout_ms);
             return Err(invalid("limits.request_timeout_ms", problem));

@@ -3,12 +3,14 @@
 
 use std::path::Path;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
-use super::{ConfigError, ValueError, invalid};
+use super::{ConfigError, ValueError, invalid, variable};
+use crate::{log_info, log_warn};
 
 /// An amount of memory: a part of what the process may use, or in MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,19 +99,46 @@ impl From<MemorySize> for String {
 /// The assumed memory if the system does not report it.
 const UNKNOWN: u64 = 1 << 30;
 
-/// The memory of the machine, or the limit of the process's control groups if that is lower.
-fn usable() -> u64 {
-    let machine = read(Path::new("/proc/meminfo")).lines().find_map(|line| {
-        let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
-        kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
-    });
-    let limit = group_limit(&read(Path::new("/proc/self/cgroup")), Path::new("/sys/fs/cgroup"));
-    limit.into_iter().chain(machine).min().unwrap_or(UNKNOWN)
+/// The value of `limits.memory_mib`. Like the limit of a control group, it is a property of the whole process.
+static STATED_MIB: AtomicU64 = AtomicU64::new(0);
+
+/// Makes the budgets of this process follow `limits.memory_mib`. Must be called before any budget is computed.
+pub fn limit_memory(mib: u64) {
+    STATED_MIB.store(mib, Ordering::Relaxed);
+    let memory_mib = usable() >> 20;
+    if mib == 0 && Some(usable()) == machine_memory() && variable("KUBERNETES_SERVICE_HOST").is_some() {
+        log_warn!(
+            memory_mib,
+            "this pod has no memory limit, so the caches follow the memory of its whole machine; set limits.memory_mib \
+             (`memoryMiB` in the Helm chart)"
+        );
+    } else {
+        log_info!(memory_mib, "the caches and buffers follow this much memory");
+    }
 }
 
-/// Whether the process has less than 1 GiB of memory.
+fn usable() -> u64 {
+    usable_with(STATED_MIB.load(Ordering::Relaxed))
+}
+
+/// The least of the machine's memory, the limit of the process's control groups, and `stated_mib` unless that is 0.
+fn usable_with(stated_mib: u64) -> u64 {
+    let stated = (stated_mib > 0).then(|| stated_mib.saturating_mul(1 << 20));
+    let limit = group_limit(&read(Path::new("/proc/self/cgroup")), Path::new("/sys/fs/cgroup"));
+    [stated, limit, machine_memory()].into_iter().flatten().min().unwrap_or(UNKNOWN)
+}
+
+fn machine_memory() -> Option<u64> {
+    read(Path::new("/proc/meminfo")).lines().find_map(|line| {
+        let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
+        kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
+    })
+}
+
+/// Whether the process has less than 1 GiB of memory, as far as that is known before flags and files are read.
 pub fn is_memory_scarce() -> bool {
-    usable() >> 20 < AMPLE_MIB
+    let stated = std::env::var("QUORATE_MEMORY_MIB").ok().and_then(|mib| mib.parse().ok());
+    usable_with(stated.unwrap_or(0)) >> 20 < AMPLE_MIB
 }
 
 /// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
@@ -131,12 +160,23 @@ fn read(path: &Path) -> String {
 fn group_limit(groups: &str, root: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controller, name) = line.split_once(':')?.1.split_once(":/")?;
-        let (directory, file) = match controller {
-            "" => (root.join(name), "memory.max"),
-            "memory" => (root.join("memory").join(name), "memory.limit_in_bytes"),
+        let (directory, files) = match controller {
+            "" => (root.join(name), [("memory.max", ""), ("memory.high", "")]),
+            // The second has the limit of parents that a container cannot see.
+            "memory" => (
+                root.join("memory").join(name),
+                [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit")],
+            ),
             _ => return None,
         };
-        directory.ancestors().filter_map(|directory| read(&directory.join(file)).trim().parse::<u64>().ok()).min()
+        let number = |path: &Path, label: &str| {
+            read(path).lines().find_map(|line| line.strip_prefix(label)?.trim().parse::<u64>().ok())
+        };
+        directory
+            .ancestors()
+            .flat_map(|directory| files.map(|(file, label)| number(&directory.join(file), label)))
+            .flatten()
+            .min()
     });
     limits.min()
 }
@@ -156,6 +196,8 @@ section! {
 
 /// One TiB: a larger value is probably a wrong unit.
 const MAX_STORE_MIB: u64 = 1 << 20;
+/// The block cache and the write buffers of a node with ample memory.
+const STORE_BUFFER_MIB: usize = 64;
 /// Half of the disk.
 const MAX_RESERVE_PERCENT: u8 = 50;
 
@@ -165,10 +207,10 @@ section! {
     StoreSection, StoreOverrides, "store" {
         /// Memory for blocks read from disk, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        block_cache_mib: u64 = buffer_size(64) as u64, "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
+        block_cache_mib: u64 = STORE_BUFFER_MIB as u64, "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
         /// Memory for writes that are not yet in a table file, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        write_buffer_mib: u64 = buffer_size(64) as u64, "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
+        write_buffer_mib: u64 = STORE_BUFFER_MIB as u64, "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
         /// Share of the disk that is reserved for writes that revoke access; 0: none [default: 5]
         #[arg(value_name = "PERCENT")]
         disk_reserve_percent: u8 = 5, "disk-reserve-percent", "QUORATE_DISK_RESERVE_PERCENT";
@@ -178,6 +220,14 @@ section! {
         /// Longest interval between full compactions, which remove deleted data from the disk; 0: none [default: 604800000]
         #[arg(value_name = "MS")]
         compaction_interval_ms: u64 = 604_800_000, "compaction-interval-ms", "QUORATE_COMPACTION_INTERVAL_MS";
+    }
+}
+
+impl StoreOverrides {
+    /// The defaults that follow from `limits.memory_mib`.
+    pub(super) fn for_memory(stated_mib: u64) -> Self {
+        let mib = Some(shrunk(STORE_BUFFER_MIB, usable_with(stated_mib)) as u64);
+        Self { block_cache_mib: mib, write_buffer_mib: mib, ..Self::default() }
     }
 }
 
@@ -250,6 +300,9 @@ mod tests {
         assert_eq!(limit("5:cpu,cpuacct:/docker/a\n4:memory:/docker/a\n0::/none\n"), Some(8192));
         assert_eq!(limit("0::/none\n"), None);
         assert_eq!(limit(""), None);
+        write("outer/memory.high", "2048\n");
+        write("memory/memory.stat", "cache 1\nhierarchical_memory_limit 1024\n");
+        assert_eq!([limit("0::/outer/inner\n"), limit("4:memory:/docker/a\n")], [Some(2048), Some(1024)]);
     }
 
     #[test]

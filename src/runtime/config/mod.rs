@@ -33,7 +33,7 @@ pub use gateway::{
 pub use history::{HistoryOverrides, HistorySection};
 pub use limits::{LimitsOverrides, LimitsSection};
 pub use memory::{
-    CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size, is_memory_scarce,
+    CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size, is_memory_scarce, limit_memory,
 };
 pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, without_empty_variables};
 pub use openfga::{OpenfgaOverrides, OpenfgaSection};

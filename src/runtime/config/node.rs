@@ -189,7 +189,7 @@ impl NodeOverrides {
             peer: self.peer.resolve(),
             cluster: self.cluster.resolve(),
             raft: self.raft.resolve(),
-            store: self.store.resolve(),
+            store: self.store.over(StoreOverrides::for_memory(self.limits.memory_mib.unwrap_or(0))).resolve(),
             cache: self.cache.resolve(),
             reads: self.reads.resolve(),
             history: self.history.resolve(),

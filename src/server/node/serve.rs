@@ -52,6 +52,7 @@ pub fn serve(config: NodeConfig, shutdown: Shutdown) -> BoxFuture<'static, Resul
 }
 
 async fn run(config: NodeConfig, shutdown: Shutdown) -> Result<(), ServeError> {
+    quorate_runtime::config::limit_memory(config.limits.memory_mib);
     let raft = RaftRuntime::start().map_err(|error| ServeError::Start(format!("cannot start threads: {error}")))?;
     let outcome = live(config, shutdown, &raft.handle()).await;
     raft.end().await;
