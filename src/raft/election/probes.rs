@@ -225,7 +225,7 @@ impl Probes {
             let answer = self.peers.probe(address, voter, self.timeout).await;
             let now = monotonic();
             let report = answer.as_ref().ok().and_then(|reply| codec::decode::<VoterReport>(&reply.voter_report).ok());
-            let interval = if answer.is_ok() && report.is_none() { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
+            let mut interval = if answer.is_ok() && report.is_none() { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
             let counts = answer.is_ok() && report.as_ref().is_none_or(|report| !report.abstains);
             let round_trip = if counts { now.duration_since(sent) } else { FAILED };
             {
@@ -237,6 +237,10 @@ impl Probes {
                     link.forget_downtime(now, process, round_trip < limit, self.timeout);
                 }
                 link.record(Probe { ended: now, round_trip, is_loaded }, self.timeout);
+                // A pause of the transfers must have several probes.
+                if link.probes.iter().any(|probe| probe.is_loaded) {
+                    interval = PROBE_INTERVAL;
+                }
                 // With jitter, some answers of a leader are timely, but too few for it to commit or to hand over.
                 if round_trip < limit && link.latency(now, self.timeout).mean < Some(limit) {
                     link.timely_at = now;

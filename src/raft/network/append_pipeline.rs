@@ -56,6 +56,8 @@ const APPENDS_IN_FLIGHT: usize = 256;
 const _: () = assert!(APPENDS_IN_FLIGHT < REQUESTS_IN_FLIGHT);
 /// With so many bytes on their way, appends are a large transfer (`bulk_traffic`).
 const BULK_BYTES: usize = 4 << 10;
+/// A distant follower always lacks a few committed entries. A follower that lacks so many bytes is catching up.
+const CATCH_UP_BYTES: usize = 64 << 10;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 /// What openraft is told about one append.
@@ -262,8 +264,9 @@ impl Pipeline<'_> {
         let last_log_id = request.entries[..count].last().map(|entry| entry.log_id).or(prev_log_id);
         let mut bulk = None;
         if count > 0 && backlog >= BULK_BYTES {
-            let can_wait = prev_log_id < request.leader_commit || !is_alone;
-            let kind = if can_wait { BulkKind::CatchUp } else { BulkKind::Uncommitted };
+            let is_far_behind =
+                last_log_id < request.leader_commit || (prev_log_id < request.leader_commit && bytes >= CATCH_UP_BYTES);
+            let kind = if is_far_behind || !is_alone { BulkKind::CatchUp } else { BulkKind::Uncommitted };
             bulk = target.peers.bulk_traffic.begin(kind);
             if bulk.is_none() {
                 (self.paused_as, self.unsent) = (Some(kind), Some(request));

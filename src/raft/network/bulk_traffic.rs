@@ -11,16 +11,16 @@ use tokio::time::timeout;
 /// The kinds of transfers, in the order in which they are paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BulkKind {
-    /// A snapshot, or an append that no commit needs yet: the node lacks committed entries, or has earlier appends to answer.
+    /// A snapshot, or an append that no commit needs yet: the node is far behind, or has earlier appends to answer.
     CatchUp,
     /// Entries that clients wait for.
     Uncommitted,
 }
 
-/// Time limits for the transfers of each kind to arrive. Over a faulty link, they may never do so. The first is what
-/// the largest append takes over the slowest usable link; the second delays writes.
+/// Time limits for the transfers of each kind to arrive. Over a faulty link, they may never do so. The first ends before
+/// a paused snapshot counts as stalled; the second delays writes.
 const DRAIN_TIMEOUTS: [(BulkKind, Duration); 2] =
-    [(BulkKind::CatchUp, Duration::from_secs(70)), (BulkKind::Uncommitted, Duration::from_secs(3))];
+    [(BulkKind::CatchUp, Duration::from_secs(50)), (BulkKind::Uncommitted, Duration::from_secs(3))];
 
 #[derive(Default)]
 struct Lane {
@@ -115,6 +115,6 @@ mod tests {
     async fn a_transfer_that_never_arrives_does_not_block_a_pause() {
         let traffic = BulkTraffic::default();
         let _stuck = DRAIN_TIMEOUTS.map(|(kind, _)| traffic.begin(kind));
-        assert!(timeout(Duration::from_secs(74), traffic.pause()).await.is_ok());
+        assert!(timeout(Duration::from_secs(54), traffic.pause()).await.is_ok());
     }
 }
