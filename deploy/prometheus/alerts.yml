@@ -319,6 +319,16 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) is about to expire."
           runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+      - alert: QuorateSecretRefused
+        expr: >-
+          quorate_secret_files_refused > 0 or quorate_edge_secret_files_refused > 0
+          or quorate_connect_secret_files_refused > 0 or quorate_out_secret_files_refused > 0
+        # The files of one rotation may arrive minutes apart.
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a new certificate or secret, and keeps the previous one."
+          runbook_url: docs/runbook.md#a-new-secret-is-refused
       - alert: QuorateIssuerUnreachable
         expr: time() - quorate_issuer_contact_timestamp_seconds > 3600
         for: 10m

@@ -59,6 +59,7 @@ pub(crate) async fn serve(
 
 async fn serve_one(connection: Connection, router: Router, age: Option<Duration>, shutdown: CancellationToken) {
     let handle = connection.handle().clone();
+    let distrusted = &connection.distrusted();
     let begin = Instant::now();
     let service = service_fn(|mut request: Request<Incoming>| {
         handle.asked();
@@ -68,7 +69,7 @@ async fn serve_one(connection: Connection, router: Router, age: Option<Duration>
         let answer = router.clone().oneshot(request);
         async move {
             let mut answer = answer.await?;
-            if age.is_some_and(|age| begin.elapsed() >= age) {
+            if age.is_some_and(|age| begin.elapsed() >= age) || distrusted.is_cancelled() {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(answer)

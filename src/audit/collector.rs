@@ -16,9 +16,9 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, Key
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, SeverityNumber};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use percent_encoding::percent_decode_str;
-use quorate_core::text_encoding;
+use quorate_io::{ClientTls, GrpcEndpoint};
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
@@ -58,7 +58,7 @@ impl CollectorOptions {
 
 /// A collector. The connection is made when it is needed.
 pub(crate) struct Collector {
-    endpoint: Endpoint,
+    endpoint: GrpcEndpoint,
     client: Option<LogsServiceClient<Channel>>,
     metadata: MetadataMap,
     resource: Resource,
@@ -69,18 +69,10 @@ pub(crate) struct Collector {
 impl Collector {
     /// Prepares to send the lines of the process `instance`.
     pub(crate) fn open(options: &CollectorOptions, instance: &str) -> io::Result<Self> {
-        let mut endpoint = Endpoint::from(options.endpoint.clone()).connect_timeout(SEND_TIMEOUT);
-        if options.endpoint.scheme_str() == Some("https") {
-            let tls = match &options.ca {
-                None => ClientTlsConfig::new().with_native_roots(),
-                Some(path) => {
-                    let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", path.display()));
-                    let authorities = text_encoding::bytes_from_file(path).map_err(unreadable)?;
-                    ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities))
-                }
-            };
-            endpoint = endpoint.tls_config(tls).map_err(|error| io::Error::other(with_causes(&error)))?;
-        }
+        let endpoint = Endpoint::from(options.endpoint.clone()).connect_timeout(SEND_TIMEOUT);
+        let tls =
+            (options.endpoint.scheme_str() == Some("https")).then(|| ClientTls::for_collector(options.ca.as_deref()));
+        let endpoint = GrpcEndpoint { endpoint, tls: tls.transpose().map_err(io::Error::other)? };
         let set = HEADER_VARIABLES.into_iter().find_map(|name| Some((name, std::env::var(name).ok()?)));
         let (name, text) = set.unwrap_or_default();
         let invalid = || io::Error::other(format!("{name} is invalid; write it as NAME=VALUE,NAME=VALUE"));
@@ -109,8 +101,7 @@ impl Collector {
         let resource_logs = vec![ResourceLogs { resource, scope_logs, ..ResourceLogs::default() }];
         let mut request = Request::new(ExportLogsServiceRequest { resource_logs });
         *request.metadata_mut() = self.metadata.clone();
-        let client =
-            self.client.get_or_insert_with(|| LogsServiceClient::new(quorate_io::lazy_channel(&self.endpoint)));
+        let client = self.client.get_or_insert_with(|| LogsServiceClient::new(self.endpoint.connect_lazy()));
         let answer = tokio::time::timeout(SEND_TIMEOUT, client.export(request)).await;
         let out_of_range = std::mem::take(&mut self.out_of_range);
         match answer {

@@ -8,11 +8,15 @@ use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
-use object_store::client::{DnsFuture, DnsResolver, HttpClient, HttpConnector, ReqwestConnector};
+use object_store::client::{
+    DnsFuture, DnsResolver, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpService, ReqwestConnector,
+};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
-use quorate_io::Resolver;
+use parking_lot::Mutex;
+use quorate_io::{Authorities, Reloading, Resolver};
 use rand::seq::SliceRandom as _;
 
 use crate::BackupError;
@@ -69,19 +73,14 @@ fn amazon_endpoint(builder: &AmazonS3Builder) -> Option<String> {
     value(AmazonS3ConfigKey::S3Endpoint).or_else(|| value(AmazonS3ConfigKey::Endpoint))
 }
 
-/// The options of a client that also trusts the CAs in `AWS_CA_BUNDLE`.
-fn amazon_client() -> Result<ClientOptions, String> {
-    let Some(path) = env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty()) else {
-        return Ok(ClientOptions::new());
-    };
-    let unusable = |cause: String| format!("AWS_CA_BUNDLE names {}: {cause}", path.display());
-    let pem =
-        quorate_core::text_encoding::bytes_from_file(path.as_ref()).map_err(|error| unusable(error.to_string()))?;
-    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
-    if certificates.is_empty() {
-        return Err(unusable("it has no certificate in PEM format".to_owned()));
+/// The file of CAs that the environment names, if any.
+fn authorities(cloud: Cloud) -> Result<Option<Reloading<Authorities>>, String> {
+    let watch = |name| env::var_os(name).filter(|path| !path.is_empty()).map(|path| Authorities::watch(path.as_ref()));
+    match matches!(cloud, Cloud::Amazon).then(|| watch("AWS_CA_BUNDLE")).flatten() {
+        Some(bundle) => bundle.map(Some).map_err(|error| format!("AWS_CA_BUNDLE: {error}")),
+        // The library reads this file too, and decides whether it can do without.
+        None => Ok(watch("SSL_CERT_FILE").and_then(Result::ok)),
     }
-    Ok(certificates.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
 /// A client whose paths begin at that of `bucket`. Sends nothing yet.
@@ -93,42 +92,83 @@ pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, BackupErr
     let timeout = |variable| env::var(variable).unwrap_or_else(|_| TIMEOUT.to_owned());
     let failed = |cause: String| BackupError::cannot("use", &bucket.url, cause).hint(bucket.cloud.hint());
     let url = bucket.url.as_str();
+    let connector = Connector(authorities(bucket.cloud).map_err(failed)?);
     let client = match bucket.cloud {
         Cloud::Amazon => amazon()
             .map_err(failed)?
             .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout("AWS_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
-            .with_http_connector(SharedResolver)
+            .with_http_connector(connector)
             .build()
             .map(|client| within(bucket, client)),
         Cloud::Google => GoogleCloudStorageBuilder::from_env()
             .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout("GOOGLE_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
-            .with_http_connector(SharedResolver)
+            .with_http_connector(connector)
             .build()
             .map(|client| within(bucket, client)),
         Cloud::Azure => MicrosoftAzureBuilder::from_env()
             .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout("AZURE_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
-            .with_http_connector(SharedResolver)
+            .with_http_connector(connector)
             .build()
             .map(|client| within(bucket, client)),
     };
     client.map_err(|error| failed(error.to_string()))
 }
 
-/// Makes the library's HTTP clients, for buckets and for credentials, look up names as all other connections do.
+/// Makes the library's HTTP clients, for buckets and for credentials. They trust these CAs beside the system's.
 #[derive(Debug)]
-struct SharedResolver;
+struct Connector(Option<Reloading<Authorities>>);
 
-impl HttpConnector for SharedResolver {
+impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        ReqwestConnector::default().connect(&options.clone().with_dns_resolver(Arc::new(Self)))
+        let options = options.clone().with_dns_resolver(Arc::new(SharedResolver));
+        let Some(authorities) = self.0.clone() else { return ReqwestConnector::default().connect(&options) };
+        let client = ReloadingClient { options, authorities, built: Mutex::default() };
+        client.current()?;
+        Ok(HttpClient::new(client))
     }
 }
+
+/// An HTTP client that is built again when its CAs change.
+#[derive(Debug)]
+struct ReloadingClient {
+    options: ClientOptions,
+    authorities: Reloading<Authorities>,
+    /// The last client, and the text of its CAs.
+    built: Mutex<Option<(HttpClient, Vec<u8>)>>,
+}
+
+impl ReloadingClient {
+    fn current(&self) -> object_store::Result<HttpClient> {
+        let (mut built, authorities) = (self.built.lock(), self.authorities.current());
+        if let Some((client, _)) = built.as_ref().filter(|(_, pem)| *pem == authorities.pem) {
+            return Ok(client.clone());
+        }
+        let mut options = self.options.clone();
+        for authority in &authorities.certificates {
+            options = options.with_root_certificate(Certificate::from_der(authority)?);
+        }
+        let client = ReqwestConnector::default().connect(&options)?;
+        *built = Some((client.clone(), authorities.pem.clone()));
+        Ok(client)
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for ReloadingClient {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.current().map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?.execute(request).await
+    }
+}
+
+/// Looks up names as all other connections do.
+#[derive(Debug)]
+struct SharedResolver;
 
 impl DnsResolver for SharedResolver {
     fn resolve(&self, host: &str) -> DnsFuture {
@@ -149,8 +189,8 @@ fn within(bucket: &Bucket, client: impl ObjectStore) -> Arc<dyn ObjectStore> {
 /// The settings for S3, where the library's defaults differ from those of Amazon's own tools.
 fn amazon() -> Result<AmazonS3Builder, String> {
     use AmazonS3ConfigKey as Key;
-    // Like `from_env`, which can neither keep the options of the client nor leave out a checksum that it does not know.
-    let mut builder = AmazonS3Builder::new().with_client_options(amazon_client()?);
+    // Like `from_env`, which cannot leave out a checksum that it does not know.
+    let mut builder = AmazonS3Builder::new();
     let mut checksum = None;
     for (name, value) in env::vars_os() {
         let (Some(name), Some(value)) = (name.to_str().filter(|name| name.starts_with("AWS_")), value.to_str()) else {

@@ -11,7 +11,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::report_on_interrupt;
-use quorate_cli_common::output::{note, note_failure};
+use quorate_cli_common::output::{note, note_failure, print_file_warnings_with, without_secrets};
 use quorate_runtime::config::{variable, without_empty_variables};
 use tokio::runtime::Runtime;
 
@@ -66,6 +66,7 @@ impl Invocation {
     }
 
     async fn perform(self) -> ExitCode {
+        print_file_warnings_with(|warning| note(format_args!("warning: {warning}")));
         // If signals cannot be received, the system ends the command without a report.
         let _telling = self.cli.interruption_hint().and_then(|left| report_on_interrupt(left, report, self.json).ok());
         match args::run(self.cli).await {
@@ -135,7 +136,7 @@ fn print_clap_error(error: &clap::Error, json: bool) -> ExitCode {
         report(&mistake(&in_words(&error.render().to_string())), true);
         return Exit::Usage.into();
     }
-    let text = without_widows(&in_words(&error.render().ansi().to_string()));
+    let text = without_widows(&in_words(&without_secrets(&error.render().ansi().to_string())));
     // If nobody reads the output, there is nobody to report the error to.
     let _ = if is_mistake { write!(anstream::stderr(), "{text}") } else { write!(anstream::stdout(), "{text}") };
     if is_mistake { Exit::Usage.into() } else { Exit::Done.into() }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_convert::to_decision;
 use quorate_core::model::{Decision, IdempotencyKey, StoreRef};
+use quorate_io::ClientTls;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
@@ -13,7 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use crate::error::{Error, ErrorKind};
 use crate::internal::{
     Attempt, CallKind, DEFAULT_TIMEOUT, Failover, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, STORE_HEADER, SetupError,
-    Timeout, authorization, endpoint, to_metadata,
+    Timeout, TlsSource, authorization, endpoint, to_metadata,
 };
 use crate::requests::{Check, Write};
 
@@ -40,6 +41,7 @@ impl Client {
             timeout: DEFAULT_TIMEOUT,
             authorities: None,
             identity: None,
+            files: None,
         }
     }
 
@@ -90,6 +92,7 @@ pub struct ClientBuilder {
     timeout: Duration,
     authorities: Option<Certificate>,
     identity: Option<Identity>,
+    files: Option<ClientTls>,
 }
 
 impl ClientBuilder {
@@ -123,6 +126,13 @@ impl ClientBuilder {
         Self { identity: Some(Identity::from_pem(certificate, private_key)), ..self }
     }
 
+    /// Uses TLS with files that can be rotated while the client runs, instead of [`Self::certificate_authorities`] and
+    /// [`Self::client_certificate`].
+    #[must_use]
+    pub fn tls_files(self, files: ClientTls) -> Self {
+        Self { files: Some(files), ..self }
+    }
+
     /// Builds the client, without connecting yet.
     ///
     /// # Errors
@@ -142,10 +152,12 @@ impl ClientBuilder {
     }
 
     fn failover(&self) -> Result<Failover, SetupError> {
-        let prefers_tls = self.authorities.is_some() || self.identity.is_some();
+        let prefers_tls = self.authorities.is_some() || self.identity.is_some() || self.files.is_some();
         let mut nodes = Vec::new();
         for name in &self.endpoints {
-            let tls = || Ok::<_, SetupError>(self.tls());
+            let tls = || {
+                Ok::<_, SetupError>(self.files.clone().map_or_else(|| TlsSource::Fixed(self.tls()), TlsSource::Files))
+            };
             nodes.push((name.clone(), endpoint(name, self.key.is_some(), prefers_tls, tls)?));
         }
         Failover::new(nodes, Timeout::Total(self.timeout))

@@ -24,4 +24,5 @@ mod tests;
 pub use client::{Client, ClientBuilder};
 pub use error::{Error, ErrorKind};
 pub use quorate_core::model::{Decision, Effect};
+pub use quorate_io::{ClientTls, ClientTlsError};
 pub use requests::{Check, Object, Subject, Write};

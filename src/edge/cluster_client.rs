@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_client::internal::{Attempt, CallError, CallKind, Failover, Health, Probing, Timeout};
 use quorate_convert::STORE_METADATA;
+use quorate_io::{ClientTls, GrpcEndpoint};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -57,16 +58,18 @@ impl ClusterEndpoints {
 /// Makes single calls. Connections are opened when they are needed, and kept.
 pub(crate) struct ClusterClient {
     pub(crate) endpoints: ClusterEndpoints,
+    pub(crate) tls: Option<ClientTls>,
     failover: Failover,
 }
 
 impl ClusterClient {
     /// `endpoints` must have a node.
-    pub(crate) fn new(endpoints: ClusterEndpoints) -> Self {
-        let nodes = endpoints.nodes.iter().map(|node| (node.uri().to_string(), node.clone())).collect();
+    pub(crate) fn new(endpoints: ClusterEndpoints, tls: Option<ClientTls>) -> Self {
+        let with_tls = |node: &Endpoint| GrpcEndpoint { endpoint: node.clone(), tls: tls.clone() };
+        let nodes = endpoints.nodes.iter().map(|node| (node.uri().to_string(), with_tls(node))).collect();
         // Each call brings its own time limit.
         let failover = Failover::with_probing(nodes, Timeout::Streams, Probing::Eager);
-        Self { endpoints, failover: failover.expect("an edge without nodes does not start") }
+        Self { endpoints, tls, failover: failover.expect("an edge without nodes does not start") }
     }
 
     /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing.
@@ -135,7 +138,7 @@ mod tests {
         let node = Node::start().await;
         let (_listener, endpoint) = frozen().await;
         let nodes = vec![endpoint, node.endpoints.nodes[0].clone()];
-        let client = ClusterClient::new(ClusterEndpoints { nodes, ..node.endpoints.clone() });
+        let client = ClusterClient::new(ClusterEndpoints { nodes, ..node.endpoints.clone() }, None);
         let begun = Instant::now();
         assert_eq!([client.healthy(0).await, client.healthy(1).await], [1, 1]);
         assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::answer::{Answer, NoAnswer};
 use crate::disk_copy::DiskCopy;
 use crate::not_ready::{NotReady, NotReadyReason};
-use crate::settings::Settings;
+use crate::settings::{ConnectOptions, Settings};
 use crate::shared::Shared;
 use crate::state_builder::StateBuilder;
 use crate::upstream::Upstream;
@@ -44,16 +44,17 @@ impl Drop for StopOnDrop {
 impl Edge {
     /// Starts loading. The edge answers nothing before [`Edge::ready`]. Must be called within a Tokio runtime.
     pub fn connect(settings: Settings) -> Result<Self, Error> {
-        Self::start(settings, false)
+        Self::connect_with(settings, ConnectOptions::default())
     }
 
     /// Like [`Edge::connect`], for an edge whose gateways are in shadow mode for the types that other edges enforce: they
     /// let requests pass, and say what the edge would have decided. Other answers are those of any edge.
     pub fn connect_in_shadow(settings: Settings) -> Result<Self, Error> {
-        Self::start(settings, true)
+        Self::connect_with(settings, ConnectOptions { is_shadow: true, ..ConnectOptions::default() })
     }
 
-    fn start(settings: Settings, is_shadow: bool) -> Result<Self, Error> {
+    /// Like [`Edge::connect`], with further settings.
+    pub fn connect_with(settings: Settings, options: ConnectOptions) -> Result<Self, Error> {
         if settings.questions.is_empty() || settings.ways.nodes.is_empty() {
             const MESSAGE: &str = "an edge needs at least one permission to answer, and one node to load from";
             return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
@@ -66,7 +67,7 @@ impl Edge {
         let lock = |path: &PathBuf| DiskCopy::lock(path, instance, serves).map_err(|error| unusable(error, path));
         let directory = settings.folder.as_ref().map(lock).transpose()?.map(Arc::new);
         let (samples, to_compare) = mpsc::channel(MAX_QUEUED_SAMPLES);
-        let shared = Arc::new(Shared::new(settings, instance, is_shadow, samples));
+        let shared = Arc::new(Shared::new(settings, instance, options, samples));
         let predecessor = directory.as_ref().and_then(|directory| directory.predecessor);
         shared.tasks.spawn(disk_copy::write_periodically(Arc::clone(&shared), directory.clone()));
         shared.tasks.spawn(divergence::run(Arc::clone(&shared), to_compare));

@@ -47,5 +47,6 @@ pub use not_ready::{NotReady, NotReadyReason};
 pub use partial_replica::{PartialReplica, PartialReplicaError, PartialReplicaState};
 pub use quorate_core::engine::CheckItem;
 pub use quorate_core::schema::{PointLimits, Question};
+pub use quorate_io::{ClientTls, ClientTlsError};
 pub use server::{Certificate, EdgeListener, EdgeServices, TlsError, TlsFiles, serve};
-pub use settings::Settings;
+pub use settings::{ConnectOptions, Settings};

@@ -7,8 +7,19 @@ use std::time::Duration;
 
 use quorate_audit::AuditLog;
 use quorate_core::schema::Question;
+use quorate_io::ClientTls;
 
 use crate::cluster_client::ClusterEndpoints;
+
+/// Further settings, for [`Edge::connect_with`](crate::Edge::connect_with).
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ConnectOptions {
+    /// Certificates that can be rotated while the edge runs. They replace the TLS settings of endpoints with `https`.
+    pub tls: Option<ClientTls>,
+    /// See [`Edge::connect_in_shadow`](crate::Edge::connect_in_shadow).
+    pub is_shadow: bool,
+}
 
 /// The settings of an edge.
 #[derive(Debug, Clone)]

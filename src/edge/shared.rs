@@ -26,7 +26,7 @@ use crate::cluster_client::ClusterClient;
 use crate::downstream::Downstream;
 use crate::metrics::Metrics;
 use crate::not_ready::{NotReady, NotReadyReason};
-use crate::settings::Settings;
+use crate::settings::{ConnectOptions, Settings};
 use crate::staleness::Staleness;
 use crate::state::State;
 use crate::thread_pool::ThreadPool;
@@ -89,7 +89,7 @@ impl Shared {
     pub(crate) fn new(
         settings: Settings,
         instance: u64,
-        is_shadow: bool,
+        ConnectOptions { tls, is_shadow }: ConnectOptions,
         samples: mpsc::Sender<SampledAnswer>,
     ) -> Self {
         Self {
@@ -106,7 +106,7 @@ impl Shared {
             discarded: AtomicBool::new(false),
             last_failure: watch::Sender::new(None),
             downstream: Downstream::default(),
-            cluster: ClusterClient::new(settings.ways.clone()),
+            cluster: ClusterClient::new(settings.ways.clone(), tls),
             pool: ThreadPool::new(),
             metrics: Metrics::new(&settings.audit.as_ref().map(|log| log.metrics().clone()).unwrap_or_default()),
             stop: CancellationToken::new(),

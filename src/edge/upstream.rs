@@ -286,7 +286,7 @@ impl Upstream {
         let open = async {
             let endpoint = endpoints.nodes[self.at].clone().connect_timeout(CONNECT_TIMEOUT);
             let endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
-            let channel = quorate_io::connect_channel(&endpoint).await?;
+            let channel = quorate_io::GrpcEndpoint { endpoint, tls: shared.cluster.tls.clone() }.connect().await?;
             let mut node = EdgeServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
             let mut request = endpoints.request(ReceiverStream::new(outgoing));
             request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));

@@ -1,19 +1,26 @@
 //! The certificate of a listener: read from files, validated as a whole, and replaced while the process runs.
 //!
-//! The set in force was always read and found valid. Incomplete or invalid files change nothing: an expired certificate
-//! can be replaced, but a server must not stop at night because of a typing error.
+//! Files that cannot work never replace those in force. The certificate and the CAs are replaced separately if need be, so
+//! that a failed renewal does not keep a withdrawn CA trusted.
 
-use std::path::{Path, PathBuf};
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fmt, io};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use quorate_core::text_encoding;
+use rustls::ServerConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::pki_types::CertificateDer;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
+
+use crate::certificate_check::{CertificateProblem, Presented, Role, handshake_time};
+use crate::pem_files::{Authorities, Identity, TlsError, TlsFault};
+use crate::reloading::{ReloadStatus, is_pipe, warn};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -23,53 +30,6 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// CAs, in PEM: if given, the other side must present a certificate from one of them.
     pub ca: Option<PathBuf>,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("{} cannot be used: {fault}", path.display())]
-pub struct TlsError {
-    path: PathBuf,
-    fault: TlsFault,
-}
-
-impl TlsError {
-    fn new(path: &Path, fault: TlsFault) -> Self {
-        Self { path: path.to_owned(), fault }
-    }
-
-    /// The file, and what is wrong with it.
-    pub fn into_parts(self) -> (PathBuf, TlsFault) {
-        (self.path, self.fault)
-    }
-}
-
-/// What is wrong with one of the [`TlsFiles`]. No variant has content of the key's file, which must not reach a log.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsFault {
-    /// The file cannot be read.
-    #[error("{0}")]
-    Unreadable(io::Error),
-    /// A file of certificates has none.
-    #[error("it has no certificate in PEM")]
-    NoCertificate,
-    /// A file of certificates is not PEM.
-    #[error("{0}")]
-    MalformedCertificate(String),
-    /// The file of the key has no key.
-    #[error("it has no private key in PEM that can be read")]
-    NoKey,
-    /// The file of the key is not PEM.
-    #[error("it has no private key in PEM that can be read")]
-    MalformedKey,
-    /// The key is that of another certificate.
-    #[error("it does not belong to the certificate")]
-    KeyMismatch,
-    /// The TLS library refuses a CA.
-    #[error("{0}")]
-    UnusableAuthority(String),
-    /// The TLS library refuses the certificate or its key.
-    #[error("{0}")]
-    UnusableCertificate(String),
 }
 
 /// The contents of the files, for a library that parses them itself.
@@ -99,13 +59,17 @@ pub struct LoadedCertificate {
     pub authorities: Option<Vec<CertificateDer<'static>>>,
     /// The configuration for incoming connections.
     pub server_config: Arc<ServerConfig>,
+    identity: Identity,
+    trusted: Option<Authorities>,
 }
 
 /// The current certificate and trusted CAs.
 pub struct Certificate {
     files: TlsFiles,
     protocols: &'static [&'static str],
+    pub(crate) role: Role,
     current: ArcSwap<LoadedCertificate>,
+    status: ReloadStatus,
 }
 
 /// Hides the key, so that it never reaches a log.
@@ -123,18 +87,61 @@ impl Certificate {
 
     /// Reads and validates the files, for a port that offers these `protocols` by ALPN (RFC 7301).
     pub fn load_for(files: TlsFiles, protocols: &'static [&'static str]) -> Result<Self, TlsError> {
-        let current = ArcSwap::from_pointee(read(&files, protocols)?);
-        Ok(Self { files, protocols, current })
+        let loaded = Self::load_as(Role::Server(None), files, protocols)?;
+        for problem in loaded.problems() {
+            warn(format_args!("{} {problem}", loaded.files.certificate.display()));
+        }
+        Ok(loaded)
     }
 
-    /// Reads the files again; returns whether they changed. After an error, the previous ones stay in force.
+    /// Like [`Self::load_for`], but the caller reports the [`Self::problems`]. They prevent no start: a clock may be wrong.
+    pub fn load_as(role: Role, files: TlsFiles, protocols: &'static [&'static str]) -> Result<Self, TlsError> {
+        let identity = Identity::read(&files.certificate, &files.key, None)?;
+        let trusted = files.ca.as_deref().map(|path| Authorities::read(path, None)).transpose()?;
+        let current = ArcSwap::from_pointee(LoadedCertificate::new(identity, trusted, protocols));
+        Ok(Self { files, protocols, role, current, status: ReloadStatus::default() })
+    }
+
+    /// Reads the files again; returns whether they changed. An error names a file whose previous content stays in force.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let loaded = read(&self.files, self.protocols)?;
-        if self.current.load().pem == loaded.pem {
-            return Ok(false);
-        }
-        self.current.store(Arc::new(loaded));
-        Ok(true)
+        self.status.record(self.reload_at(handshake_time()))
+    }
+
+    fn reload_at(&self, now: Duration) -> Result<bool, TlsError> {
+        let (old, files) = (self.current(), &self.files);
+        let identity = if is_pipe(&files.certificate) || is_pipe(&files.key) {
+            Ok(old.identity.clone())
+        } else {
+            Identity::read(&files.certificate, &files.key, Some(&old.identity))
+        };
+        let trusted = match &files.ca {
+            Some(path) if !is_pipe(path) => Authorities::read(path, old.trusted.as_ref()).map(Some),
+            _ => Ok(old.trusted.clone()),
+        };
+        let adopt = |identity: &Identity, trusted: &Option<Authorities>| {
+            let new = LoadedCertificate::new(identity.clone(), trusted.clone(), self.protocols);
+            if new.pem == old.pem {
+                return Ok(false);
+            }
+            self.role.objection(old.presented(), new.presented(), now).map_or(Ok(()), Err)?;
+            self.current.store(Arc::new(new));
+            Ok::<_, CertificateProblem>(true)
+        };
+        let new_identity = identity.as_ref().unwrap_or(&old.identity);
+        let new_trusted = trusted.as_ref().unwrap_or(&old.trusted);
+        let outcome =
+            adopt(new_identity, new_trusted).map_err(|problem| match (adopt(&old.identity, new_trusted), &files.ca) {
+                (Err(_), Some(ca)) if adopt(new_identity, &old.trusted).is_ok() => {
+                    TlsError::new(ca, TlsFault::LacksOwnAuthority)
+                }
+                _ => TlsError::new(&files.certificate, TlsFault::Worse(problem)),
+            });
+        identity.and(trusted).and(outcome)
+    }
+
+    /// The reasons why others may refuse the certificate in force.
+    pub fn problems(&self) -> Vec<CertificateProblem> {
+        self.role.problems(self.current().presented(), handshake_time())
     }
 
     pub fn current(&self) -> Arc<LoadedCertificate> {
@@ -151,69 +158,32 @@ impl Certificate {
     }
 }
 
-fn read(files: &TlsFiles, protocols: &[&str]) -> Result<LoadedCertificate, TlsError> {
-    let read_file = |path: &Path| {
-        text_encoding::bytes_from_file(path).map_err(|error| TlsError::new(path, TlsFault::Unreadable(error)))
-    };
-    let pem = Pem {
-        certificate: read_file(&files.certificate)?,
-        key: read_file(&files.key)?,
-        ca: files.ca.as_deref().map(read_file).transpose()?,
-    };
-    let chain = parse_certificates(&files.certificate, &pem.certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(&pem.key).map_err(|error| match error {
-        pem::Error::NoItemsFound => TlsError::new(&files.key, TlsFault::NoKey),
-        _ => TlsError::new(&files.key, TlsFault::MalformedKey),
-    })?;
-    let provider = Arc::new(ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
-    let builder = builder.expect("ring has the default versions of TLS");
-    let (builder, authorities) = match (&files.ca, &pem.ca) {
-        (Some(path), Some(text)) => {
-            let unusable = |problem: String| TlsError::new(path, TlsFault::UnusableAuthority(problem));
-            let authorities = parse_certificates(path, text)?;
-            let mut roots = RootCertStore::empty();
-            for authority in &authorities {
-                roots.add(authority.clone()).map_err(|error| unusable(error.to_string()))?;
-            }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-            let verifier = verifier.map_err(|error| unusable(error.to_string()))?;
-            (builder.with_client_cert_verifier(verifier), Some(authorities))
+impl LoadedCertificate {
+    fn new(identity: Identity, trusted: Option<Authorities>, protocols: &[&str]) -> Self {
+        let provider = Arc::new(ring::default_provider());
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+        let verifier = trusted.as_ref().map_or_else(WebPkiClientVerifier::no_client_auth, |trusted| {
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trusted.roots), provider);
+            verifier.build().expect("a bundle has a CA")
+        });
+        let builder = builder.expect("ring has the default versions of TLS").with_client_cert_verifier(verifier);
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.certified))));
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        if trusted.is_some() {
+            // A resumed session is not verified, so it would outlive the client's certificate.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
         }
-        _ => (builder.with_no_client_auth(), None),
-    };
-    let mut config = builder.with_single_cert(chain.clone(), key).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => TlsError::new(&files.key, TlsFault::KeyMismatch),
-        error => TlsError::new(&files.certificate, TlsFault::UnusableCertificate(error.to_string())),
-    })?;
-    config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-    Ok(LoadedCertificate { pem: Arc::new(pem), chain, authorities, server_config: Arc::new(config) })
-}
-
-fn parse_certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
-        Ok(certificates) if certificates.is_empty() => Err(TlsError::new(path, TlsFault::NoCertificate)),
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(TlsError::new(path, TlsFault::MalformedCertificate(error.to_string()))),
+        let pem = Arc::new(Pem {
+            certificate: identity.certificate_pem.clone().into_bytes(),
+            key: identity.key_pem.clone().into_bytes(),
+            ca: trusted.as_ref().map(|trusted| trusted.pem.clone()),
+        });
+        let authorities = trusted.as_ref().map(|trusted| trusted.certificates.clone());
+        Self { pem, chain: identity.chain().to_vec(), authorities, server_config: Arc::new(config), identity, trusted }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn files_may_be_saved_in_any_encoding_of_text() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let save = |name: &str, label: &str| {
-            let text = format!("\u{feff}-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
-            let file = directory.path().join(name);
-            let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
-            std::fs::write(&file, wide.collect::<Vec<u8>>()).expect("writable");
-            file
-        };
-        let files = TlsFiles { certificate: save("chain", "CERTIFICATE"), key: save("key", "PRIVATE KEY"), ca: None };
-        let problem = Certificate::load(files).expect_err("there is nothing in them").to_string();
-        assert!(!problem.contains("in PEM"), "both were found: {problem}");
+    pub(crate) fn presented(&self) -> Presented<'_> {
+        (&self.chain, self.trusted.as_ref().map(|trusted| &*trusted.roots))
     }
 }

@@ -1,41 +1,94 @@
-//! Opens gRPC channels whose host names are looked up by the [`Resolver`].
+//! Opens gRPC channels whose host names are looked up by the [`Resolver`], and whose TLS follows its files.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use http::Uri;
+use http::uri::Scheme;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::ConnectError;
 use tonic::transport::{Channel, Endpoint, Error};
+use tower::ServiceExt as _;
+use tower::util::BoxService;
 
+use crate::BoxError;
+use crate::client_tls::ClientTls;
 use crate::resolver::{Resolver, TcpConnector};
 
 /// The host that tonic reports for a Unix socket.
 const UNIX_SOCKET_HOST: &str = "tonic";
 
-/// Like [`Endpoint::connect_lazy`].
-pub fn lazy_channel(endpoint: &Endpoint) -> Channel {
-    match with_resolver(endpoint) {
-        Some((endpoint, tcp)) => endpoint.connect_with_connector_lazy(tcp),
-        None => endpoint.connect_lazy(),
+/// A gRPC server, and how to connect to it.
+#[derive(Debug, Clone)]
+pub struct GrpcEndpoint {
+    pub endpoint: Endpoint,
+    /// For an address with `https`, replaces the endpoint's own TLS settings, which cannot change.
+    pub tls: Option<ClientTls>,
+}
+
+impl From<Endpoint> for GrpcEndpoint {
+    fn from(endpoint: Endpoint) -> Self {
+        Self { endpoint, tls: None }
     }
 }
 
-/// Like [`Endpoint::connect`].
-pub async fn connect_channel(endpoint: &Endpoint) -> Result<Channel, Error> {
-    match with_resolver(endpoint) {
-        Some((endpoint, tcp)) => endpoint.connect_with_connector(tcp).await,
-        None => endpoint.connect().await,
+impl GrpcEndpoint {
+    /// Like [`Endpoint::connect_lazy`].
+    pub fn connect_lazy(&self) -> Channel {
+        match (self.tls_connector(), self.for_resolver()) {
+            (Some(tls), _) => Channel::new(tls, self.endpoint.clone()),
+            (None, Some(endpoint)) => endpoint.connect_with_connector_lazy(self.tcp_connector()),
+            (None, None) => self.endpoint.connect_lazy(),
+        }
+    }
+
+    /// Like [`Endpoint::connect`].
+    pub fn connect(&self) -> futures::future::BoxFuture<'_, Result<Channel, Error>> {
+        match (self.tls_connector(), self.for_resolver()) {
+            (Some(tls), _) => Box::pin(Channel::connect(tls, self.endpoint.clone())),
+            (None, Some(endpoint)) => {
+                Box::pin(async move { endpoint.connect_with_connector(self.tcp_connector()).await })
+            }
+            (None, None) => Box::pin(self.endpoint.connect()),
+        }
+    }
+
+    /// The endpoint for [`Self::tcp_connector`]; `None` if there is no name to look up.
+    fn for_resolver(&self) -> Option<Endpoint> {
+        let is_name =
+            |host: &&str| *host != UNIX_SOCKET_HOST && !host.starts_with('[') && host.parse::<IpAddr>().is_err();
+        self.endpoint.uri().host().filter(is_name)?;
+        // Around a connector of ours, the endpoint's timeout would include the lookup.
+        Some(self.endpoint.clone().connect_timeout(Duration::MAX))
+    }
+
+    fn tcp_connector(&self) -> TcpConnector {
+        let mut tcp = Resolver::shared().connector();
+        tcp.set_nodelay(self.endpoint.get_tcp_nodelay());
+        tcp.set_keepalive(self.endpoint.get_tcp_keepalive());
+        tcp.set_keepalive_interval(self.endpoint.get_tcp_keepalive_interval());
+        tcp.set_keepalive_retries(self.endpoint.get_tcp_keepalive_retries());
+        tcp.set_connect_timeout(self.endpoint.get_connect_timeout());
+        tcp
+    }
+
+    /// Its errors are those of tonic's own connector, by which callers know that nothing was sent.
+    fn tls_connector(&self) -> Option<BoxService<Uri, TokioIo<TlsStream<TcpStream>>, ConnectError>> {
+        let tls = self.tls.clone().filter(|_| self.endpoint.uri().scheme() == Some(&Scheme::HTTPS))?;
+        let tcp = self.tcp_connector();
+        Some(tower::service_fn(move |uri| connect_tls(tcp.clone(), tls.clone(), uri)).map_err(ConnectError).boxed())
     }
 }
 
-/// Moves the settings for TCP from `endpoint` to a connector; `None` if there is no name to look up.
-fn with_resolver(endpoint: &Endpoint) -> Option<(Endpoint, TcpConnector)> {
-    let is_name = |host: &&str| *host != UNIX_SOCKET_HOST && !host.starts_with('[') && host.parse::<IpAddr>().is_err();
-    endpoint.uri().host().filter(is_name)?;
-    let mut tcp = Resolver::shared().connector();
-    tcp.set_nodelay(endpoint.get_tcp_nodelay());
-    tcp.set_keepalive(endpoint.get_tcp_keepalive());
-    tcp.set_keepalive_interval(endpoint.get_tcp_keepalive_interval());
-    tcp.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
-    tcp.set_connect_timeout(endpoint.get_connect_timeout());
-    // Around a connector of ours, the endpoint's timeout would include the lookup.
-    Some((endpoint.clone().connect_timeout(Duration::MAX), tcp))
+async fn connect_tls(tcp: TcpConnector, tls: ClientTls, uri: Uri) -> Result<TokioIo<TlsStream<TcpStream>>, BoxError> {
+    let name = ServerName::try_from(uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned())?;
+    let socket = tcp.oneshot(uri).await?.into_inner();
+    let stream = TlsConnector::from(Arc::clone(&tls.0)).connect(name, socket).await?;
+    stream.get_ref().1.alpn_protocol().ok_or("HTTP/2 was not negotiated")?;
+    Ok(TokioIo::new(stream))
 }

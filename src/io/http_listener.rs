@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, Version};
 use hyper::body::{Body as HttpBody, Bytes, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -18,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tower::util::MapResponse;
 use tower::{Service, ServiceExt as _};
 use tracing::Level;
 
@@ -115,11 +117,12 @@ impl HttpListener {
                 accepted = accept => accepted,
                 () = stop.cancelled() => break,
             };
-            let services = services(connection.peer);
+            let (from, certificate) = (connection.peer, self.listener.certificate().cloned());
+            let services = services(from);
             let stop = stop.clone();
             connections.spawn(async move {
                 match connection.establish().await {
-                    Ok(stream) => serve_connection(stream, services, stop).await,
+                    Ok(stream) => serve_connection(stream, from, certificate, services, stop).await,
                     Err(HandshakeError::Failed(error)) => {
                         tracing::event!(target: LOG_TARGET, Level::DEBUG, %error, "a TLS handshake failed");
                     }
@@ -139,14 +142,45 @@ fn log_accept_error(error: &io::Error) {
     tracing::event!(target: LOG_TARGET, Level::WARN, %error, "a connection could not be accepted");
 }
 
-async fn serve_connection(stream: ServerStream, services: impl HttpService, stop: CancellationToken) {
+/// HTTP/1 can ask a client to reconnect only in a response: closing an idle connection could lose a request on its way.
+#[derive(Default)]
+struct Http1State {
+    is_used: AtomicBool,
+    is_closing: AtomicBool,
+}
+
+async fn serve_connection<S: HttpService>(
+    stream: ServerStream,
+    from: SocketAddr,
+    certificate: Option<Arc<Certificate>>,
+    services: S,
+    stop: CancellationToken,
+) {
     // hyper's own time limits begin only once the first bytes have shown the version of HTTP.
     let has_request = Arc::new(AtomicBool::new(false));
     let stream = TimedStream::new(stream, TimedStream::FIRST_CALL_TIMEOUT, Arc::clone(&has_request));
+    let stream = stream.verified_by(certificate, from);
+    let distrusted = stream.distrusted();
+    let state = Arc::new(Http1State::default());
+    let (on_request, on_response) = (Arc::clone(&state), Arc::clone(&state));
     let services = services.map_request(move |request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
+        on_request.is_used.store(request.version() < Version::HTTP_2, Ordering::Relaxed);
         request
     });
+    let services = MapResponse::new(services, move |mut response: Response<S::Body>| {
+        if on_response.is_closing.load(Ordering::Relaxed) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    });
+    let retired = async {
+        stop.run_until_cancelled(distrusted.cancelled()).await;
+        if state.is_used.load(Ordering::Relaxed) {
+            state.is_closing.store(true, Ordering::Relaxed);
+            stop.cancelled().await;
+        }
+    };
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder
@@ -166,7 +200,7 @@ async fn serve_connection(stream: ServerStream, services: impl HttpService, stop
     let mut connection = pin!(connection);
     let outcome = tokio::select! {
         outcome = &mut connection => outcome,
-        () = stop.cancelled() => {
+        () = retired => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

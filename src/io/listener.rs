@@ -59,8 +59,8 @@ impl TlsListener {
     }
 
     /// The certificate; `None` without TLS.
-    pub fn certificate(&self) -> Option<&Certificate> {
-        self.certificate.as_deref()
+    pub fn certificate(&self) -> Option<&Arc<Certificate>> {
+        self.certificate.as_ref()
     }
 
     /// The next connection. Passes each error of the socket to `on_error`, and tries again after a pause.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 /// A gauge of seconds, with fractions.
@@ -90,9 +90,11 @@ pub fn zeroed_family<L: Clone + Hash + Eq, M: Default>(members: impl IntoIterato
     family
 }
 
-/// Renders the metrics that `register` adds to `registry` as OpenMetrics 1.0.
+/// Renders the metrics that `register` adds to `registry` as OpenMetrics 1.0, with those that every process has.
 pub fn metrics_text(mut registry: Registry, register: impl FnOnce(&mut Registry)) -> String {
     register(&mut registry);
+    let refused = ConstGauge::new(gauge_value(crate::refused_files().len()));
+    registry.register("secret_files_refused", "Files with secrets or CAs whose new content cannot be used", refused);
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a string cannot fail");
     text

@@ -1,7 +1,8 @@
 //! The time limits of an accepted connection, on every port of a node, an edge and a connector: it fails if the client sends no
-//! request, or does not read the answers.
+//! request, does not read the answers, or has a certificate that no longer verifies.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +11,13 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::certificate::Certificate;
+use crate::certificate_check::handshake_time;
 use crate::listener::ServerStream;
+use crate::peer_verification::PeerCertificate;
 
 /// Which time limit has ended a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +26,8 @@ pub enum StreamTimeout {
     Silent,
     /// The client did not read the sent data for too long.
     Stalled,
+    /// The client's certificate no longer verifies, and the grace period is over.
+    Distrusted,
 }
 
 #[derive(Debug)]
@@ -30,6 +38,9 @@ pub struct TimedStream {
     /// The timer that runs while nothing can be sent.
     stalled: Option<Pin<Box<Sleep>>>,
     timeout: Option<StreamTimeout>,
+    distrusted: CancellationToken,
+    /// With mTLS, the task that ends when the connection must be closed.
+    verification: Option<AbortOnDropHandle<()>>,
 }
 
 /// The time until the first request.
@@ -56,7 +67,46 @@ impl TimedStream {
         let timer = Box::pin(sleep(Self::FIRST_BYTES_TIMEOUT));
         let deadline = Instant::now() + first_request_timeout;
         let first_request = Some(FirstRequestTimer { timer, deadline, has_arrived: has_request });
-        Self { io, first_request, received: 0, stalled: None, timeout: None }
+        Self {
+            io,
+            first_request,
+            received: 0,
+            stalled: None,
+            timeout: None,
+            distrusted: CancellationToken::new(),
+            verification: None,
+        }
+    }
+
+    /// Keeps verifying the client's certificate, if it has presented one, against the CAs of `listener`.
+    pub fn verified_by(mut self, listener: Option<Arc<Certificate>>, from: SocketAddr) -> Self {
+        if let (ServerStream::Right(tls), Some(listener)) = (&self.io, listener)
+            && let Some(chain) = tls.get_ref().1.peer_certificates()
+        {
+            let peer = PeerCertificate { chain: chain.to_vec(), verified_at: handshake_time() };
+            self.verification =
+                Some(AbortOnDropHandle::new(tokio::spawn(peer.watch(listener, from, self.distrusted()))));
+        }
+        self
+    }
+
+    /// Cancelled when the client's certificate no longer verifies. The server should then ask the client to reconnect.
+    pub fn distrusted(&self) -> CancellationToken {
+        self.distrusted.clone()
+    }
+
+    /// Fails from the end of the grace period on, at which the task of `context` is woken.
+    fn require_trust(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.verification.take_if(|task| Pin::new(task).poll(context).is_ready()).is_some() {
+            self.timeout = Some(StreamTimeout::Distrusted);
+        }
+        if self.timeout == Some(StreamTimeout::Distrusted) {
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the client's certificate no longer verifies",
+            ));
+        }
+        Ok(())
     }
 
     /// The time limit that has failed a read or a write, if any has.
@@ -97,6 +147,7 @@ impl TimedStream {
 impl AsyncRead for TimedStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        this.require_trust(context)?;
         let before = into.filled().len();
         let read = Pin::new(&mut this.io).poll_read(context, into);
         if read.is_ready() {
@@ -110,6 +161,7 @@ impl AsyncRead for TimedStream {
 impl AsyncWrite for TimedStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        this.require_trust(context)?;
         let outcome = Pin::new(&mut this.io).poll_write(context, bytes);
         this.limit_stall(outcome, context)
     }
@@ -120,6 +172,7 @@ impl AsyncWrite for TimedStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        this.require_trust(context)?;
         let outcome = Pin::new(&mut this.io).poll_write_vectored(context, slices);
         this.limit_stall(outcome, context)
     }

@@ -4,11 +4,13 @@
 //! need TLS, unless the issuer runs on this machine. Redirections are not followed.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use axum::body::{Body, Bytes};
 use http::header::ACCEPT;
 use http::{Request, StatusCode};
 use quorate_io::{HttpClient, HttpUrl, HttpUrlError, Proxy, client_config, is_loopback};
+use rustls::ClientConfig;
 use serde_json::Value;
 
 /// The size limit of a description, and of a set of keys.
@@ -16,11 +18,19 @@ const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 const DESCRIPTION_PATH: &str = "/.well-known/openid-configuration";
 
 /// Where the keys of an issuer are published.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct IssuerAddress {
     pub(crate) issuer: String,
     ca: Option<PathBuf>,
     proxy: Option<Proxy>,
+    /// Kept between fetches, so that a damaged `ca` does not replace a good one.
+    tls: OnceLock<ClientConfig>,
+}
+
+impl PartialEq for IssuerAddress {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.issuer, &self.ca, &self.proxy) == (&other.issuer, &other.ca, &other.proxy)
+    }
 }
 
 /// Why keys are not fetched from an address.
@@ -46,7 +56,7 @@ impl IssuerAddress {
         if parse_url(issuer, true)?.uri().query().is_some() || issuer.ends_with(DESCRIPTION_PATH) {
             return Err(IssuerAddressError::NotIssuer(issuer.to_owned()));
         }
-        Ok(Self { issuer: issuer.to_owned(), ca, proxy: None })
+        Ok(Self { issuer: issuer.to_owned(), ca, proxy: None, tls: OnceLock::new() })
     }
 
     /// Sets the proxy for addresses with TLS.
@@ -77,8 +87,10 @@ impl IssuerAddress {
 
     async fn get(&self, url: &HttpUrl) -> Result<Bytes, axum::BoxError> {
         let client = if url.is_encrypted() {
-            let tls = client_config(self.ca.as_deref(), None, "name a file as `ca`")?;
-            HttpClient::new(url.clone(), Some(tls), self.proxy.as_ref())?
+            if self.tls.get().is_none() {
+                let _ = self.tls.set(client_config(self.ca.as_deref(), None, "name a file as `ca`")?);
+            }
+            HttpClient::new(url.clone(), self.tls.get().cloned(), self.proxy.as_ref())?
         } else {
             // Without TLS, the request must stay on this machine: a proxy could answer with keys of its own.
             HttpClient::new(url.clone(), None, None)?

@@ -27,6 +27,19 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page, instance: b, job: quorate }
             exp_annotations: { summary: b does not answer., runbook_url: docs/runbook.md#a-node-is-down }
+  # A node gets a key two minutes after its certificate. An edge's new file stays unusable.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_secret_files_refused{instance="a"}', values: "0x4 1x2 0x5" }
+      - { series: 'quorate_edge_secret_files_refused{instance="b"}', values: "1x12" }
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: QuorateSecretRefused
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: b }
+            exp_annotations:
+              summary: b cannot use a new certificate or secret, and keeps the previous one.
+              runbook_url: docs/runbook.md#a-new-secret-is-refused
   # One backup has stopped. About the other, only a node that is cut off hears nothing.
   - interval: 1m
     input_series:

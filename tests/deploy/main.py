@@ -12,6 +12,7 @@ import deploy_files
 import dist_package
 import live
 import monitoring
+import rotation
 from harness import claim_block
 from tools import Skip
 
@@ -22,7 +23,7 @@ def main(stack):
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
                  live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),
-                 monitoring: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
+                 monitoring: lambda: (sys.argv[1],), rotation: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
               for name, check in vars(module).items() if name.startswith("check_") and "".join(sys.argv[2:]) in name]
     passed = failed = 0

@@ -42,7 +42,7 @@ const MAX_ROUNDS: usize = 4;
 pub(super) const MAX_INLINE_CALLS: usize = 64;
 
 enum Event {
-    /// The connection is old, or the node stops. Running calls go on, however long they take.
+    /// The connection is old, its certificate no longer verifies, or the node stops. Running calls go on.
     Retired,
     /// The client has not answered a ping.
     Unresponsive,
@@ -73,8 +73,13 @@ struct Connection<T, H> {
     has_large_window: bool,
 }
 
-pub(super) async fn serve<T, H>(socket: T, handler: H, age: Option<Duration>, shutdown: CancellationToken)
-where
+pub(super) async fn serve<T, H>(
+    socket: T,
+    handler: H,
+    age: Option<Duration>,
+    distrusted: CancellationToken,
+    shutdown: CancellationToken,
+) where
     T: AsyncRead + AsyncWrite + Unpin,
     H: Handler,
 {
@@ -105,6 +110,7 @@ where
     let events = FuturesUnordered::new();
     events.push(keep_alive(pings, Arc::clone(&shared.last_heard)).boxed());
     events.push(shutdown.cancelled_owned().map(|()| Event::Retired).boxed());
+    events.push(distrusted.cancelled_owned().map(|()| Event::Retired).boxed());
     if let Some(age) = age {
         events.push(sleep(age).map(|()| Event::Retired).boxed());
     }

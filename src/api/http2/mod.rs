@@ -63,8 +63,14 @@ pub(crate) async fn serve<H: Handler>(
             () = shutdown.cancelled() => break,
         };
         let Some(accepted) = accepted else { break };
-        let handler = handler(accepted.handle().clone());
-        connections.spawn(connection::serve(AuthorityRewriter::new(accepted), handler, age, shutdown.clone()));
+        let (handler, distrusted) = (handler(accepted.handle().clone()), accepted.distrusted());
+        connections.spawn(connection::serve(
+            AuthorityRewriter::new(accepted),
+            handler,
+            age,
+            distrusted,
+            shutdown.clone(),
+        ));
     }
     drop(listener);
     while connections.join_next().await.is_some() {}

@@ -86,7 +86,8 @@ pub(super) fn start() -> (DuplexStream, Served) {
     let socket = InspectWriter::new(far, move |bytes: &[u8]| noted.lock().push(bytes.to_vec()));
     let open = watch::Sender::new(());
     let echo = Echo { together: Barrier::new(TOGETHER), has_key: AtomicBool::new(false), open: open.clone() };
-    let connection = tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new()));
+    let connection =
+        tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new(), CancellationToken::new()));
     (near, Served { writes, open, task: connection.id(), connection })
 }
 

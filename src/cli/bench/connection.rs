@@ -8,11 +8,12 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use prost::Message;
 use prost::bytes::{BufMut, Bytes};
+use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_core::model::limits;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, EncodeBuf, Encoder};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
 use tonic_prost::ProstDecoder;
 
@@ -94,7 +95,7 @@ pub(super) struct NodeConnection {
 
 impl NodeConnection {
     /// A connection to `endpoint`, which is made when it is first used, on the runtime that this is called on.
-    pub(super) fn new(endpoint: &Endpoint, metadata: RequestMetadata) -> Self {
+    pub(super) fn new(endpoint: &GrpcEndpoint, metadata: RequestMetadata) -> Self {
         let grpc = Grpc::new(endpoint.connect_lazy()).max_decoding_message_size(limits::MESSAGE_BYTES);
         Self { grpc, metadata }
     }

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -18,7 +19,6 @@ use tokio::time::{interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tonic::transport::Endpoint;
 
 use super::connection::RequestMetadata;
 
@@ -38,7 +38,7 @@ pub(super) struct SimulatedPoints {
 
 /// One point, before it plays.
 struct SimulatedPoint {
-    node: Endpoint,
+    node: GrpcEndpoint,
     metadata: RequestMetadata,
     /// A state that it says to have: nobody needs to send it relationships that it would not look at.
     held: Option<HeldState>,
@@ -50,7 +50,7 @@ impl SimulatedPoints {
     /// Plays `count` points, spread over the nodes, which decide who views documents. Returns when each has a lease.
     pub(super) async fn start(
         count: usize,
-        nodes: &[Endpoint],
+        nodes: &[GrpcEndpoint],
         metadata: &RequestMetadata,
         held: Option<HeldState>,
     ) -> Result<Self, Failure> {

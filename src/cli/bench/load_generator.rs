@@ -11,8 +11,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::tls::GrpcEndpoint;
 use tokio::task::LocalSet;
-use tonic::transport::Endpoint;
 
 use super::BenchArgs;
 use super::arrival_schedule::ArrivalSchedule;
@@ -53,7 +53,7 @@ impl LoadLevel {
 #[derive(Debug, Clone)]
 pub(super) struct LoadSetup {
     /// The nodes; connections are spread over them in turn.
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) endpoints: Vec<GrpcEndpoint>,
     pub(super) metadata: RequestMetadata,
     pub(super) connections: usize,
     pub(super) threads: usize,

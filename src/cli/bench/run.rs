@@ -3,10 +3,10 @@
 use quorate_cli_common::connection::DEFAULT_TIMEOUT;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_convert::Zookie;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::quorate::v1::HeldState;
-use tonic::transport::Endpoint;
 
 use super::ab_comparison::ComparisonSummary;
 use super::connection::RequestMetadata;
@@ -82,7 +82,7 @@ pub(crate) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
 /// The enforcement points that are wanted.
 async fn start_points(
     args: &BenchArgs,
-    nodes: &[Endpoint],
+    nodes: &[GrpcEndpoint],
     metadata: &RequestMetadata,
     prepared: &PreparedWorkload,
 ) -> Result<Option<SimulatedPoints>, Failure> {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
-use tonic::transport::Endpoint;
 
 use super::connection::{NodeConnection, RequestMetadata};
 use super::dataset::{Query, SCHEMA};
@@ -24,7 +24,11 @@ pub(super) enum Target {
 }
 
 impl Target {
-    pub(super) fn new(args: &BenchArgs, endpoints: &[Endpoint], metadata: &RequestMetadata) -> Result<Self, Failure> {
+    pub(super) fn new(
+        args: &BenchArgs,
+        endpoints: &[GrpcEndpoint],
+        metadata: &RequestMetadata,
+    ) -> Result<Self, Failure> {
         let connection = &args.connection;
         let lane = || Box::new(NodeConnection::new(&endpoints[0], metadata.clone()));
         if args.etcd {

@@ -16,6 +16,7 @@ use std::time::Duration;
 use comfy_table::{Row, Table, presets};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use quorate_core::text_encoding::{is_unprintable, printable, printable_lines};
+pub use quorate_io::{print_file_warnings_with, without_secrets};
 use serde_json::Value;
 
 use crate::failure::{Exit, Failure};
@@ -164,6 +165,7 @@ pub fn note_failure(failure: &Failure, coloured: bool) {
 }
 
 fn write_note(line: &str) {
+    let line = without_secrets(line);
     let _ = WRITES.during(|| writeln!(io::stderr(), "{line}"));
 }
 

@@ -1,12 +1,12 @@
 //! Which servers the command line trusts, and how it identifies itself: the flags for TLS, and their files.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
+use quorate_client::internal::TlsSource;
 pub use quorate_client::internal::{HTTP, HTTPS};
-use quorate_core::text_encoding;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use quorate_io::ClientTls;
+pub use quorate_io::GrpcEndpoint;
 
 use crate::failure::Failure;
 
@@ -37,46 +37,32 @@ pub struct TlsArgs {
         help_heading = "Connection"
     )]
     certificate_key: Option<PathBuf>,
+    /// Shared by all connections of a command, so that later ones fall back on the same last good files.
+    #[arg(skip)]
+    loaded: Arc<OnceLock<ClientTls>>,
 }
 
 impl TlsArgs {
     /// Creates the same from flags with other names.
     pub fn new(ca: Option<PathBuf>, certificate: Option<PathBuf>, certificate_key: Option<PathBuf>) -> Self {
-        Self { ca, certificate, certificate_key }
+        Self { ca, certificate, certificate_key, loaded: Arc::default() }
     }
 
     /// Prepares a connection to `endpoint`, which is `HOST:PORT`, `https://HOST:PORT` or `http://HOST:PORT`. `has_key`
     /// says whether a key is sent there.
-    pub fn endpoint(&self, endpoint: &str, has_key: bool) -> Result<Endpoint, Failure> {
-        quorate_client::internal::endpoint(endpoint, has_key, self.ca.is_some(), || self.read_files())
+    pub fn endpoint(&self, endpoint: &str, has_key: bool) -> Result<GrpcEndpoint, Failure> {
+        quorate_client::internal::endpoint(endpoint, has_key, self.ca.is_some(), || self.load().map(TlsSource::Files))
     }
 
-    fn read_files(&self) -> Result<ClientTlsConfig, Failure> {
-        let mut tls = ClientTlsConfig::new();
-        tls = match &self.ca {
-            Some(ca) => tls.ca_certificate(Certificate::from_pem(read_authorities(ca)?)),
-            None => tls.with_native_roots(),
-        };
-        if let (Some(certificate), Some(key)) = (&self.certificate, &self.certificate_key) {
-            tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
+    fn load(&self) -> Result<ClientTls, Failure> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded.clone());
         }
-        Ok(tls)
+        let identity = self.certificate.as_deref().zip(self.certificate_key.as_deref());
+        let tls =
+            ClientTls::from_files(self.ca.as_deref(), identity).map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(self.loaded.get_or_init(|| tls).clone())
     }
-}
-
-/// Fails if there are none: without the reason, every node would seem to have a wrong certificate.
-fn read_authorities(path: &Path) -> Result<Vec<u8>, Failure> {
-    let text = read(path)?;
-    let first = CertificateDer::pem_slice_iter(&text).next();
-    match first {
-        Some(Ok(_)) => Ok(text),
-        Some(Err(_)) | None => Err(Failure::usage(format!("{} contains no certificate in PEM", path.display()))),
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    text_encoding::bytes_from_file(path)
-        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }
 
 #[cfg(test)]
@@ -97,7 +83,9 @@ mod tests {
             let failure = trust.endpoint("https://a:1", true).expect_err("no CA");
             assert!(failure.message().ends_with("ca.pem contains no certificate in PEM"), "{failure:?}");
         }
-        read_authorities(&file("ca.pem", CERTIFICATE)).expect("a certificate");
+        let damaged =
+            TlsArgs::new(Some(file("ca.pem", CERTIFICATE)), None, None).load().expect_err("the block has no CA");
+        assert!(damaged.message().contains("ca.pem is damaged"), "{damaged:?}");
     }
 
     #[tokio::test]

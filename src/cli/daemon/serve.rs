@@ -53,7 +53,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     let overrides = args.node.over(file);
     if args.print_config {
         // Print the configuration before validating it: whoever has to correct it needs to see it.
-        print_line(overrides.clone().with_defaults().to_toml().trim_end())?;
+        print_line(quorate_io::without_secrets(overrides.clone().with_defaults().to_toml().trim_end()))?;
         overrides.resolve().map_err(usage)?;
         return Ok(Exit::Done);
     }

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_io::lazy_channel;
+use quorate_io::GrpcEndpoint;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Response, Status};
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
@@ -18,21 +18,21 @@ const MAX_SILENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    endpoint: Endpoint,
+    endpoint: GrpcEndpoint,
     /// The channel, and when the first probe since its last answer began.
     current: Mutex<(Channel, Option<Instant>)>,
 }
 
 impl Connection {
     /// Does not connect yet.
-    pub(super) fn new(endpoint: Endpoint) -> Self {
-        Self { current: Mutex::new((lazy_channel(&endpoint), None)), endpoint }
+    pub(super) fn new(endpoint: GrpcEndpoint) -> Self {
+        Self { current: Mutex::new((endpoint.connect_lazy(), None)), endpoint }
     }
 
     pub(super) fn channel(&self) -> Channel {
         let mut current = self.current.lock();
         if current.1.is_some_and(|since| since.elapsed() >= MAX_SILENCE) {
-            *current = (lazy_channel(&self.endpoint), None);
+            *current = (self.endpoint.connect_lazy(), None);
         }
         current.0.clone()
     }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_io::{ClientTls, GrpcEndpoint};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 
@@ -36,14 +37,23 @@ pub enum SetupError {
     UnsendableKey,
 }
 
+/// Where a client's certificates come from.
+#[derive(Debug)]
+pub enum TlsSource {
+    /// From files, for each connection.
+    Files(ClientTls),
+    /// From memory.
+    Fixed(ClientTlsConfig),
+}
+
 /// Prepares a connection to `name`, which is `HOST:PORT`, `https://HOST:PORT` or `http://HOST:PORT`. `has_key` says
 /// whether a key is sent there, and `prefers_tls` whether the first form uses TLS. `tls` is called only if TLS is used.
 pub fn endpoint<E: From<SetupError>>(
     name: &str,
     has_key: bool,
     prefers_tls: bool,
-    tls: impl FnOnce() -> Result<ClientTlsConfig, E>,
-) -> Result<Endpoint, E> {
+    tls: impl FnOnce() -> Result<TlsSource, E>,
+) -> Result<GrpcEndpoint, E> {
     let (address, uses_tls) = match (name.strip_prefix(HTTPS), name.strip_prefix(HTTP)) {
         (Some(address), _) => (address, true),
         (None, Some(address)) => (address, false),
@@ -61,8 +71,12 @@ pub fn endpoint<E: From<SetupError>>(
         .expect("a version is plain text")
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true);
-    let Some(tls) = tls else { return Ok(endpoint) };
-    endpoint.tls_config(tls).map_err(|error| {
+    let tls = match tls {
+        None => return Ok(endpoint.into()),
+        Some(TlsSource::Files(tls)) => return Ok(GrpcEndpoint { endpoint, tls: Some(tls) }),
+        Some(TlsSource::Fixed(tls)) => tls,
+    };
+    endpoint.tls_config(tls).map(GrpcEndpoint::from).map_err(|error| {
         // The outermost error says only that there is one.
         let mut cause: &dyn std::error::Error = &error;
         while let Some(deeper) = cause.source() {

@@ -14,8 +14,8 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use quorate_core::model::Effect;
+use quorate_io::GrpcEndpoint;
 use tokio::time::Instant;
-use tonic::transport::Endpoint;
 use tonic::{Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 
@@ -215,13 +215,13 @@ impl CallState {
 
 impl Failover {
     /// Takes the endpoints, each with its name for messages, without connecting yet.
-    pub fn new(endpoints: Vec<(String, Endpoint)>, timeout: Timeout) -> Result<Self, SetupError> {
+    pub fn new(endpoints: Vec<(String, GrpcEndpoint)>, timeout: Timeout) -> Result<Self, SetupError> {
         Self::with_probing(endpoints, timeout, Probing::Patient)
     }
 
     /// Like [`Self::new`], which is [`Probing::Patient`].
     pub fn with_probing(
-        endpoints: Vec<(String, Endpoint)>,
+        endpoints: Vec<(String, GrpcEndpoint)>,
         timeout: Timeout,
         probing: Probing,
     ) -> Result<Self, SetupError> {
@@ -426,8 +426,8 @@ mod tests {
         let alive = MockNode::start([]).await;
         let (_listener, silent) = frozen_node().await;
         let endpoints = [silent, alive.endpoint.clone()].map(|name| {
-            let endpoint = Endpoint::from_shared(format!("http://{name}")).unwrap();
-            (name, endpoint)
+            let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{name}")).unwrap();
+            (name, GrpcEndpoint::from(endpoint))
         });
         let failover = Failover::new(endpoints.to_vec(), Timeout::PerAttempt(DEFAULT_TIMEOUT)).unwrap();
         failover.nodes[0].is_responsive.store(true, Ordering::Relaxed);

@@ -9,7 +9,7 @@ mod older_nodes;
 mod request_headers;
 
 pub use call_error::{CallError, CallKind, Fault};
-pub use endpoint::{HTTP, HTTPS, SetupError, authorization, endpoint};
+pub use endpoint::{HTTP, HTTPS, SetupError, TlsSource, authorization, endpoint};
 pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, Timeout};
 pub use request_headers::{
     Attempt, IDEMPOTENCY_KEY_HEADER, NodeChannel, RequestHeaders, STORE_HEADER, random_idempotency_key, to_metadata,

@@ -17,7 +17,7 @@ use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode};
 use jiff::Timestamp;
 use quorate_core::text_encoding;
-use quorate_io::{Certificate, HttpListener, fingerprint};
+use quorate_io::{Certificate, HttpListener, ReloadStatus, fingerprint};
 use quorate_wire::quorate::v1::ListSourcesRequest;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -226,10 +226,11 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         let server = Arc::clone(self);
         let router = Router::new().fallback(move |request: Request<Body>| async move { server.respond(request).await });
         let reload = async {
+            let status = ReloadStatus::default();
             loop {
                 tokio::time::sleep(RELOAD_INTERVAL).await;
                 let certificate = self.endpoint.certificate.as_ref().and_then(|certificate| certificate.reload().err());
-                let tokens = self.endpoint.tokens.reload().err().map(|error| error.to_string());
+                let tokens = status.record(self.endpoint.tokens.reload()).err().map(|error| error.to_string());
                 for problem in tokens.into_iter().chain(certificate.map(|error| error.to_string())) {
                     listener(ConnectorEvent::Trouble(format!("{problem}; what was read before stays in use")));
                 }

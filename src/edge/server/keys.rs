@@ -128,8 +128,12 @@ impl Keys {
     fn refusal(&self, headers: &HeaderMap) -> Error {
         const MESSAGE: &str = "the request has no valid key; send `authorization: Bearer KEY` or `quorate-key: KEY`";
         let refused = self.ring_and_key(headers).and_then(|(ring, key)| ring.may_ask(key).err());
-        let is_of_token = |error: &Error| error.details.iter().any(|(name, _)| *name == "token");
-        refused.filter(is_of_token).unwrap_or_else(|| Error::new(ErrorCode::Unauthenticated, MESSAGE))
+        let has = |error: &Error, detail: &str| error.details.iter().any(|(name, _)| *name == detail);
+        match refused {
+            Some(error) if has(&error, "token") => error,
+            Some(error) if has(&error, "bound_to") => Error::new(ErrorCode::Unauthenticated, error.message),
+            Some(_) | None => Error::new(ErrorCode::Unauthenticated, MESSAGE),
+        }
     }
 
     fn fixed_name(&self, key: &[u8]) -> Option<&str> {

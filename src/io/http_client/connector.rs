@@ -74,7 +74,11 @@ impl Service<Uri> for TcpConnector {
 }
 
 async fn connect(destination: Uri, proxy: Option<ProxyServer>) -> Result<ClientStream, BoxError> {
-    let tcp = Resolver::shared().connector();
+    let mut tcp = Resolver::shared().connector();
+    // HTTP/1.1 has no pings, by which a server that has vanished would be noticed.
+    tcp.set_keepalive(Some(Duration::from_secs(5)));
+    tcp.set_keepalive_interval(Some(Duration::from_secs(3)));
+    tcp.set_keepalive_retries(Some(3));
     let Some(ProxyServer { url, authorization }) = proxy else {
         return Ok(ClientStream { io: tcp.oneshot(destination).await?, is_to_proxy: false });
     };

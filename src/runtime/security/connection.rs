@@ -3,11 +3,13 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_io::{ServerStream, StreamTimeout, TimedStream};
+use quorate_io::{Certificate, ServerStream, StreamTimeout, TimedStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::Protocol;
@@ -24,12 +26,23 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(io: ServerStream, slot: ConnectionSlot, protocol: Protocol) -> Self {
+    pub(super) fn new(
+        io: ServerStream,
+        slot: ConnectionSlot,
+        protocol: Protocol,
+        certificate: Option<Arc<Certificate>>,
+    ) -> Self {
         let first_request_timeout = match protocol {
             Protocol::Http2 => TimedStream::FIRST_CALL_TIMEOUT,
             Protocol::Http1 => FIRST_PAGE_TIMEOUT,
         };
-        Self { io: TimedStream::new(io, first_request_timeout, slot.handle().has_asked()), slot }
+        let io = TimedStream::new(io, first_request_timeout, slot.handle().has_asked());
+        Self { io: io.verified_by(certificate, slot.handle().from()), slot }
+    }
+
+    /// See [`TimedStream::distrusted`].
+    pub fn distrusted(&self) -> CancellationToken {
+        self.io.distrusted()
     }
 
     /// The connection's handle at its listener.
@@ -51,6 +64,7 @@ impl Connection {
         match self.io.timeout() {
             Some(StreamTimeout::Silent) => self.handle().end(CloseReason::Silent),
             Some(StreamTimeout::Stalled) => self.handle().end(CloseReason::Stalled),
+            Some(StreamTimeout::Distrusted) => self.handle().end(CloseReason::Distrusted),
             None => {}
         }
         outcome
@@ -114,7 +128,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("the system takes it");
         let (taken, from) = listener.accept().await.expect("it is there");
-        (Connection::new(ServerStream::Left(taken), slot(from), protocol), client)
+        (Connection::new(ServerStream::Left(taken), slot(from), protocol, None), client)
     }
 
     fn slot(from: SocketAddr) -> ConnectionSlot {

@@ -45,6 +45,8 @@ pub(super) enum CloseReason {
     Stalled,
     /// A stranger with too many open calls.
     Greedy,
+    /// Its certificate no longer verifies.
+    Distrusted,
 }
 
 impl CloseReason {
@@ -55,6 +57,7 @@ impl CloseReason {
             Self::GaveWay => "gave_way",
             Self::Silent => "silent",
             Self::Stalled => "stalled",
+            Self::Distrusted => "distrusted",
             Self::Greedy => "greedy",
         }
     }

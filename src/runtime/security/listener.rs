@@ -87,14 +87,14 @@ async fn accept_connections(socket: TcpListener, settings: ListenerSettings, sen
         let accepted = listener.accept(on_error).await;
         // Without a slot, the connection is dropped and so closed.
         let Some(slot) = admission.admit(accepted.peer) else { continue };
-        let sender = sender.clone();
+        let (sender, certificate) = (sender.clone(), listener.certificate().cloned());
         let enqueue = async move {
             let Some(stream) = establish(accepted, &slot).await else { return };
             if authenticates {
                 slot.handle().prove();
             }
             // An error means that the node is stopping.
-            let _ = sender.send(Connection::new(stream, slot, protocol)).await;
+            let _ = sender.send(Connection::new(stream, slot, protocol, certificate)).await;
         };
         if tls.is_some() {
             handshakes.spawn(enqueue);
@@ -133,7 +133,7 @@ mod tests {
     use tokio_rustls::{TlsConnector, client};
 
     use super::*;
-    use crate::security::TlsFiles;
+    use crate::security::{Role, TlsFiles};
 
     /// A listener with a self-signed certificate, and the settings for its clients.
     struct Encrypted {
@@ -154,7 +154,7 @@ mod tests {
             std::fs::write(&certificate, made.cert.pem()).expect("writable");
             std::fs::write(&key, made.signing_key.serialize_pem()).expect("writable");
             let files = TlsFiles { ca: asks.then(|| certificate.clone()), certificate, key };
-            let tls = Some(Arc::new(Tls::load(files, Protocol::Http2).expect("good files")));
+            let tls = Some(Arc::new(Tls::load(files, Protocol::Http2, Role::Server(None)).expect("good files")));
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls };
             let mut roots = RootCertStore::empty();

@@ -1,15 +1,9 @@
-//! Loads and reloads a node's TLS certificates: wraps a [`Certificate`] for one protocol, and adds its expiry and error
-//! messages for a node's operator.
+//! Loads and reloads a node's TLS certificates: wraps a [`Certificate`] for one protocol, and adds its expiry.
 
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_audit::Credential;
-use quorate_io::{Certificate, Pem, TlsFault, TlsFiles};
-use rustls::pki_types::UnixTime;
-
-use super::certificate_expiry::{CertificateExpiry, CertificateProblem, first_expiry, problem};
+use quorate_io::{Certificate, CertificateProblem, Pem, Role, TlsError, TlsFiles, Validity, first_expiry};
 
 /// The protocol of a connection, negotiated with ALPN (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,35 +12,14 @@ pub enum Protocol {
     Http1,
 }
 
-/// An error in the TLS files.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    #[error("cannot read {}: {source}", path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
-    /// The content of a file is invalid.
-    #[error("{} {problem}", path.display())]
-    Malformed { path: PathBuf, problem: String },
-    /// The certificate, key and CAs do not match.
-    #[error("the certificate {} cannot be used: {problem}", certificate.display())]
-    Unusable { certificate: PathBuf, problem: String },
-}
-
-impl TlsError {
-    fn new(error: quorate_io::TlsError, files: &TlsFiles) -> Self {
-        let (path, fault) = error.into_parts();
-        let unusable = |problem: String| Self::Unusable { certificate: files.certificate.clone(), problem };
-        let problem = match fault {
-            TlsFault::Unreadable(source) => return Self::Unreadable { path, source },
-            TlsFault::KeyMismatch => return unusable("the private key does not belong to it".to_owned()),
-            TlsFault::UnusableCertificate(problem) => return unusable(problem),
-            TlsFault::NoCertificate => "contains no certificate in PEM".to_owned(),
-            TlsFault::MalformedCertificate(problem) => format!("is not PEM: {problem}"),
-            TlsFault::NoKey => "contains no private key in PEM".to_owned(),
-            TlsFault::MalformedKey => "is not PEM".to_owned(),
-            TlsFault::UnusableAuthority(problem) => format!("has no usable CA: {problem}"),
-        };
-        Self::Malformed { path, problem }
-    }
+/// The certificates of a listener that expire first; `None` if there is no such certificate, or its expiry is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CertificateExpiry {
+    /// In the presented chain: the certificate and those between it and its CA.
+    pub own: Option<Validity>,
+    /// Among those between, which a short-lived certificate would hide until its last hours.
+    pub intermediate: Option<Validity>,
+    pub authority: Option<Validity>,
 }
 
 /// The certificate that a node presents, and the CAs that it trusts, on one kind of connection.
@@ -57,19 +30,17 @@ pub struct Tls {
 
 impl Tls {
     /// Reads and validates `files`.
-    pub fn load(files: TlsFiles, protocol: Protocol) -> Result<Self, TlsError> {
+    pub fn load(files: TlsFiles, protocol: Protocol, role: Role) -> Result<Self, TlsError> {
         let protocols = match protocol {
             Protocol::Http2 => &["h2"],
             Protocol::Http1 => &["http/1.1"],
         };
-        let certificate =
-            Certificate::load_for(files.clone(), protocols).map_err(|error| TlsError::new(error, &files))?;
-        Ok(Self { certificate: Arc::new(certificate) })
+        Ok(Self { certificate: Arc::new(Certificate::load_as(role, files, protocols)?) })
     }
 
-    /// Reads the files again, and returns whether they changed. After an error the previous certificate stays in force.
+    /// Reads the files again, and returns whether they changed. An error names a file that was not adopted.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        self.certificate.reload().map_err(|error| TlsError::new(error, self.files()))
+        self.certificate.reload()
     }
 
     /// The files' contents for outgoing connections. After a change of the files, this is another `Arc`.
@@ -77,11 +48,9 @@ impl Tls {
         Arc::clone(&self.certificate.current().pem)
     }
 
-    /// The reason why others may refuse the certificate in force. Set `among_nodes` if the others trust the same
-    /// CAs. Otherwise only the validity period is checked, since this node does not know whom they trust.
-    pub fn problem(&self, among_nodes: bool) -> Option<CertificateProblem> {
-        let current = self.certificate.current();
-        problem(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
+    /// The reasons why others may refuse the certificate in force.
+    pub fn problems(&self) -> Vec<CertificateProblem> {
+        self.certificate.problems()
     }
 
     /// The expiry of the certificates in force.
@@ -155,17 +124,18 @@ mod tests {
             (TlsFiles { ca: Some(empty), ..one.clone() }, "contains no certificate"),
         ];
         for (files, words) in cases {
-            let error = Tls::load(files, Protocol::Http2).expect_err(words).to_string();
+            let error = Tls::load(files, Protocol::Http2, Role::Server(None)).expect_err(words).to_string();
             assert!(error.contains(words), "{error}");
         }
-        Tls::load(TlsFiles { ca: Some(other.certificate), ..one }, Protocol::Http2).expect("all is there");
+        Tls::load(TlsFiles { ca: Some(other.certificate), ..one }, Protocol::Http2, Role::Server(None))
+            .expect("all is there");
     }
 
     #[test]
     fn reload_applies_changed_certificates_and_refuses_invalid_ones() {
         let directory = Directory::new();
         let files = directory.issue("node");
-        let tls = Tls::load(files.clone(), Protocol::Http1).expect("good files");
+        let tls = Tls::load(files.clone(), Protocol::Http1, Role::Server(None)).expect("good files");
         let first = tls.pem();
         let server_config = || Arc::clone(&tls.certificate.current().server_config);
         let server = server_config();
@@ -210,27 +180,24 @@ mod tests {
             (now - hour * 2, now - hour, Some(CertificateProblem::Expired)),
             (now + hour, now + hour * 48, Some(CertificateProblem::NotYetValid)),
         ] {
-            let tls = Tls::load(issue(from, until), Protocol::Http2).expect("good files");
-            assert_eq!(tls.problem(true), expected);
+            let tls = Tls::load(issue(from, until), Protocol::Http2, Role::Peer(None)).expect("good files");
+            assert_eq!(tls.problems(), expected.as_slice());
             let public = TlsFiles { ca: None, ..tls.files().clone() };
-            let public = Tls::load(public, Protocol::Http2).expect("good files");
-            assert_eq!(public.problem(false), expected, "to clients");
+            let public = Tls::load(public, Protocol::Http2, Role::Server(None)).expect("good files");
+            assert_eq!(public.problems(), expected.as_slice(), "to clients");
         }
         let stranger =
             TlsFiles { ca: Some(directory.issue("other").certificate), ..issue(now - hour, now + hour * 48) };
-        let stranger = Tls::load(stranger, Protocol::Http2).expect("each file is good");
-        assert!(
-            matches!(stranger.problem(true), Some(CertificateProblem::Unaccepted(_))),
-            "{:?}",
-            stranger.problem(true)
-        );
-        assert_eq!(stranger.problem(false), None, "those who speak to it may trust others");
+        let problems = |role| Tls::load(stranger.clone(), Protocol::Http2, role).expect("each file is good").problems();
+        let among_nodes = problems(Role::Peer(None));
+        assert!(matches!(among_nodes[..], [CertificateProblem::Unaccepted(_)]), "{among_nodes:?}");
+        assert_eq!(problems(Role::Server(None)), [], "those who speak to it may trust others");
     }
 
     #[test]
     fn no_key_appears_in_debug_output() {
         let directory = Directory::new();
-        let tls = Tls::load(directory.issue("node"), Protocol::Http2).expect("good files");
+        let tls = Tls::load(directory.issue("node"), Protocol::Http2, Role::Server(None)).expect("good files");
         let shown = format!("{:?}", tls.pem());
         assert!(shown.contains("redacted") && !shown.contains("PRIVATE"), "{shown}");
     }

@@ -4,8 +4,9 @@
 use std::io::{self, Write};
 
 use quorate_core::text_encoding::printable_lines;
+use quorate_io::without_secrets;
 
-/// Takes whole lines, and writes them with escapes for what is not printable.
+/// Takes whole lines, and writes them with escapes for what is not printable, and without secrets.
 pub(super) struct LogOutput<W> {
     pub(super) to: W,
     /// Whether lines have codes for colours, which then stay.
@@ -20,7 +21,7 @@ fn is_colour(text: &str) -> bool {
 impl<W: Write> Write for LogOutput<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut shown = String::with_capacity(line.len());
-        for (at, part) in String::from_utf8_lossy(line).split('\u{1b}').enumerate() {
+        for (at, part) in without_secrets(&String::from_utf8_lossy(line)).split('\u{1b}').enumerate() {
             if at > 0 {
                 shown.push_str(if self.has_colours && is_colour(part) { "\u{1b}" } else { "\\u001b" });
             }

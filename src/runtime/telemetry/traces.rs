@@ -14,8 +14,8 @@ use opentelemetry_otlp::{WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider};
-use quorate_core::text_encoding;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
+use quorate_io::{ClientTls, ClientTlsError, GrpcEndpoint};
+use tonic::transport::Endpoint;
 use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, Subscriber};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
@@ -60,17 +60,12 @@ pub struct TraceOptions {
 /// An error in the setup of traces.
 #[derive(Debug, thiserror::Error)]
 pub enum TracesError {
-    /// The endpoint is invalid, or TLS with it is impossible.
+    /// The endpoint is invalid.
     #[error("traces.endpoint: {0}")]
     Endpoint(#[from] tonic::transport::Error),
     /// The file of CAs cannot be read.
-    #[error("traces.ca: cannot read {}: {source}", path.display())]
-    Authorities {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
+    #[error("traces.ca: {0}")]
+    Authorities(#[from] ClientTlsError),
     /// The exporter does not start.
     #[error("traces: {0}")]
     Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
@@ -85,20 +80,10 @@ pub struct Traces {
 impl Traces {
     /// Starts the sender, without connecting yet. Must be called within the runtime, which runs the connection.
     pub fn start(options: &TraceOptions) -> Result<Self, TracesError> {
-        let mut endpoint = Endpoint::from_shared(options.endpoint.clone())?;
-        if options.endpoint.starts_with("https://") {
-            let tls = ClientTlsConfig::new();
-            endpoint = endpoint.tls_config(match &options.ca {
-                None => tls.with_native_roots(),
-                Some(path) => {
-                    let authorities = text_encoding::bytes_from_file(path);
-                    let authorities =
-                        authorities.map_err(|source| TracesError::Authorities { path: path.clone(), source })?;
-                    tls.ca_certificate(Certificate::from_pem(authorities))
-                }
-            })?;
-        }
-        let channel = quorate_io::lazy_channel(&endpoint.connect_timeout(SEND_TIMEOUT).timeout(SEND_TIMEOUT));
+        let endpoint =
+            Endpoint::from_shared(options.endpoint.clone())?.connect_timeout(SEND_TIMEOUT).timeout(SEND_TIMEOUT);
+        let tls = options.endpoint.starts_with("https://").then(|| ClientTls::for_collector(options.ca.as_deref()));
+        let channel = GrpcEndpoint { endpoint, tls: tls.transpose()? }.connect_lazy();
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_tonic()
             .with_channel(channel)

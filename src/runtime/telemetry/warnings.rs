@@ -35,6 +35,8 @@ pub enum WarningKind {
     MajoritySilent,
     /// A certificate ends soon, or has ended.
     CertificateEnds,
+    /// The new content of a file with secrets or CAs cannot be used.
+    SecretRefused,
     /// The disk with the data directory has little room left.
     DiskFull,
     /// A file of the node is damaged.
@@ -46,7 +48,7 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Removed,
         Self::Fenced,
         Self::HashDiffers,
@@ -62,6 +64,7 @@ impl WarningKind {
         Self::DiskStalled,
         Self::MajoritySilent,
         Self::CertificateEnds,
+        Self::SecretRefused,
         Self::DiskFull,
         Self::FileDamaged,
         Self::AuditFails,
@@ -86,6 +89,7 @@ impl WarningKind {
             Self::DiskStalled => "DISK_STALLED",
             Self::MajoritySilent => "MAJORITY_SILENT",
             Self::CertificateEnds => "CERTIFICATE_ENDS",
+            Self::SecretRefused => "SECRET_REFUSED",
             Self::DiskFull => "DISK_FULL",
             Self::FileDamaged => "FILE_DAMAGED",
             Self::AuditFails => "AUDIT_FAILS",
@@ -110,6 +114,7 @@ impl WarningKind {
             Self::DiskSlow | Self::DiskStalled => "a-disk-is-slow-or-stalls",
             Self::MajoritySilent => "no-leader",
             Self::CertificateEnds => "a-certificate-is-about-to-expire",
+            Self::SecretRefused => "a-new-secret-is-refused",
             Self::DiskFull => "a-disk-is-full",
             Self::FileDamaged => "a-disk-is-corrupt",
             Self::AuditFails => "the-audit-log-cannot-be-written",

@@ -410,6 +410,8 @@ pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
         warnings.extend(backups.iter().filter_map(backup_warning));
     }
     warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
+    let refused = quorate_io::refused_files().into_iter();
+    warnings.extend(refused.map(|why| WarningKind::SecretRefused.says(format!("a new file is not in use: {why}"))));
     if warnings.iter().all(|warning| warning.kind != WarningKind::DiskFull) {
         warnings.extend(
             DiskSpace::measure_data_directory()

@@ -6,13 +6,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_audit::{AuditLog, Credential};
+use quorate_io::ReloadStatus;
 use quorate_keys::ReloadTimer;
 use quorate_runtime::config::NodeConfig;
-use quorate_runtime::security::{CertificateProblem, Keyring, KeyringError, Protocol, Tls, TlsError};
+use quorate_runtime::security::{CertificateProblem, Keyring, KeyringError, Protocol, Role, Tls, TlsError};
 use quorate_runtime::telemetry::{CertificateLabels, IssuerLabels, METRICS};
 
-/// The last problem logged for the certificate of each listener.
-type CertificateWarnings = BTreeMap<&'static str, CertificateProblem>;
+/// The problems last logged for the certificate of each listener.
+type CertificateWarnings = BTreeMap<&'static str, Vec<CertificateProblem>>;
 
 /// Why a node could not load its keys or certificates.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +27,7 @@ pub enum SecretsError {
 /// The clients' keys, and the certificates of each listener; `None` for one without TLS.
 pub(super) struct Secrets {
     pub(super) keyring: Arc<Keyring>,
+    keyring_status: ReloadStatus,
     pub(super) grpc: Option<Arc<Tls>>,
     pub(super) gateway: Option<Arc<Tls>>,
     pub(super) peer: Option<Arc<Tls>>,
@@ -34,15 +36,18 @@ pub(super) struct Secrets {
 impl Secrets {
     /// Reads the files that `config` names, and removes the keys from it: long-lived values only have their hashes.
     pub(super) fn load(config: &mut NodeConfig) -> Result<Self, SecretsError> {
-        let load = |files, protocol| Tls::load(files, protocol).map(Arc::new);
+        let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let (server, peer) = (Role::Server(host(&config.client.advertise)), Role::Peer(host(&config.peer.advertise)));
+        let load = |files, protocol, role: &Role| Tls::load(files, protocol, role.clone()).map(Arc::new);
         let keys = std::mem::take(&mut config.client.keys);
         let keyring = Keyring::bounded(&keys, config.client.key_file(), config.limits.key_rate_limits())?;
         keyring.keep_in(&config.data_dir);
         Ok(Self {
             keyring: Arc::new(keyring),
-            grpc: config.client.tls().map(|files| load(files, Protocol::Http2)).transpose()?,
-            gateway: config.client.tls().map(|files| load(files, Protocol::Http1)).transpose()?,
-            peer: config.peer.tls().map(|files| load(files, Protocol::Http2)).transpose()?,
+            keyring_status: ReloadStatus::default(),
+            grpc: config.client.tls().map(|files| load(files, Protocol::Http2, &server)).transpose()?,
+            gateway: config.client.tls().map(|files| load(files, Protocol::Http1, &server)).transpose()?,
+            peer: config.peer.tls().map(|files| load(files, Protocol::Http2, &peer)).transpose()?,
         })
     }
 
@@ -74,15 +79,12 @@ impl Secrets {
     /// Logs each problem of a certificate once: others refuse an expired one, but log that on their side.
     fn warn_of_certificates(&self, warnings: &mut CertificateWarnings) {
         // The gateway uses the certificate for clients.
-        for (listener, tls, among_nodes) in [("client", &self.grpc, false), ("peer", &self.peer, true)] {
-            let doubt = tls.as_ref().and_then(|tls| Some((tls.problem(among_nodes)?, tls.files())));
-            let Some((doubt, files)) = doubt else {
-                warnings.remove(listener);
-                continue;
-            };
-            if warnings.get(listener) != Some(&doubt) {
-                tracing::warn!(listener, certificate = %files.certificate.display(), "the certificate {doubt}");
-                warnings.insert(listener, doubt);
+        for (listener, tls) in [("client", &self.grpc), ("peer", &self.peer)] {
+            let Some(tls) = tls else { continue };
+            let problems = tls.problems();
+            let logged = warnings.insert(listener, problems.clone()).unwrap_or_default();
+            for problem in problems.iter().filter(|problem| !logged.contains(problem)) {
+                tracing::warn!(listener, certificate = %tls.files().certificate.display(), "the certificate {problem}");
             }
         }
     }
@@ -112,7 +114,7 @@ impl Secrets {
     }
 
     fn reload(&self) {
-        match self.keyring.reload() {
+        match self.keyring_status.record(self.keyring.reload()) {
             Ok(true) => tracing::info!("new keys"),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "the current keys stay in use"),

@@ -231,11 +231,15 @@ async fn an_expired_certificate_is_refused_and_reported() {
     cluster.assert_done(1, "ca.pem", &join).await;
     assert!(ends(&cluster.nodes[1], "peer", "own") > Some(now));
 
-    // To clients: a command says so, and the node says so.
+    // To clients: a running node keeps its valid certificate. One that starts has no other, and it and a command say so.
     authority.issue_until(cluster.home.path(), "client", now - HOUR);
     cluster.renew("client").await;
-    told(0, "has expired, so nobody accepts it any more listener=\"client\"").await;
-    let ran = cluster.ask(0, "ca.pem", &["cluster", "status"]).await;
+    told(0, "client.pem has expired").await;
+    let ran = cluster.ask(0, "ca.pem", &["cluster", "status", "--json"]).await;
+    assert!(ran.code == Some(0) && ran.out.contains("SECRET_REFUSED"), "{ran:?}");
+    cluster.add("node").await;
+    cluster.nodes[2].logs("has expired, so nobody accepts it any more listener=\"client\"").await;
+    let ran = cluster.ask(2, "ca.pem", &["cluster", "status"]).await;
     assert!(ran.code == Some(1) && ran.err.contains("certificate") && ran.err.contains("expired"), "{ran:?}");
 }
 

@@ -213,8 +213,8 @@ const REMOVE_EXAMPLES: &str = "\
 Examples:
   quorate key remove billing --from /etc/quorate/keys.toml
 
-Nodes reload the file within 30 seconds, or at once on SIGHUP. Remove the key on every node. Open watches and exports \
-continue until they end; restart the node to end them at once.";
+Nodes reload the file within 30 seconds, or at once on SIGHUP. Remove the key on every node. The key's open watches \
+and exports end within two seconds of the reload.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = REMOVE_EXAMPLES)]

@@ -8,7 +8,6 @@ use quorate_audit::ACTOR;
 use quorate_client::internal::{STORE_HEADER, Timeout, authorization, to_metadata};
 use quorate_core::model::{SchemaVersionId, StoreRef};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::transport::Endpoint;
 
 use super::calls::{AnswerMetadata, Connection};
 use super::past_query::PastQuery;
@@ -16,7 +15,7 @@ use crate::duration::parse_timeout;
 use crate::failure::Failure;
 use crate::output::note;
 use crate::past::BackupOpener;
-use crate::tls::{HTTP, HTTPS, TlsArgs};
+use crate::tls::{GrpcEndpoint, HTTP, HTTPS, TlsArgs};
 
 /// When nothing has arrived on a stream for so long, its connection is tested with a ping.
 const PING_AFTER: Duration = Duration::from_secs(2);
@@ -138,8 +137,9 @@ impl ConnectionArgs {
         let key = self.key.as_deref();
         let mut nodes = Vec::new();
         for name in &self.endpoint {
-            let endpoint = self.trust.endpoint(name, key.is_some())?.http2_keep_alive_interval(PING_AFTER);
-            nodes.push((name.clone(), endpoint.keep_alive_timeout(PING_TIMEOUT)));
+            let mut node = self.trust.endpoint(name, key.is_some())?;
+            node.endpoint = node.endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
+            nodes.push((name.clone(), node));
         }
         Ok(self.apply_to(Connection::from_endpoints(nodes, key, Timeout::Streams)?))
     }
@@ -227,7 +227,7 @@ impl ConnectionArgs {
     }
 
     /// The endpoints and the authorization of requests, for callers that make their own connections.
-    pub fn endpoints(&self) -> Result<(Vec<Endpoint>, Option<MetadataValue<Ascii>>), Failure> {
+    pub fn endpoints(&self) -> Result<(Vec<GrpcEndpoint>, Option<MetadataValue<Ascii>>), Failure> {
         let key = self.key.as_deref();
         let endpoint = |name: &String| self.trust.endpoint(name, key.is_some());
         Ok((self.endpoint.iter().map(endpoint).collect::<Result<_, _>>()?, key.map(authorization).transpose()?))

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_client::internal::{Attempt, Failover, IDEMPOTENCY_KEY_HEADER, STORE_HEADER, Timeout, authorization};
+use quorate_io::GrpcEndpoint;
 use quorate_wire::quorate::v1::WaitEnforcedRequest;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use super::node_client::NodeClient;
@@ -42,7 +42,7 @@ impl Connection {
     }
 
     pub(super) fn from_endpoints(
-        nodes: Vec<(String, Endpoint)>,
+        nodes: Vec<(String, GrpcEndpoint)>,
         key: Option<&str>,
         timeout: Timeout,
     ) -> Result<Self, Failure> {

@@ -12,6 +12,7 @@ use quorate_cli_common::failure::Failure;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, RelationName, StoreRef, TypeName};
 use quorate_edge::{Certificate, PointLimits, Question};
 use quorate_gate::ReloadableRules;
+use quorate_io::ReloadStatus;
 use quorate_keys::{Denied, KeyHolder, Keyring, ReloadTimer, Scope, certificate_credential};
 use quorate_wire::quorate::v1::ListKeyUseResponse;
 
@@ -22,6 +23,7 @@ const LOG_TARGET: &str = "quorate_cli::cli::edge::file_reload";
 #[derive(Debug)]
 pub(super) struct EdgeKeys {
     ring: Keyring,
+    status: ReloadStatus,
     /// The store that the edge follows, if it is named.
     store: Option<StoreRef>,
 }
@@ -29,7 +31,11 @@ pub(super) struct EdgeKeys {
 impl EdgeKeys {
     pub(super) fn load(file: &Path, store: Option<StoreRef>) -> Result<Self, Failure> {
         let ring = Keyring::new::<&str>(&[], Some(file.to_owned()));
-        Ok(Self { ring: ring.map_err(|error| Failure::usage(format!("--key-file: {error}")))?, store })
+        Ok(Self {
+            ring: ring.map_err(|error| Failure::usage(format!("--key-file: {error}")))?,
+            status: ReloadStatus::default(),
+            store,
+        })
     }
 
     fn admit(&self, key: &str, needs: Scope) -> Result<KeyHolder, Error> {
@@ -51,10 +57,10 @@ impl EdgeKeys {
         let is_here = |stores: &Arc<[StoreRef]>| self.store.as_ref().is_some_and(|store| stores.contains(store));
         if is_bound && !holder.stores.as_ref().is_some_and(is_here) {
             let message = format!(
-                "{} is bound to other stores than this edge follows; --store has to name it as the key does",
+                "{} is bound to other stores than this edge follows; the edge's --store has to name it as the key does",
                 holder.who()
             );
-            return Err(Error::new(ErrorCode::ScopeMissing, message));
+            return Err(Error::new(ErrorCode::ScopeMissing, message).with("bound_to", "other stores"));
         }
         Ok(holder)
     }
@@ -184,7 +190,7 @@ impl ReloadedFiles {
                 self.log_unanswered_questions();
             }
         }
-        self.keys.iter().for_each(|keys| log_reload("keys", keys.ring.reload()));
+        self.keys.iter().for_each(|keys| log_reload("keys", keys.status.record(keys.ring.reload())));
         self.certificate.iter().for_each(|certificate| log_reload("certificates", certificate.reload()));
     }
 }

@@ -11,7 +11,9 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_line};
 use quorate_cli_common::shutdown::{stop_on_signals, stop_without_parent};
 use quorate_core::text_encoding;
-use quorate_edge::{Certificate, ClusterEndpoints, Edge, EdgeListener, EdgeServices, Question, Settings, TlsFiles};
+use quorate_edge::{
+    Certificate, ClusterEndpoints, ConnectOptions, Edge, EdgeListener, EdgeServices, Question, Settings, TlsFiles,
+};
 use quorate_gate::authzen::PublicAddress;
 use quorate_gate::forward_auth::Origin;
 use quorate_gate::{ReloadableRules, Trust};
@@ -373,7 +375,6 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     if own.rules.is_none() && own.shadow {
         note("gateways are not served: without --rules, --shadow changes no answer");
     }
-    let connect = if own.shadow { Edge::connect_in_shadow } else { Edge::connect };
     let advertised = own.advertise.as_deref().map(str::parse::<PublicAddress>).transpose();
     let advertised = advertised.map_err(|form| Failure::usage(format!("--advertise: {form}")))?;
     let started = telemetry::start_logging(own.log.as_deref().unwrap_or(LOG), telemetry::LineFormat::Text, None);
@@ -386,11 +387,14 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let address = listening.address().map_err(|error| Failure::new(error.to_string()))?;
 
     let (nodes, authorization) = connection.endpoints()?;
+    let mut options = ConnectOptions::default();
+    (options.tls, options.is_shadow) = (nodes.iter().find_map(|node| node.tls.clone()), own.shadow);
+    let nodes = nodes.into_iter().map(|node| node.endpoint).collect();
     let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
     let audit = own.audit_log()?;
     let directory = own.data_dir.clone();
     let settings = Settings { audit: audit.clone(), ..own.settings(questions, endpoints)? };
-    let edge = connect(settings).map_err(|error| Failure::new(error.message))?;
+    let edge = Edge::connect_with(settings, options).map_err(|error| Failure::new(error.message))?;
     let stop = CancellationToken::new();
     stop_on_signals(&stop, finish_log)?;
     if args.exit_with_parent {

@@ -308,7 +308,7 @@ async fn a_stream_ends_when_certificates_are_renewed() {
     let certificate = file("c.pem", made.cert.pem());
     let key = file("c.key", made.signing_key.serialize_pem());
     let files = TlsFiles { certificate: certificate.clone(), key, ca: Some(file("ca.pem", made.cert.pem())) };
-    let load = || Arc::new(Tls::load(files.clone(), Protocol::Http2).unwrap());
+    let load = || Arc::new(Tls::load(files.clone(), Protocol::Http2, quorate_io::Role::Peer(None)).unwrap());
     let member = Member::start(Some(load())).await;
     let ours = load();
     let connections = Connections::new(Some(Arc::clone(&ours)));

@@ -1,0 +1,179 @@
+//! Reads certificates, private keys and bundles of CAs in PEM, for listeners and clients alike.
+//!
+//! Invariants: every certificate of a file is used or counted as lost. No error has content of a file.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
+
+use quorate_core::text_encoding;
+use rustls::RootCertStore;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+use crate::certificate_check::{CertificateProblem, explain};
+use crate::reloading::{Reloading, warn};
+
+/// Why a file for TLS cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub struct TlsError {
+    path: PathBuf,
+    pub(crate) fault: TlsFault,
+}
+
+impl TlsError {
+    pub(crate) fn new(path: &Path, fault: TlsFault) -> Self {
+        Self { path: crate::without_secrets(&path.to_string_lossy()).into(), fault }
+    }
+
+    /// The file, and what is wrong with it.
+    pub fn into_parts(self) -> (PathBuf, TlsFault) {
+        (self.path, self.fault)
+    }
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.fault {
+            TlsFault::Unreadable(error) => write!(f, "cannot read {}: {error}", self.path.display()),
+            fault => write!(f, "{} {fault}", self.path.display()),
+        }
+    }
+}
+
+/// What is wrong with a file. The message follows the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsFault {
+    #[error("cannot be read: {0}")]
+    Unreadable(io::Error),
+    #[error("contains no certificate in PEM")]
+    NoCertificate,
+    #[error("is not PEM: a block is cut off or damaged")]
+    Malformed,
+    #[error(
+        "is damaged: {0} of its certificates cannot be read; each must be whole, and between unindented lines with \
+         BEGIN CERTIFICATE and END CERTIFICATE, as `openssl x509 -in FILE` prints it"
+    )]
+    LostCertificates(usize),
+    #[error("contains no private key in PEM")]
+    NoKey,
+    #[error("is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE -out NEW_FILE`")]
+    EncryptedKey,
+    #[error(
+        "has an unsupported kind of key: use ECDSA with the named curve P-256 or P-384 (not P-521), Ed25519, or RSA with \
+         2048 to 4096 bits; `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256` makes one"
+    )]
+    UnsupportedKey,
+    #[error("cannot be used: the private key does not belong to it")]
+    KeyMismatch,
+    #[error("cannot be used: {0}")]
+    UnusableCertificate(String),
+    /// The certificate has a problem that the one in force has not.
+    #[error("{0}")]
+    Worse(CertificateProblem),
+    #[error("lacks the CA of this node's own certificate; replace the certificate before you withdraw its CA")]
+    LacksOwnAuthority,
+}
+
+/// The text of a file, repaired where `cat` has joined files that lack their last line break or have a byte order mark.
+fn read_text(path: &Path) -> Result<String, TlsError> {
+    let bytes =
+        text_encoding::bytes_from_file(path).map_err(|error| TlsError::new(path, TlsFault::Unreadable(error)))?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN "))
+}
+
+/// The certificates in `text` that `is_usable` accepts, and the number of the others. A file that replaces one in force may
+/// not lose more of them than that one did.
+fn parse_certificates(
+    path: &Path,
+    text: &str,
+    lost_before: Option<usize>,
+    is_usable: impl FnMut(&CertificateDer<'static>) -> bool,
+) -> Result<(Vec<CertificateDer<'static>>, usize), TlsError> {
+    let error = |fault| TlsError::new(path, fault);
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let mut certificates = parsed.map_err(|_| error(TlsFault::Malformed))?;
+    certificates.retain(is_usable);
+    // The parser skips whatever it does not recognise as a block.
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let boundaries: usize = lines.map(|line| line.matches(" CERTIFICATE--").count()).sum();
+    let lost = boundaries.div_ceil(2).saturating_sub(certificates.len());
+    if certificates.is_empty() || lost_before.is_some_and(|before| lost > before) {
+        return Err(error(if lost == 0 { TlsFault::NoCertificate } else { TlsFault::LostCertificates(lost) }));
+    }
+    if lost > 0 && lost_before.is_none() {
+        warn(error(TlsFault::LostCertificates(lost)));
+    }
+    Ok((certificates, lost))
+}
+
+/// A bundle of CAs.
+#[derive(Clone)]
+pub struct Authorities {
+    /// The repaired text, for a library that parses it itself.
+    pub pem: Vec<u8>,
+    pub certificates: Vec<CertificateDer<'static>>,
+    pub(crate) roots: Arc<RootCertStore>,
+    lost: usize,
+}
+
+impl Authorities {
+    /// The CAs in the file at `path`, as it changes.
+    pub fn watch(path: &Path) -> Result<Reloading<Self>, TlsError> {
+        let file = path.to_owned();
+        Reloading::new(&[path], move |in_force| Self::read(&file, in_force))
+    }
+
+    pub(crate) fn read(path: &Path, in_force: Option<&Self>) -> Result<Self, TlsError> {
+        let text = read_text(path)?;
+        if let Some(same) = in_force.filter(|old| old.pem == text.as_bytes()) {
+            return Ok(same.clone());
+        }
+        let mut roots = RootCertStore::empty();
+        let lost_before = in_force.map(|old| old.lost);
+        let (certificates, lost) = parse_certificates(path, &text, lost_before, |ca| roots.add(ca.clone()).is_ok())?;
+        Ok(Self { pem: text.into_bytes(), certificates, roots: Arc::new(roots), lost })
+    }
+}
+
+/// A certificate with its chain and its private key.
+#[derive(Clone)]
+pub(crate) struct Identity {
+    pub(crate) certificate_pem: String,
+    pub(crate) key_pem: String,
+    pub(crate) certified: Arc<CertifiedKey>,
+    lost: usize,
+}
+
+impl Identity {
+    pub(crate) fn read(certificate: &Path, key: &Path, in_force: Option<&Self>) -> Result<Self, TlsError> {
+        let (certificate_pem, key_pem) = (read_text(certificate)?, read_text(key)?);
+        if let Some(same) = in_force.filter(|old| old.certificate_pem == certificate_pem && old.key_pem == key_pem) {
+            return Ok(same.clone());
+        }
+        let (chain, lost) = parse_certificates(certificate, &certificate_pem, in_force.map(|old| old.lost), |_| true)?;
+        let signing_key = match PrivateKeyDer::from_pem_slice(key_pem.as_bytes()) {
+            Ok(der) => ring::sign::any_supported_type(&der).or(Err(TlsFault::UnsupportedKey)),
+            // In the label of PKCS #8, or in the header of OpenSSL's older format.
+            Err(_) if key_pem.contains("ENCRYPTED") => Err(TlsFault::EncryptedKey),
+            Err(pem::Error::NoItemsFound) => Err(TlsFault::NoKey),
+            Err(_) => Err(TlsFault::Malformed),
+        };
+        let certified = CertifiedKey::new(chain, signing_key.map_err(|fault| TlsError::new(key, fault))?);
+        let fault = match certified.keys_match() {
+            Ok(()) => return Ok(Self { certificate_pem, key_pem, certified: Arc::new(certified), lost }),
+            Err(rustls::Error::InconsistentKeys(_)) => TlsFault::KeyMismatch,
+            Err(error) => {
+                TlsFault::UnusableCertificate(explain(&error).map_or_else(|| error.to_string(), str::to_owned))
+            }
+        };
+        Err(TlsError::new(certificate, fault))
+    }
+
+    /// Never empty.
+    pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
+        &self.certified.cert
+    }
+}
