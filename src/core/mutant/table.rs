@@ -75,6 +75,10 @@ mutants! {
 
     /// Requests, storage and snapshots.
     SERVICE {
+        /// An open connection outlives the withdrawal of its CA.
+        KeepsWithdrawnConnection,
+        /// Applying a deletion by filter panics, on every node and again at each start.
+        ApplyPanics,
         /// The fair queue charges each evaluation the same, whatever CPU time it took.
         QueueIgnoresCost,
         /// A watch that resumes after a token skips the next index.
@@ -149,6 +153,8 @@ mutants! {
         EdgeIgnoresSilence,
         /// A replication stream that hangs counts as current.
         ProbeNeedsNoStream,
+        /// The health of a source ignores the check of the catalog.
+        HealthIgnoresCatalog,
         /// A Kafka event with an earlier log position counts as a repetition, however late it was committed.
         PositionsOutlastAMove,
     }

@@ -130,6 +130,7 @@ pub(super) fn delete<S: StateStore>(
     delete: &DeleteTuples,
     since: Option<&PrescanDelta<'_>>,
 ) -> Result<Outcome, StoreError> {
+    assert!(!Mutant::ApplyPanics.is_on(), "a deliberate bug");
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
         intents::record_refused_filter(batch, context, delete, &refusal)?;
@@ -170,6 +171,7 @@ pub(super) fn delete_step<S: StateStore>(
     step: &DeleteStep,
     since: Option<&PrescanDelta<'_>>,
 ) -> Result<Outcome, StoreError> {
+    assert!(!Mutant::ApplyPanics.is_on(), "a deliberate bug");
     let delete = &step.delete;
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
@@ -197,6 +199,7 @@ pub(super) fn delete_object<S: StateStore>(
     context: CommandContext<'_>,
     delete: &DeleteObject,
 ) -> Result<Outcome, StoreError> {
+    assert!(!Mutant::ApplyPanics.is_on(), "a deliberate bug");
     let view = before(store, delete.store)?;
     let Some(tuples) = delete.tuples(&*view)? else {
         return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
