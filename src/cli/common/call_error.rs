@@ -18,8 +18,9 @@ impl From<SetupError> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let reason = error.reason();
-        // Nodes use SpiceDB's words for a wrong or missing key, because SpiceDB's clients match on them.
-        let failure = Self::new(error.to_string())
+        // Nodes use SpiceDB's words for a wrong or missing key and for an invalid name, because SpiceDB's clients match on them.
+        let message = error.to_string().replacen(" (failed validation: value does not match regex pattern)", "", 1);
+        let failure = Self::new(message.replacen("validation error: ", "", 1))
             .replace_prefix("invalid preshared key: invalid token", "the API key is not valid")
             .replace_prefix(
                 "no preshared key: send it as the metadata `authorization: Bearer KEY`",

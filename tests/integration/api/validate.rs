@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::api::serve_testing::Server;
-use crate::harness::{binary, eventually, exchange, run};
+use crate::harness::{Cluster, KEY, Settings, binary, eventually, exchange, run};
 
 /// For all files of a directory, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -246,8 +246,8 @@ async fn warnings_go_to_standard_error_and_change_no_exit_code() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_validates_files_for_any_authenticated_client() {
-    let server = Server::start(&["--gateway-listen", "127.0.0.1:0"]);
-    let gateway = server.gateway.clone().expect("it was asked for");
+    let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
+    let gateway = cluster.nodes[0].gateway_address();
     let text = "schemaFile: ../s.zed\nassertions:\n  assertTrue: ['user:a#friend@user:b']";
     let schema = "definition user { relation friend: user }";
     let body =
@@ -260,7 +260,7 @@ async fn a_node_validates_files_for_any_authenticated_client() {
     assert!(ask("").await.starts_with("HTTP/1.1 401"));
     // On a busy machine, its second may pass.
     let answer = eventually("an answer", LIMIT, async || {
-        let answer = ask("authorization: Bearer any\r\n").await;
+        let answer = ask(&format!("authorization: Bearer {KEY}\r\n")).await;
         if answer.starts_with("HTTP/1.1 200") { Ok(answer) } else { Err(answer) }
     });
     let answer = answer.await;
