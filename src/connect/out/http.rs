@@ -1,5 +1,6 @@
 //! The HTTP client of a webhook output: parses the webhook's URL, and sends POST requests with limits of time and size.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -7,6 +8,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
 use quorate_io::{HttpClient, HttpUrl, HttpUrlError, Proxy, client_config};
+use rustls::ClientConfig;
 
 use crate::tls::CA_HINT;
 
@@ -65,8 +67,12 @@ impl std::fmt::Display for Url {
 
 impl WebhookClient {
     pub(super) fn new(Url(url): &Url, proxy: Option<&Proxy>) -> Result<Self, String> {
-        let tls = url.is_encrypted().then(|| client_config(None, None, CA_HINT)).transpose();
-        let tls = tls.map_err(|error| error.to_string())?;
+        // Each attempt of an output has a new client, which must not forget the last good CAs of the system.
+        static TLS: OnceLock<ClientConfig> = OnceLock::new();
+        if url.is_encrypted() && TLS.get().is_none() {
+            let _ = TLS.set(client_config(None, None, CA_HINT).map_err(|error| error.to_string())?);
+        }
+        let tls = TLS.get().cloned();
         let client = HttpClient::new(url.clone(), tls, proxy).map_err(|error| error.to_string())?;
         Ok(Self { client, may_reuse_connection: false })
     }

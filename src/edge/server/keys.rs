@@ -206,6 +206,8 @@ mod tests {
         fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
             if key == "third" {
                 Ok(KeyBinding::unlimited())
+            } else if key == "of a tenant" {
+                Err(Error::new(ErrorCode::ScopeMissing, "see --store").with("bound_to", "other stores"))
             } else {
                 Err(Error::new(ErrorCode::Unauthenticated, "it is another key"))
             }
@@ -230,6 +232,15 @@ mod tests {
         let refused =
             with_binding(KeyBinding::unlimited(), in_another_task).await.expect_err("the task has no binding");
         assert_eq!(refused.code, ErrorCode::Internal);
+    }
+
+    #[test]
+    fn a_key_of_another_store_is_refused_with_the_reason() {
+        let keys = Keys::new(&[], Some(Arc::new(Ring) as Arc<dyn Keyring>));
+        let headers = HeaderMap::from_iter([(KEY.clone(), http::HeaderValue::from_static("of a tenant"))]);
+        assert!(keys.admit(&headers).is_none());
+        let refusal = keys.refusal(&headers);
+        assert_eq!((refusal.code, refusal.message.as_str()), (ErrorCode::Unauthenticated, "see --store"));
     }
 
     #[test]
