@@ -74,7 +74,7 @@ class Webhook(http.server.ThreadingHTTPServer):
     """Takes one delivery on each connection, if it is signed with the secret in `volume`."""
 
     def __init__(self, volume: Volume) -> None:
-        self.volume, self.revoked = volume, set[str]()
+        self.volume, self.granted = volume, dict[str, bool]()
         super().__init__(("127.0.0.1", *free_ports(1)), Delivery)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -96,7 +96,8 @@ class Delivery(http.server.BaseHTTPRequestHandler):
         signature = hmac.digest(secret, f"{self.headers['webhook-id']}.{self.headers['webhook-timestamp']}.".encode() + body, "sha256")
         is_signed = base64.b64encode(signature).decode() in self.headers["webhook-signature"]
         for event in json.loads(body)["events"] if is_signed else ():
-            self.server.revoked |= {each["relationship"]["subject"] for each in event.get("updates", ()) if each["operation"] == "delete"}
+            self.server.granted |= {each["subject"]: True for each in event.get("relationships", ())}
+            self.server.granted |= {each["relationship"]["subject"]: each["operation"] != "delete" for each in event.get("updates", ())}
         self.send_response_only(204 if is_signed else 401)
         self.end_headers()
 
@@ -127,7 +128,6 @@ class SecuredDeployment(Deployment):
         cluster.command(0, "store", "create", "idp")
         cluster.command(0, "schema", "write", f"{folder}/idp.zed", "--store=idp")
         self.start("scim", "connect", "run", f"{folder}/idp.toml", "--store=idp")
-        wait_for("the webhook has its snapshot", (folder / "hook.toml.position").exists)
 
     def start(self, name: str, *words: str) -> None:
         volume, kind = self.cluster.volume, name.partition("-")[0]
@@ -168,14 +168,14 @@ class SecuredDeployment(Deployment):
         self.revoke()
 
     def revoke(self) -> None:
-        """Deletes a row, and waits until the revocation has reached the edge, both outputs and the backup."""
+        """Deletes a row, and waits until the revocation has reached the edge and both outputs."""
         number = next(self.rounds)
         user = f"leaver{number}"
 
         def has_access() -> list[bool | None]:
             at_edge = call(self.edge, "POST", EVALUATION, views(user), 60, EDGE_KEY, self.cluster.operator.context())[1].get("decision")
             rows = self.database.try_sql(f"SELECT count(*) FROM quorate_search.relationships r WHERE r::text LIKE '%{user}%'").stdout
-            return [at_edge, bool(int(rows)) if rows else None, f"user:{user}" not in self.webhook.revoked]
+            return [at_edge, bool(int(rows)) if rows else None, self.webhook.granted.get(f"user:{user}")]
 
         wait_for(f"{user} has access", lambda: has_access() == [True] * 3, pause=0.2)
         self.database.sql(f"DELETE FROM members WHERE user_id = {10 + number}")
@@ -291,10 +291,10 @@ def rotate_everything(deployment: SecuredDeployment, old: Generation, new: Gener
     deployment.revoke()
     deployment.await_backup()
     current = cluster.operator.context()
-    for port in http_ports:
+    for port, refusal in zip(http_ports, (403, 401), strict=True):
         attempts = ((new.key, current), (old.key, current), (new.key, outsider.context()), (new.key, short_lived.context()))
         statuses = [call(port, "POST", EVALUATION, views("ada"), 60, key, tls)[0] for key, tls in attempts]
-        assert statuses == [200, 401, None, None], (port, statuses)
+        assert statuses == [200, refusal, None, None], (port, statuses)
     wait_for("SCIM takes only the new token", lambda: [
         call(deployment.scim, "POST", "/scim/v2/Groups", {"displayName": os.urandom(8).hex()}, 60, each.token, current)[0] for each in (old, new)
     ] == [401, 201], pause=0.5)
