@@ -131,7 +131,7 @@ test: packages-test
 ## a migration from SpiceDB, the files of deploy/, the site, distant nodes, and a short chaos run
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy docs then \
-		test-model beside test-regions then test-filters chaos
+		test-model beside test-regions then test-connectors test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
@@ -266,6 +266,16 @@ test-deploy: packages-test
 test-regions: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/regions/run $(PROGRAM) $(REGIONS)
+
+## test-connectors: connectors and outputs under a sample of lasting faults of PostgreSQL and Kafka; as root
+test-connectors: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools"
+
+## test-connectors-all: the same with all faults
+test-connectors-all: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
 ## test-deny: licences, sources and known vulnerabilities of the dependencies, by cargo-deny and deny.toml
 test-deny: packages-test

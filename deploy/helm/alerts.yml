@@ -482,7 +482,7 @@ groups:
           summary: "The target of the output {{ $labels.instance }} is minutes behind, and keeps what was revoked."
           runbook_url: docs/runbook.md#an-output-is-behind
       - alert: QuorateOutputFailing
-        expr: increase(quorate_out_failures_total[5m]) > 0
+        expr: increase(quorate_out_failures_total[5m]) > 0 or quorate_out_troubled == 1
         for: 15m
         labels: { severity: ticket }
         annotations:

@@ -11,6 +11,7 @@ pub mod cluster_api;
 mod derived_row;
 pub mod error;
 pub mod events;
+mod health;
 mod ingest;
 pub mod json_lines;
 pub mod kafka;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
+use crate::health::Health;
 use crate::source_lease::SourceClaim;
 
 /// The pause between two attempts: after a change of the source, after failures, and where somebody has to change something.
@@ -22,7 +23,7 @@ const MIN_STUCK_PAUSE: Duration = Duration::from_secs(3);
 const MAX_STUCK_PAUSE: Duration = Duration::from_secs(300);
 /// How often a waiting connector checks whether the other one has stopped.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// An attempt that lasts this long counts as a success.
+/// An attempt that follows changes and lasts this long counts as a success.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -33,6 +34,8 @@ pub(crate) struct AttemptProgress {
     pub(crate) has_all: bool,
     /// Changes were followed.
     pub(crate) follows: bool,
+    /// The duties that stay overdue from one attempt to the next.
+    pub(crate) health: Health,
 }
 
 /// A connector for one source, which can try to follow it repeatedly.
@@ -62,18 +65,22 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
     let mut backoff = BACKOFF;
     let mut has_worked = false;
     let mut is_registered = false;
+    let health = Health::default();
     loop {
         let since = Instant::now();
-        let mut progress = AttemptProgress { is_registered, ..AttemptProgress::default() };
+        let mut progress = AttemptProgress { is_registered, health: health.clone(), ..AttemptProgress::default() };
         let attempt = connector.attempt(cluster, listener, stop, reload_reason.as_deref(), &mut progress);
         let Err(trouble) = attempt.await else { return Ok(()) };
-        has_worked |= progress.follows;
+        let is_held = matches!(trouble, ConnectorError::Held { .. });
+        // A standby has no duties, and outlasts a refused login like the active connector.
+        health.retain(|_| !is_held);
+        has_worked |= progress.follows || is_held;
         is_registered = progress.is_registered;
         reload_reason = reload_reason.filter(|_| !progress.has_all);
         let claim = connector.claim();
         // A connector that took over on purpose keeps the source. One that took it during a failure must give it back.
         claim.take_over &= !matches!(trouble, ConnectorError::Lost(_));
-        if since.elapsed() > BACKOFF_RESET_AFTER {
+        if progress.follows && since.elapsed() > BACKOFF_RESET_AFTER {
             backoff.reset();
         }
         let wasted = if progress.follows { Duration::ZERO } else { since.elapsed().min(MAX_STUCK_PAUSE) };
@@ -105,7 +112,6 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
                 backoff.next_pause()
             }
         };
-        let is_held = matches!(trouble, ConnectorError::Held { .. });
         listener(ConnectorEvent::Trouble(trouble.to_string()));
         tokio::select! {
             () = stop.cancelled() => return Ok(()),

@@ -9,12 +9,14 @@ use percent_encoding::percent_decode_str;
 pub(crate) enum TlsMode {
     /// No TLS: for the same machine, or where the address disables it explicitly.
     Off,
-    /// The server must prove its identity as the host.
+    /// The server must prove its identity.
     Verified {
         /// CAs to trust in place of the system's, in PEM.
         ca: Option<PathBuf>,
         /// Certificate and key to present.
         client: Option<(PathBuf, PathBuf)>,
+        /// Whether the certificate must name the host. Only a `ca` of the user's can be enough without that.
+        checks_name: bool,
     },
 }
 
@@ -45,7 +47,8 @@ impl TlsOptions {
         true
     }
 
-    /// The resulting TLS settings. `is_local`: the connection stays on this machine.
+    /// The resulting TLS settings. `is_local`: the connection stays on this machine. Unlike in libpq, no mode accepts an
+    /// unknown certificate, or falls back to plain text: whoever poses as the server decides who has access.
     pub(crate) fn tls(self, is_local: bool) -> Result<TlsMode, AddressError> {
         let client = match (self.certificate, self.key) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -53,16 +56,31 @@ impl TlsOptions {
             _ => return Err(AddressError("sslcert and sslkey belong together".to_owned())),
         };
         let is_wanted = self.ca.is_some() || client.is_some();
+        let ca = self.ca.filter(|ca| ca.as_os_str() != "system");
         match self.mode.as_deref() {
             Some("disable") => Ok(TlsMode::Off),
-            None if !is_wanted && is_local => Ok(TlsMode::Off),
-            None | Some("verify-full") => Ok(TlsMode::Verified { ca: self.ca, client }),
-            Some(other) => Err(AddressError(format!(
-                "sslmode={other} would trust any server; use verify-full, with sslrootcert=FILE for a CA of your \
-                 own, or disable"
-            ))),
+            None | Some("prefer" | "allow") if !is_wanted && is_local => Ok(TlsMode::Off),
+            None | Some("prefer" | "allow" | "verify-full") => Ok(TlsMode::Verified { ca, client, checks_name: true }),
+            Some("require" | "verify-ca") => Ok(TlsMode::Verified { checks_name: ca.is_none(), ca, client }),
+            Some(other) => {
+                Err(AddressError(format!("unknown sslmode {other:?}; use verify-full, verify-ca, require or disable")))
+            }
         }
     }
+}
+
+/// Refuses an address with a password, which may contain `/` or `?`, before another message could show a part of it. `rest`
+/// follows the scheme.
+pub(crate) fn refuse_password(rest: &str, variable: &str) -> Result<(), AddressError> {
+    // The value of a known option may have an `@`.
+    let options =
+        ["?ssl", "&ssl", "?user=", "&user=", "application_name=", "host="].iter().filter_map(|name| rest.find(name));
+    let login = rest[..options.min().unwrap_or(rest.len())].rsplit_once('@');
+    if login.is_some_and(|(login, _)| login.contains(':')) || rest.contains("password=") {
+        let remedy = format!("put it into {variable} or a file for --password-file");
+        return Err(AddressError(format!("others can read a password in the address: {remedy}")));
+    }
+    Ok(())
 }
 
 /// Decodes `%20` and the like in `text`.
@@ -72,9 +90,9 @@ pub(crate) fn decode(text: &str) -> Result<String, AddressError> {
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
     match percent_decode_str(text).decode_utf8() {
         Ok(decoded) if text.split('%').skip(1).all(is_escape) => Ok(decoded.into_owned()),
-        Ok(_) | Err(_) => {
-            Err(AddressError(format!("in {text:?}, a % is not followed by two hexadecimal digits; write %25 for it")))
-        }
+        Ok(_) | Err(_) => Err(AddressError(
+            "a % in the address is not followed by two hexadecimal digits; write %25 for it".to_owned(),
+        )),
     }
 }
 

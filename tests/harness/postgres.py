@@ -14,22 +14,26 @@ from typing import Any
 from .network import free_ports
 from .processes import Processes, wait_for
 
-# SpiceDB's watch needs the third.
-SETTINGS = ("listen_addresses=127.0.0.1", "unix_socket_directories=", "track_commit_timestamp=on", "shared_buffers=1GB")
+# SpiceDB's watch needs the second.
+SETTINGS = ("unix_socket_directories=", "track_commit_timestamp=on", "shared_buffers=1GB")
 
 
 class Postgres(Processes):
-    """A new server that answers queries. `settings` are words such as `wal_level=logical`."""
+    """A new server that answers queries. `settings` are words such as `wal_level=logical`.
 
-    def __init__(self, *settings: str) -> None:
+    The standby of a `primary` has the same port, at 127.0.0.2."""
+
+    def __init__(self, *settings: str, primary: "Postgres | None" = None) -> None:
         # Debian has the programs in a directory of their own for each version.
         initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)
         if initdb is None:
             raise SystemExit("PostgreSQL is not installed; on Debian: apt-get install postgresql")
         # On a disk, and where another user can reach it: the server refuses to run as root.
         super().__init__(Path(tempfile.mkdtemp(prefix="quorate-postgres-", dir="/var/tmp")), "postgres")
-        self.programs, self.data, [self.port] = Path(initdb).resolve().parent, self.folder / "data", free_ports(1)
-        self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres?sslmode=disable"
+        self.programs, self.data = Path(initdb).resolve().parent, self.folder / "data"
+        self.port: int = primary.port if primary else free_ports(1)[0]
+        host = "127.0.0.2" if primary else "127.0.0.1"
+        self.url: str = f"postgresql://postgres@{host}:{self.port}/postgres?sslmode=disable"
         options: dict[str, Any] = {"cwd": "/"}
         if os.geteuid() == 0:
             nobody = pwd.getpwnam("nobody")
@@ -37,8 +41,10 @@ class Postgres(Processes):
             options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
         try:
             create = [initdb, f"--pgdata={self.data}", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]
+            if primary:
+                create = [f"{self.programs}/pg_basebackup", "-d", primary.url, "-D", str(self.data), "-R", "-N", "-c", "fast"]
             subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **options)
-            flags = [f"--{setting}" for setting in (f"port={self.port}", *SETTINGS, *settings)]
+            flags = [f"--{setting}" for setting in (f"port={self.port}", f"listen_addresses={host}", *SETTINGS, *settings)]
             self.spawn("server", [f"{self.programs}/postgres", "-D", str(self.data), *flags], **options)
             self.await_output("server", "starting PostgreSQL")
             wait_for("PostgreSQL answers", lambda: self.try_sql("SELECT").returncode == 0)

@@ -13,13 +13,13 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_line};
-use quorate_cli_common::text_file::{self, secret};
+use quorate_cli_common::text_file;
 use quorate_connect::cluster_api::ClusterResult;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, plan_tables};
 use quorate_connect::out::{
-    ChangeStreamError, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent, OutputTarget,
-    RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
+    ChangeStreamError, MAX_TARGET_AGE, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent,
+    OutputTarget, RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
 };
 use quorate_connect::postgres::{Address, closed_message, schema_name, validate_statements};
 use quorate_core::schema::{AllowedSubject, Question, Schema};
@@ -40,7 +40,7 @@ use tonic::{Request, Status, Streaming};
 
 use crate::explain;
 use crate::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
-use crate::source_args::{failed, invalid_mapping};
+use crate::source_args::{failed, file_name, invalid_mapping, rotating_secret};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OutCommand {
@@ -237,17 +237,20 @@ pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Res
     let index = index_of(&reached.zookie);
     let behind = index_of(&newest).saturating_sub(index);
     let age = reached.age.as_ref().map(Duration::as_secs_f64);
+    let is_healthy = reached.age.is_some_and(|age| age <= MAX_TARGET_AGE);
     if connection.json {
         print_line(json!({
             "name": outline.name(),
             "index": index,
             "behind": behind,
             "current_seconds_ago": age,
+            "healthy": is_healthy,
             "zookie": reached.zookie,
         }))?;
     } else {
         let current = age.map_or("never up to date".to_owned(), |age| format!("up to date {age:.1} s ago"));
-        print_line(format_args!("{}: at index {index}, {behind} behind; {current}", outline.name()))?;
+        let trouble = if is_healthy { "" } else { "; stopped or in trouble: see the log of the output" };
+        print_line(format_args!("{}: at index {index}, {behind} behind; {current}{trouble}", outline.name()))?;
     }
     Ok(Exit::Done)
 }
@@ -370,7 +373,7 @@ pub(super) struct TargetArgs {
     #[arg(value_name = "FILE")]
     pub(super) outline: PathBuf,
     /// Target: postgresql://USER@HOST:PORT/DATABASE, https://HOST/PATH, or a file for JSON lines
-    #[arg(long, env = "QUORATE_TARGET", value_name = "TARGET", help_heading = "Target")]
+    #[arg(long, env = "QUORATE_TARGET", hide_env_values = true, value_name = "TARGET", help_heading = "Target")]
     to: Option<String>,
     /// File with the password of the database [default: the variable PGPASSWORD]
     #[arg(long, env = "QUORATE_TARGET_PASSWORD_FILE", value_name = "FILE", help_heading = "Target")]
@@ -400,19 +403,19 @@ impl TargetArgs {
         let Some(to) = &self.to else { return Ok(None) };
         if Address::is_meant(to) {
             let address = Address::parse(to).map_err(|error| Failure::usage(error.to_string()))?;
-            let password = secret(self.target_password_file.as_deref(), "PGPASSWORD")?;
-            return Ok(Some(OutputTarget::Postgres(address.with_password(password))));
+            let password = rotating_secret(self.target_password_file.as_deref(), "PGPASSWORD", Ok)?;
+            return Ok(Some(OutputTarget::Postgres(address.with_rotating_password(password))));
         }
         if Url::is_meant(to) {
             let url = Url::parse(to).map_err(|error| Failure::usage(error.to_string()))?;
-            let text = secret(self.secret_file.as_deref(), "QUORATE_WEBHOOK_SECRET")?.ok_or_else(|| {
-                Failure::usage("a webhook needs a secret, which signs the deliveries").hint(
+            const WEAK: &str = "the secret of the webhook is shorter than 16 bytes, or not in base64 behind whsec_";
+            let parse = |text: String| Secret::new(&text).ok_or(WEAK);
+            let secret =
+                rotating_secret(self.secret_file.as_deref(), "QUORATE_WEBHOOK_SECRET", parse)?.ok_or_else(|| {
+                    Failure::usage("a webhook needs a secret, which signs the deliveries").hint(
                     "put at least 16 random characters into a file for --secret-file, or into QUORATE_WEBHOOK_SECRET",
                 )
-            })?;
-            let secret = Secret::new(&text).ok_or_else(|| {
-                Failure::usage("the secret of the webhook is shorter than 16 bytes, or not in base64 behind whsec_")
-            })?;
+                })?;
             let position = self.position.clone().unwrap_or_else(|| with_ending(&self.outline, ".position"));
             // Not parsed by clap, whose message would repeat a password.
             let proxy = self.proxy.as_deref().map(str::parse::<Proxy>).transpose();
@@ -429,7 +432,7 @@ impl TargetArgs {
             return Err(Failure::usage("this is not a valid target")
                 .hint("use postgresql://USER@HOST/DATABASE, https://HOST/PATH, or a file"));
         }
-        Ok(Some(OutputTarget::Lines(to.into())))
+        Ok(Some(OutputTarget::Lines(file_name(to)?)))
     }
 
     /// The target. Fails if the user named none.

@@ -9,6 +9,7 @@ use quorate_connect::error::ConnectorError;
 use quorate_connect::kafka;
 use quorate_connect::mapping::{Mapping, Problem, ScimSettings};
 use quorate_connect::postgres::Address;
+use quorate_io::Reloading;
 
 /// The maximum size of a mapping file.
 const MAPPING_BYTES: usize = 4 << 20;
@@ -28,7 +29,7 @@ pub(super) struct SourceArgs {
 pub(super) struct AddressArgs {
     /// Database: postgresql://USER@HOST:PORT/DATABASE; or topics: kafka://USER@BROKER:PORT,BROKER:PORT/PREFIX; for `run` also a
     /// file with JSON lines, or - for standard input
-    #[arg(long, env = "QUORATE_SOURCE", value_name = "SOURCE", help_heading = "Source")]
+    #[arg(long, env = "QUORATE_SOURCE", hide_env_values = true, value_name = "SOURCE", help_heading = "Source")]
     source: Option<String>,
     /// File with the password of the source [default: the variable PGPASSWORD or KAFKA_PASSWORD]
     #[arg(long, env = "QUORATE_SOURCE_PASSWORD_FILE", value_name = "FILE", help_heading = "Source")]
@@ -81,16 +82,48 @@ impl AddressArgs {
                     "use postgresql://USER@HOST/DATABASE, kafka://BROKER:9092/PREFIX, or a file with JSON lines",
                 ));
             }
-            return Ok(Some(Location::Lines(source.into())));
+            return Ok(Some(Location::Lines(file_name(source)?)));
         }
         let address = Address::parse(source).map_err(|error| Failure::usage(error.to_string()))?;
-        Ok(Some(Location::Postgres(address.with_password(self.password("PGPASSWORD")?))))
+        Ok(Some(Location::Postgres(address.with_rotating_password(self.password("PGPASSWORD")?))))
     }
 
     /// The password from the file, or otherwise from the variable `name`.
-    fn password(&self, name: &'static str) -> Result<Option<String>, Failure> {
-        text_file::secret(self.password_file.as_deref(), name)
+    fn password(&self, name: &'static str) -> Result<Option<Reloading<String>>, Failure> {
+        rotating_secret(self.password_file.as_deref(), name, Ok)
     }
+}
+
+/// A secret from `file`, which is read again for each use, or else from the variable `name`.
+pub(super) fn rotating_secret<T: Send + Sync + 'static>(
+    file: Option<&Path>,
+    name: &'static str,
+    parse: fn(String) -> Result<T, &'static str>,
+) -> Result<Option<Reloading<T>>, Failure> {
+    let Some(text) = text_file::secret(file, name)? else { return Ok(None) };
+    let first = parse(text).map_err(Failure::usage)?;
+    // Standard input and pipes can be read only once.
+    let Some(file) = file.filter(|file| file.is_file()).map(Path::to_owned) else {
+        return Ok(Some(Reloading::fixed(first)));
+    };
+    let read = move |in_force: Option<&T>| {
+        let text =
+            text_file::secret(Some(&file), name).ok().flatten().filter(|text| in_force.is_none() || !text.is_empty());
+        text.ok_or("it is empty or unreadable")
+            .and_then(parse)
+            .map_err(|why| format!("cannot use {}: {why}", file.display()))
+    };
+    Reloading::new(&[], read).map(Some).map_err(Failure::usage)
+}
+
+/// Refuses a connection string with a password, which messages would show as the name of a file.
+pub(super) fn file_name(text: &str) -> Result<PathBuf, Failure> {
+    if text.to_lowercase().contains("password=") {
+        return Err(Failure::usage(
+            "write a database as postgresql://USER@HOST/DATABASE, and put its password into PGPASSWORD",
+        ));
+    }
+    Ok(text.into())
 }
 
 impl Location {

@@ -3,13 +3,14 @@
 //! An address never contains a password, since other users can see a command line.
 
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 
-use quorate_io::is_loopback;
+use quorate_io::{Authorities, Reloading, is_loopback};
 
-use crate::tls::{AddressError, TlsMode, TlsOptions, decode};
+use crate::tls::{AddressError, TlsMode, TlsOptions, decode, refuse_password};
 
 /// Brokers, and how to reach them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Address {
     /// Hosts with their ports, separated by commas.
     pub(super) brokers: String,
@@ -17,15 +18,17 @@ pub struct Address {
     pub(super) prefix: String,
     pub(super) login: Option<Login>,
     pub(super) tls: TlsMode,
+    /// The content of `sslrootcert`, from the first connection on.
+    pub(super) authorities: Arc<OnceLock<Reloading<Authorities>>>,
 }
 
 /// The user, and how to authenticate.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub(super) struct Login {
     pub(super) user: String,
     pub(super) mechanism: Mechanism,
     /// The password, once it is known.
-    pub(super) password: String,
+    pub(super) password: Reloading<String>,
 }
 
 /// The SASL mechanisms of Kafka for passwords.
@@ -50,14 +53,10 @@ impl Address {
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let error = |message: &str| AddressError(message.to_owned());
         let rest = text.strip_prefix("kafka://").ok_or_else(|| error(FORM))?;
+        refuse_password(rest, "KAFKA_PASSWORD")?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        if user.contains(':') {
-            return Err(error(
-                "others can read a password in the address: put it into KAFKA_PASSWORD or a file for --password-file",
-            ));
-        }
         let mut brokers = Vec::new();
         let mut all_here = true;
         for broker in hosts.split(',') {
@@ -95,8 +94,9 @@ impl Address {
         if !user.is_empty() && mechanism == Mechanism::Plain && tls == TlsMode::Off && !all_here {
             return Err(error("PLAIN sends the password, so that others could read it: use TLS, or SCRAM-SHA-512"));
         }
-        let login = Some(Login { user, mechanism, password: String::new() }).filter(|login| !login.user.is_empty());
-        Ok(Self { brokers: brokers.join(","), prefix: decode(prefix)?, login, tls })
+        let login = Some(Login { user, mechanism, password: Reloading::fixed(String::new()) })
+            .filter(|login| !login.user.is_empty());
+        Ok(Self { brokers: brokers.join(","), prefix: decode(prefix)?, login, tls, authorities: Arc::default() })
     }
 
     /// Whether a password is needed.
@@ -105,7 +105,7 @@ impl Address {
     }
 
     /// The same address with a password.
-    pub fn with_password(mut self, password: String) -> Self {
+    pub fn with_password(mut self, password: Reloading<String>) -> Self {
         if let Some(login) = &mut self.login {
             login.password = password;
         }
@@ -143,7 +143,7 @@ mod tests {
             let address = Address::parse(text).expect(text);
             let found = address.login.as_ref().map(|login| login.mechanism);
             assert_eq!((&*address.to_string(), found, address.tls != TlsMode::Off), (shown, mechanism, tls), "{text}");
-            assert!(!format!("{:?}", address.with_password("secret".to_owned())).contains("secret"));
+            assert!(!format!("{:?}", address.with_password(Reloading::fixed("secret".to_owned()))).contains("secret"));
         }
     }
 
@@ -153,6 +153,7 @@ mod tests {
             ("kafka:///crm", "is not a broker"),
             ("kafka://a:x/crm", "is not a broker"),
             ("kafka://ada:secret@a/crm", "KAFKA_PASSWORD"),
+            ("kafka://ada:secret/1@a/crm", "KAFKA_PASSWORD"),
             ("kafka://ada@a/crm?mechanism=GSSAPI", "SCRAM-SHA-512"),
             ("kafka://a/crm?mechanism=PLAIN", "needs a user"),
             ("kafka://ada@a/crm?mechanism=PLAIN&sslmode=disable", "others could read it"),

@@ -2,7 +2,7 @@
 //! committed to the brokers: the Quorate cluster stores them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use krafka::admin::{
     AdminClient, ConfigResource, DescribeConfigsOptions, DescribeTopicsOptions, ListOffsetsOptions, ListTopicsOptions,
@@ -12,10 +12,12 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition};
 use krafka::error::ErrorCode;
 use krafka::{ConsumerRecord, Kafka, KrafkaError};
+use quorate_io::{Authorities, TlsError};
 
 use super::address::{Address, Login, Mechanism};
 use super::change_batches::Message;
 use crate::error::ConnectorError;
+use crate::health::{Duty, Health};
 use crate::tls::TlsMode;
 
 /// Includes the DNS lookup, which the library makes itself, and which takes 5 s while the first name server is down.
@@ -23,6 +25,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a broker waits for new messages before it responds.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// The library hides the errors of fetches. So reading ends after this time without progress, and a new client tries again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(25);
+const STALLED: &str = "the broker does not deliver its messages; check that the user has the right Read for the topic, and that \
+                       the partition has a leader";
+const KEEPALIVE: Duration = Duration::from_secs(5);
 /// The most messages returned at once.
 const MAX_POLL_MESSAGES: i32 = 2_000;
 /// How long a compacted topic keeps deletions by default.
@@ -34,6 +41,7 @@ pub(super) type Offsets = BTreeMap<(String, usize), i64>;
 pub(super) struct Broker {
     kafka: Kafka,
     admin: AdminClient,
+    pub(super) health: Health,
     address: String,
 }
 
@@ -50,6 +58,8 @@ pub(super) enum PartitionEnd {
     First,
     /// The offset after the last readable message.
     Last,
+    /// The offset after the last acknowledged message, which an open transaction may keep from being read.
+    HighWatermark,
     /// The first message from this time on, in milliseconds since 1970; -1 if there is none.
     Since(i64),
 }
@@ -57,6 +67,9 @@ pub(super) enum PartitionEnd {
 /// Reads partitions, starting at given offsets.
 pub(super) struct PartitionConsumer {
     consumer: Consumer,
+    health: Health,
+    /// Since when no partition has delivered the messages that are waited for.
+    stalled_since: Option<Instant>,
     address: String,
 }
 
@@ -65,12 +78,15 @@ fn text(path: &std::path::Path) -> String {
 }
 
 /// The TLS and SASL settings for `address`.
-fn security(address: &Address) -> AuthConfig {
+fn security(address: &Address) -> Result<AuthConfig, TlsError> {
     let tls = match &address.tls {
         TlsMode::Off => None,
-        TlsMode::Verified { ca, client } => {
+        TlsMode::Verified { ca, client, .. } => {
             let trusted = match ca {
-                Some(ca) => TlsConfig::new().with_ca_cert(text(ca)),
+                Some(ca) => {
+                    let watched = address.authorities.get().cloned().map_or_else(|| Authorities::watch(ca), Ok)?;
+                    TlsConfig::new().with_ca_cert_pem(address.authorities.get_or_init(|| watched).current().pem.clone())
+                }
                 None => TlsConfig::new().with_native_roots(),
             };
             Some(match client {
@@ -80,16 +96,16 @@ fn security(address: &Address) -> AuthConfig {
         }
     };
     let login = address.login.as_ref().map(|Login { user, mechanism, password }| match mechanism {
-        Mechanism::Plain => AuthConfig::sasl_plain(user, password),
-        Mechanism::Scram256 => AuthConfig::sasl_scram_sha256(user, password),
-        Mechanism::Scram512 => AuthConfig::sasl_scram_sha512(user, password),
+        Mechanism::Plain => AuthConfig::sasl_plain(user, password.current().as_str()),
+        Mechanism::Scram256 => AuthConfig::sasl_scram_sha256(user, password.current().as_str()),
+        Mechanism::Scram512 => AuthConfig::sasl_scram_sha512(user, password.current().as_str()),
     });
-    match (login, tls) {
+    Ok(match (login, tls) {
         (Some(login), Some(tls)) => login.with_tls(tls),
         (Some(login), None) => login,
         (None, Some(tls)) => AuthConfig::ssl(tls),
         (None, None) => AuthConfig::plaintext(),
-    }
+    })
 }
 
 /// Classifies `error` by what to do about it.
@@ -124,12 +140,13 @@ impl Broker {
     pub(super) async fn connect(address: &Address) -> Result<Self, ConnectorError> {
         let kafka = Kafka::builder(&address.brokers)
             .client_id("quorate")
-            .security(security(address))
+            .security(security(address).map_err(|error| ConnectorError::Setup(error.to_string()))?)
             .connect_timeout(CONNECT_TIMEOUT)
             .request_timeout(REQUEST_TIMEOUT)
+            .tcp_keepalive(Some(KEEPALIVE))
             .connect();
         let kafka = kafka.await.map_err(|error| trouble(&address.brokers, &error))?;
-        Ok(Self { admin: kafka.admin(), kafka, address: address.brokers.clone() })
+        Ok(Self { admin: kafka.admin(), kafka, health: Health::default(), address: address.brokers.clone() })
     }
 
     fn trouble(&self, error: &KrafkaError) -> ConnectorError {
@@ -167,14 +184,16 @@ impl Broker {
     ) -> Result<Offsets, ConnectorError> {
         let spec = match end {
             PartitionEnd::First => OffsetSpec::Earliest,
-            PartitionEnd::Last => OffsetSpec::Latest,
+            PartitionEnd::Last | PartitionEnd::HighWatermark => OffsetSpec::Latest,
             PartitionEnd::Since(time) => return self.offsets_since(topics, time).await,
         };
         let wanted = topics.iter().flat_map(|(name, topic)| {
             (0..topic.partitions)
                 .filter_map(move |at| Some((TopicPartition::new(name.as_str(), i32::try_from(at).ok()?), spec)))
         });
-        let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_TIMEOUT);
+        let options = ListOffsetsOptions::default()
+            .read_committed(!matches!(end, PartitionEnd::HighWatermark))
+            .timeout(REQUEST_TIMEOUT);
         let listed = self.admin.list_offsets(wanted, options).await.map_err(|error| self.trouble(&error))?;
         let offset =
             |(topic_partition, listed): (TopicPartition, Result<ListedOffset, KrafkaError>)| -> Result<_, ConnectorError> {
@@ -249,7 +268,12 @@ impl Broker {
             .iter()
             .map(|((topic, partition), offset)| (TopicPartition::new(topic.as_str(), number(*partition)), *offset));
         consumer.seek_many(topic_partitions).await.map_err(|error| self.trouble(&error))?;
-        Ok(PartitionConsumer { consumer, address: self.address.clone() })
+        Ok(PartitionConsumer {
+            consumer,
+            health: self.health.clone(),
+            stalled_since: None,
+            address: self.address.clone(),
+        })
     }
 }
 
@@ -258,6 +282,22 @@ impl PartitionConsumer {
     pub(super) async fn next(&self) -> Result<Vec<Message>, ConnectorError> {
         let read = self.consumer.poll(FETCH_WAIT).await.map_err(|error| trouble(&self.address, &error))?;
         Ok(read.into_iter().map(message).collect())
+    }
+
+    /// Notes that a partition which was waited for has advanced.
+    pub(super) fn note_progress(&mut self, (topic, at): &(String, usize)) {
+        self.stalled_since = None;
+        self.health.finish(&Duty::Fetch(topic.clone(), *at));
+    }
+
+    /// Notes that a fetch has not brought the next message of a partition. Fails if no partition advances for long.
+    pub(super) fn note_stall(&mut self, (topic, at): &(String, usize)) -> Result<(), ConnectorError> {
+        let duty = Duty::Fetch(topic.clone(), *at);
+        if self.stalled_since.get_or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT {
+            return Err(ConnectorError::Later(format!("{duty} failed: {STALLED}")));
+        }
+        self.health.begin(duty, Some(STALLED.to_owned()));
+        Ok(())
     }
 
     /// The offset after the returned messages of a partition, and after entries that consumers never receive.

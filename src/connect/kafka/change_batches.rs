@@ -129,6 +129,11 @@ impl BatchBuilder {
         Ok(())
     }
 
+    /// The row of a message, if its key is readable.
+    pub(super) fn row_key(&mut self, message: &Message) -> Option<RowKey> {
+        self.decoder.key(&message.topic, message.key.as_deref()?).ok().map(|(key, _)| key)
+    }
+
     fn event(&mut self, message: &Message, DecodedMessage { row_event, origin }: DecodedMessage) -> Result<(), String> {
         let topic = message.topic.as_str();
         if let Some(reached) = origin.as_ref().and_then(|origin| self.position.order.log_reached_by(origin)) {

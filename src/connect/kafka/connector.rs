@@ -19,6 +19,7 @@ use super::tables::{Tables, stored_columns};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
+use crate::health::Duty;
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
@@ -87,6 +88,12 @@ impl BrokerState {
         let last = broker.offsets(&topics, PartitionEnd::Last).await?;
         let keeps_deletions = broker.keeps_deletions(topics.keys()).await;
         Ok(Self { broker, topics, first, last, keeps_deletions })
+    }
+
+    /// Whether a new client, with the current password and certificates, finds the same topics at `address`.
+    async fn is_at(&self, address: &Address) -> Result<bool, ConnectorError> {
+        let names: Vec<String> = self.topics.keys().cloned().collect();
+        Ok(Broker::connect(address).await?.topics(&names).await? == self.topics)
     }
 
     /// Why reading cannot continue at `position`, if it cannot.
@@ -162,10 +169,14 @@ impl Connector for KafkaConnector {
     ) -> Result<(), ConnectorError> {
         register_again(cluster, &self.mapping, &mut progress.is_registered).await?;
         let mut tables = Tables::new(&self.mapping, &self.address.prefix);
-        let found = tokio::select! {
+        let mut found = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             found = BrokerState::read(&self.address, &tables) => found?,
         };
+        // A new client alone does not prove that a partition can be fetched again.
+        let health = progress.health.clone();
+        health.retain(|duty| matches!(duty, Duty::Fetch(topic, at) if found.first.contains_key(&(topic.clone(), *at))));
+        found.broker.health = health.clone();
         // The position has the identities of the topics.
         let lineage = format!("kafka {}", self.address.prefix);
         let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
@@ -181,7 +192,7 @@ impl Connector for KafkaConnector {
             (Some(position), _) => reload_reason.map(str::to_owned).or_else(|| found.reason_to_reload(position)),
         };
         let position = stored.unwrap_or_default();
-        let topics = Topics::new(self.mapping.source(), tables.linked());
+        let topics = Topics::new(self.mapping.source(), tables.linked(), health.clone());
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         if reason.is_none() {
             tables.learn(&stored_columns(cluster, self.mapping.source()).await?);
@@ -223,7 +234,14 @@ impl Connector for KafkaConnector {
         progress.follows = true;
         let next = found.next(&position);
         let reader = PartitionMerge::new(&found.broker, &self.address.prefix, found.topics.clone(), &next).await?;
-        match self.tail(&found, reader, builder, ingester, stop).await {
+        let ended = tokio::select! {
+            ended = self.tail(&found, reader, builder, ingester, stop) => ended,
+            never = health.log_trouble(listener) => match never {},
+            () = health.watch_address(|| found.is_at(&self.address), listener) => {
+                Err(ConnectorError::Later(format!("{} has other topics now; connecting again", self.address)))
+            }
+        };
+        match ended {
             Err(ConnectorError::Stuck(message)) if !self.is_full && !found.has_all_rows().await? => {
                 Err(ConnectorError::Later(format!(
                     "{message}. If the source stays here, have Debezium read the tables again, and start once with --full"
@@ -248,7 +266,7 @@ impl KafkaConnector {
         let mut had_news = false;
         let mut compared_at = Some(ingester.lease.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
         while !stop.is_cancelled() {
-            if self.once && ingester.position.time >= since && ingester.sweeping.is_none() {
+            if self.once && ingester.position.complete_to >= since && ingester.sweeping.is_none() {
                 break;
             }
             let batch = builder.take();

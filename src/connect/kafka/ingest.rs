@@ -12,6 +12,7 @@ use crate::change::Change;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
+use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
@@ -23,6 +24,7 @@ pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
 
 pub(super) struct Topics {
     name: String,
+    health: Health,
     linked: Vec<TableName>,
     /// The bound mappings of the tables, from the columns in their messages.
     pub(super) bound: BTreeMap<String, Arc<BoundTable>>,
@@ -35,9 +37,9 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn new(name: &str, linked: Vec<TableName>) -> Self {
+    pub(super) fn new(name: &str, linked: Vec<TableName>, health: Health) -> Self {
         let name = name.to_owned();
-        Self { name, linked, bound: BTreeMap::new(), is_whole: false, behind: 0, committed: None }
+        Self { name, health, linked, bound: BTreeMap::new(), is_whole: false, behind: 0, committed: None }
     }
 }
 
@@ -60,13 +62,10 @@ impl Source for Topics {
             seconds: time.div_euclid(1_000),
             nanos: i32::try_from(time.rem_euclid(1_000) * 1_000_000).expect("below a thousand million"),
         });
-        let progress = wire::SourceProgress {
-            position: time_text(position),
-            committed_at,
-            behind: self.behind,
-            trouble: String::new(),
-        };
-        let complete_to = if self.is_whole { position.time } else { 0 };
+        let Assessment { trouble, is_reliable } = self.health.assess();
+        let progress =
+            wire::SourceProgress { position: time_text(position), committed_at, behind: self.behind, trouble };
+        let complete_to = if self.is_whole && is_reliable { position.complete_to } else { 0 };
         PositionUpdate {
             position: position.to_bytes(),
             complete_to,
@@ -93,7 +92,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     pub(super) async fn work(&mut self, batch: Batch, is_awaited: bool) -> Result<(), ConnectorError> {
         if batch.messages > 0 || !batch.beside.is_empty() {
             self.batch(batch, false).await?;
-        } else if (is_awaited && batch.position.time > self.position.time)
+        } else if (is_awaited && batch.position.complete_to > self.position.complete_to)
             || self.lease.silence() > self.lease.heartbeat()
         {
             self.store(Vec::new(), batch.position).await?;

@@ -2,10 +2,14 @@
 //! counts: a relationship that was granted and later revoked must not reappear while the rest is read. So all topics
 //! are read twice. The first pass also finds Debezium's snapshots, since a row that is missing from a later snapshot
 //! has been deleted.
+//!
+//! A message that was consumed before never brings back a row that the cluster no longer has. The row's deletion may have
+//! been in another partition, and Kafka compacts each partition by itself.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
@@ -20,6 +24,7 @@ use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
 
 /// Deletions older than this are not stored. After a crash, Debezium repeats only minutes.
 const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
+const MAX_KEYS_PER_CALL: usize = 1_000;
 
 /// The messages between two offsets of each partition.
 pub(super) struct OffsetRange {
@@ -43,16 +48,25 @@ impl OffsetRange {
         if self.parts.values().all(|(at, end)| at >= end) {
             return Ok(None);
         }
+        let before: Vec<i64> = self.parts.values().map(|(at, _)| *at).collect();
         let mut messages = self.log.next().await?;
         messages.retain(|message| {
             let Some((at, end)) = self.parts.get_mut(&(message.topic.clone(), message.partition)) else { return false };
             *at = message.offset + 1;
             message.offset < *end
         });
-        if messages.is_empty() {
-            // The rest of a partition may consist of entries that consumers never receive.
-            for ((topic, partition), (at, _)) in self.parts.iter_mut().filter(|(_, (at, end))| at < end) {
-                *at = (*at).max(self.log.position(topic, *partition).await.unwrap_or_default());
+        for ((partition, (at, end)), before) in self.parts.iter_mut().zip(before) {
+            if before >= *end {
+                continue;
+            }
+            if messages.is_empty() {
+                // The rest of a partition may consist of entries that consumers never receive.
+                *at = (*at).max(self.log.position(&partition.0, partition.1).await.unwrap_or_default());
+            }
+            if *at > before {
+                self.log.note_progress(partition);
+            } else if messages.is_empty() {
+                self.log.note_stall(partition)?;
             }
         }
         Ok(Some(messages))
@@ -133,14 +147,21 @@ pub(super) async fn read<C: ConnectorApi>(
     stop: &CancellationToken,
 ) -> Result<bool, ConnectorError> {
     let time = now();
+    let ends = broker.offsets(topics, PartitionEnd::Last).await?;
+    // The consumed offsets stay stored, in case this read is interrupted. In a new or truncated topic, they mean nothing.
+    let mut consumed = std::mem::take(&mut ingester.position.topics);
+    consumed.retain(|name, (id, offsets)| {
+        let is_kept = |(at, next): (usize, &i64)| ends.get(&(name.clone(), at)).is_some_and(|end| next <= end);
+        topics.get(name).is_some_and(|topic| topic.id == *id) && offsets.iter().enumerate().all(is_kept)
+    });
     ingester.position = ingester.position.for_reload();
+    ingester.position.topics = consumed;
     ingester.lease.begin_reconcile(ingester.position.to_bytes()).await?;
     builder.position = ingester.position.clone();
     builder.tables.forget();
     builder.max_rows = PREFERRED_CALL_ROWS;
     builder.is_loading = true;
     builder.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPLAY_WINDOW_MS;
-    let ends = broker.offsets(topics, PartitionEnd::Last).await?;
     let mut all: BTreeMap<&String, NewestMessages> =
         topics.keys().map(|topic| (topic, NewestMessages::default())).collect();
     let mut snapshots = DebeziumSnapshots::default();
@@ -165,9 +186,18 @@ pub(super) async fn read<C: ConnectorApi>(
         let from = first.iter().filter(|((of, _), _)| *of == name).map(|(at, first)| (at.clone(), *first)).collect();
         let mut span = OffsetRange::new(broker, &from, &ends).await?;
         let mut rows = 0;
-        while let Some(messages) = span.next().await? {
-            for message in messages.iter().filter(|message| newest.has(message)) {
-                let is_void = newest.is_void(message);
+        while let Some(mut messages) = span.next().await? {
+            messages.retain(|message| newest.has(message));
+            let deleted = deleted_rows(&name, &messages, builder, ingester).await?;
+            for (at, message) in messages.iter().enumerate() {
+                let mut is_void = newest.is_void(message);
+                if !is_void && deleted.contains(&at) {
+                    is_void = true;
+                    listener(ConnectorEvent::Note(format!(
+                        "topic {name} has old messages of rows that were deleted since. Those rows stay deleted until they are \
+                         sent again"
+                    )));
+                }
                 if is_void { builder.learn(message) } else { builder.read(message) }.map_err(ConnectorError::Setup)?;
                 if builder.is_full() {
                     rows += part(builder, ingester).await?;
@@ -199,6 +229,39 @@ pub(super) async fn read<C: ConnectorApi>(
     builder.is_loading = false;
     ingester.batch(builder.take(), false).await?;
     Ok(true)
+}
+
+/// The indexes of the `messages` that were consumed before, and have a row that the cluster no longer has.
+async fn deleted_rows<C: ConnectorApi>(
+    topic: &str,
+    messages: &[Message],
+    builder: &mut BatchBuilder,
+    ingester: &TopicIngester<'_, C>,
+) -> Result<BTreeSet<usize>, ConnectorError> {
+    let mut missing = BTreeMap::new();
+    for (at, message) in messages.iter().enumerate() {
+        if message.value.is_some() && Some(message.offset) < ingester.position.next(topic, message.partition) {
+            missing.extend(builder.row_key(message).map(|key| (at, key.as_str().to_owned())));
+        }
+    }
+    let table = builder.tables.name(topic).map(ToString::to_string).unwrap_or_default();
+    let keys: Vec<String> = missing.values().cloned().collect();
+    for keys in keys.chunks(MAX_KEYS_PER_CALL) {
+        let mut request =
+            wire::ReadSourceRowsRequest { table: table.clone(), keys: keys.to_vec(), ..Default::default() };
+        loop {
+            let page = ingester.lease.rows(request.clone()).await?;
+            let stored: BTreeSet<String> = page.rows.into_iter().map(|row| row.key).collect();
+            missing.retain(|_, key| !stored.contains(key));
+            if page.cursor.is_empty() {
+                break;
+            }
+            request.cursor = page.cursor;
+        }
+    }
+    let has_row =
+        |at: &usize| matches!(event(&messages[*at]), Some(DecodedMessage { row_event: RowEvent::Row(_), .. }));
+    Ok(missing.into_keys().filter(has_row).collect())
 }
 
 async fn part<C: ConnectorApi>(

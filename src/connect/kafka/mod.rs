@@ -24,4 +24,5 @@ pub use connector::KafkaConnector;
 pub use exported_rows::ExportedTable;
 pub use position::Verification;
 pub use preview::preview;
+pub(crate) use tables::message_keys;
 pub use verify::{DatabaseRows, is_kafka, last_verification, record_verification, verify};

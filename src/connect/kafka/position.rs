@@ -13,8 +13,11 @@ use crate::ingest::Position;
 pub(super) struct TopicsPosition {
     /// The identity of each topic, and the next offsets of its partitions.
     pub(super) topics: BTreeMap<String, (String, Vec<i64>)>,
-    /// Everything that the topics had at this time is stored, in milliseconds since 1970.
+    /// Everything that could be read at this time is stored, in milliseconds since 1970.
     pub(super) time: u64,
+    /// The same for all acknowledged messages, also those behind an open transaction; 0 if that is unknown.
+    #[serde(skip)]
+    pub(super) complete_to: u64,
     /// Counts the calls that did not advance the offsets.
     step: u64,
     pub(super) order: VersionOrder,

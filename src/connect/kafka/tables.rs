@@ -48,6 +48,15 @@ pub(super) struct Shape {
     pub(super) key: Vec<String>,
 }
 
+/// The columns in the keys of each table's messages.
+pub(crate) async fn message_keys<C: ConnectorApi>(
+    cluster: &C,
+    source: &str,
+) -> Result<BTreeMap<String, Vec<String>>, ConnectorError> {
+    let stored = stored_columns(cluster, source).await?;
+    Ok(stored.iter().filter_map(|row| Some((row.key.clone(), Shape::read(row)?.key))).collect())
+}
+
 impl Shape {
     /// Decodes a row of [`stored_columns`].
     pub(super) fn read(row: &wire::SourceRow) -> Option<Self> {

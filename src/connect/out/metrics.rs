@@ -10,6 +10,8 @@ use prometheus_client::registry::Registry;
 use quorate_io::{SecondsGauge, metrics, metrics_text};
 use tokio::net::TcpListener;
 
+use crate::health::{Duty, Health};
+
 metrics! {
     pub struct Metrics {
         /// Changes written to the target.
@@ -24,10 +26,13 @@ metrics! {
         pub(super) index: Gauge, "index";
         /// Time since the target was last up to date.
         behind: SecondsGauge, "behind_seconds";
+        /// 1 while the update of the target, or the check of its address, is overdue.
+        troubled: Gauge, "troubled";
     }
     state {
         /// The name of the output.
         name: String = String::new();
+        health: Health = Health::default();
         role: RoleMetrics = RoleMetrics::default();
         /// The last time at which nothing was missing, or the start of the process.
         current: Mutex<Instant> = Mutex::new(Instant::now());
@@ -48,6 +53,10 @@ impl Metrics {
         Self { name: output.to_owned(), ..Self::default() }
     }
 
+    pub(super) fn health(&self) -> &Health {
+        &self.health
+    }
+
     /// Notes that this process has the lock of the target.
     pub(super) fn is_active(&self) {
         self.role.active.set(1);
@@ -58,6 +67,7 @@ impl Metrics {
     pub(super) fn attempt_ended(&self, is_standby: bool) {
         self.role.active.set(0);
         self.role.standby.set(i64::from(is_standby));
+        self.health.finish(&Duty::Address);
         if is_standby {
             self.is_current(Instant::now());
         } else {
@@ -68,6 +78,7 @@ impl Metrics {
     /// Notes that the target had everything at that moment.
     pub(super) fn is_current(&self, at: Instant) {
         *self.current.lock().expect("nobody panics with it") = at;
+        self.health.renew(Duty::Write, at);
     }
 
     /// A value that changes whenever the target stores something, or is found to be up to date.
@@ -77,6 +88,7 @@ impl Metrics {
 
     fn text(&self) -> String {
         self.behind.set(self.current.lock().expect("nobody panics with it").elapsed().as_secs_f64());
+        self.troubled.set(i64::from(!self.health.assess().trouble.is_empty()));
         metrics_text(Registry::with_prefix("quorate_out"), |registry| {
             self.register(registry);
             self.role.register(registry.sub_registry_with_label(("output".into(), self.name.clone().into())));

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use quorate_core::model::Backoff;
-use quorate_io::Proxy;
+use quorate_io::{Proxy, Reloading};
 use tokio_util::sync::CancellationToken;
 
 use self::change_stream::{OutputRun, follow};
@@ -38,7 +38,9 @@ use self::webhook::{Webhook, WebhookOptions};
 pub use crate::cluster_api::{ChangeStreamError, MessageStream, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
-use crate::postgres::{self, Address, OutputPosition};
+use crate::health::Duty;
+pub use crate::health::MAX_TARGET_AGE;
+use crate::postgres::{self, Address, OutputPosition, PositionTable};
 
 /// The pauses between attempts, and the same for failures that somebody has to correct.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -47,6 +49,8 @@ const SETUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::f
 /// took if it loaded all relationships in vain.
 const CLOSED_PAUSE: Duration = Duration::from_secs(1);
 const CLOSED_PAUSE_FACTOR: u32 = 4;
+/// The same pause for other outputs.
+const SETUP_PAUSE: Duration = Duration::from_secs(10);
 /// The time limit for work in progress after a stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,7 +61,7 @@ pub enum OutputTarget {
         url: Url,
         proxy: Option<Proxy>,
         /// Signs the deliveries.
-        secret: Secret,
+        secret: Reloading<Secret>,
         position: PathBuf,
     },
     Lines(PathBuf),
@@ -87,12 +91,14 @@ impl OutputConnector {
         let mut backoff = BACKOFF;
         let mut setup_backoff = SETUP_BACKOFF;
         let mut has_worked = false;
+        metrics.health().begin(Duty::Write, None);
         loop {
             let before = metrics.progress();
             let snapshots = metrics.snapshots.get();
             let begun = Instant::now();
             let ended = tokio::select! {
                 ended = self.attempt(store, &run) => ended,
+                never = metrics.health().log_trouble(listener) => match never {},
                 // The next run continues at the last stored position.
                 () = shutdown_deadline(stop) => return Ok(()),
             };
@@ -106,12 +112,14 @@ impl OutputConnector {
             }
             let is_standby = matches!(trouble, ConnectorError::Held { .. });
             metrics.attempt_ended(is_standby);
+            metrics.health().begin(Duty::Write, (!is_standby).then(|| trouble.to_string()));
+            has_worked |= is_standby && !self.once;
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
                 ConnectorError::Setup(_) if matches!(self.outline.what(), OutputContent::Permissions { .. }) => {
                     setup_backoff.next_pause().min(CLOSED_PAUSE + cost * CLOSED_PAUSE_FACTOR)
                 }
-                ConnectorError::Setup(_) => setup_backoff.next_pause(),
+                ConnectorError::Setup(_) => setup_backoff.next_pause().min(SETUP_PAUSE + cost * CLOSED_PAUSE_FACTOR),
                 ConnectorError::Held { .. }
                 | ConnectorError::Lost(_)
                 | ConnectorError::Replaced(_)
@@ -132,8 +140,11 @@ impl OutputConnector {
         let changes = match (self.outline.what(), &self.to) {
             (OutputContent::Changes(changes), _) => changes,
             (OutputContent::Permissions { questions, max_rows }, OutputTarget::Postgres(address)) => {
-                let permissions = Permissions { name, questions, max_rows: *max_rows };
-                return permissions::follow(store, address, permissions, run).await;
+                let permissions = Permissions { questions, max_rows: *max_rows };
+                return write_to_database(address, name, run, |locked| {
+                    permissions::follow(store, locked, permissions, run)
+                })
+                .await;
             }
             (OutputContent::Permissions { .. }, OutputTarget::Hook { .. } | OutputTarget::Lines(_)) => {
                 return Err(ConnectorError::Setup(
@@ -146,9 +157,13 @@ impl OutputConnector {
         }
         match &self.to {
             OutputTarget::Postgres(address) => {
-                let mut rows = PostgresRows::open(address, name, changes).await?;
-                follow(store, changes, &mut rows, run).await?;
-                rows.leave().await;
+                let write = |locked| async move {
+                    let mut rows = PostgresRows::new(locked, changes)?;
+                    follow(store, changes, &mut rows, run).await?;
+                    rows.leave().await;
+                    Ok(())
+                };
+                write_to_database(address, name, run, write).await?;
             }
             OutputTarget::Hook { url, proxy, secret, position } => {
                 let proxy = proxy.as_ref();
@@ -161,6 +176,21 @@ impl OutputConnector {
             }
         }
         Ok(())
+    }
+}
+
+/// Locks the schema of the output `name`, and runs `write` for as long as `address` leads to the server with that lock.
+async fn write_to_database<F: Future<Output = Result<(), ConnectorError>>>(
+    address: &Address,
+    name: &str,
+    run: &OutputRun<'_>,
+    write: impl FnOnce(PositionTable) -> F,
+) -> Result<(), ConnectorError> {
+    let locked = PositionTable::lock(address, name).await?;
+    let session = locked.session();
+    tokio::select! {
+        ended = write(locked) => ended,
+        moved = session.lost(address, run.metrics.health(), run.listener) => Err(moved),
     }
 }
 

@@ -12,7 +12,7 @@ use super::config::{RelationshipSelection, Statements};
 use super::permissions;
 use super::statement_template::{Field, StatementTemplate};
 use crate::error::ConnectorError;
-use crate::postgres::{Address, OutputPosition, PositionTable, Values};
+use crate::postgres::{OutputPosition, PositionTable, Values};
 
 /// The name of our own table.
 const TABLE: &str = "relationships";
@@ -32,12 +32,7 @@ pub(super) struct PostgresRows {
 type Runs<'s> = Vec<(&'s StatementTemplate, Vec<Values>)>;
 
 impl PostgresRows {
-    pub(super) async fn open(
-        address: &Address,
-        name: &str,
-        changes: &RelationshipSelection,
-    ) -> Result<Self, ConnectorError> {
-        let position_table = PositionTable::lock(address, name).await?;
+    pub(super) fn new(position_table: PositionTable, changes: &RelationshipSelection) -> Result<Self, ConnectorError> {
         position_table.require_settings(|settings| settings != permissions::SETTINGS)?;
         let own = own(&position_table.name(TABLE));
         Ok(Self { position_table, changes: changes.clone(), own, next: None, is_partial: false })

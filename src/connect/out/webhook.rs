@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::Bytes;
-use quorate_io::Proxy;
+use quorate_io::{Proxy, Reloading};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ struct PendingDelivery {
 
 pub(super) struct Webhook<'m> {
     name: String,
-    secret: Secret,
+    secret: Reloading<Secret>,
     client: WebhookClient,
     position_file: PositionFile,
     queue: Journal,
@@ -104,7 +104,7 @@ pub(super) struct WebhookOptions<'o> {
     pub(super) name: &'o str,
     pub(super) url: &'o Url,
     pub(super) proxy: Option<&'o Proxy>,
-    pub(super) secret: &'o Secret,
+    pub(super) secret: &'o Reloading<Secret>,
     pub(super) position: &'o Path,
     pub(super) show: RelationshipFormat,
     pub(super) settings: String,
@@ -186,7 +186,7 @@ impl<'m> Webhook<'m> {
     async fn send(&mut self, id: &str, body: Bytes) -> Result<(), ConnectorError> {
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut headers = HeaderMap::new();
-        let signature = self.secret.sign(id, time, &body);
+        let signature = self.secret.current().sign(id, time, &body);
         for (name, value) in
             [("webhook-id", id), ("webhook-timestamp", &time.to_string()), ("webhook-signature", &signature)]
         {

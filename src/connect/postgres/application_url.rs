@@ -94,7 +94,8 @@ mod tests {
         ] {
             let url = ApplicationUrl::parse(text, "ada").expect(text).expect(text);
             let address = Address::parse(&format!("postgresql://{address}")).expect(address);
-            assert_eq!((url.address, url.password.as_deref(), url.search_path.as_deref()), (address, password, path));
+            assert_eq!(format!("{:?}", url.address), format!("{address:?}"));
+            assert_eq!((url.password.as_deref(), url.search_path.as_deref()), (password, path));
         }
         assert!(ApplicationUrl::parse("jdbc:mysql://h/db", "ada").is_none());
         for password in ["secret/1", "secret?1", "secret?a=1", "secret%", "1/secret", "a@secret/1"] {

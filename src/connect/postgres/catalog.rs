@@ -35,6 +35,8 @@ pub(super) struct SourceTable {
 const MIN_SERVER_VERSION: u32 = 130_000;
 /// The first version that writes what replication needs as soon as there is a logical slot.
 const AUTOMATIC_WAL_LEVEL_VERSION: u32 = 190_000;
+/// The first version that refuses updates while a replica identity has a generated column that is not published.
+const GENERATED_COLUMNS_VERSION: u32 = 180_000;
 /// The columns of an index `i` that belong to its key, without those that it only includes.
 const KEY_COLUMNS: &str = "(i.indkey::int2[])[0:i.indnkeyatts - 1]";
 
@@ -42,14 +44,18 @@ fn text(row: &Row, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
 
-pub(super) async fn setting(connection: &mut Connection, name: &str) -> Result<String, PostgresError> {
+async fn setting(connection: &mut Connection, name: &str) -> Result<String, PostgresError> {
     let rows = connection.query(&format!("SHOW {name}")).await?;
     Ok(rows.first().map(|row| text(row, 0).to_owned()).unwrap_or_default())
 }
 
+pub(super) async fn server_version(connection: &mut Connection) -> Result<u32, PostgresError> {
+    Ok(setting(connection, "server_version_num").await?.parse().unwrap_or_default())
+}
+
 /// Checks whether the server can be followed at all. Returns notes about settings with which a connector harms the server.
 pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<String>, PostgresError> {
-    let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
+    let version = server_version(connection).await?;
     if version < MIN_SERVER_VERSION {
         return Err(PostgresError::Setup("PostgreSQL 13 or later is needed".to_owned()));
     }
@@ -87,10 +93,11 @@ fn is_enough(wal_level: &str, version: u32) -> bool {
     wal_level == "logical" || wal_level == "replica" && version >= AUTOMATIC_WAL_LEVEL_VERSION
 }
 
-/// The table, if there is one.
+/// The table, if there is one. If Debezium replicates it, `message_key` identifies its rows, whatever its replica identity is.
 pub(super) async fn describe(
     connection: &mut Connection,
     name: &TableName,
+    message_key: Option<&Vec<String>>,
 ) -> Result<Option<SourceTable>, PostgresError> {
     let rows = connection.query(&description(name)).await?;
     let (generated, rows): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(|row| text(row, 8) == "t");
@@ -109,9 +116,16 @@ pub(super) async fn describe(
         has_key: !key.is_empty(),
         generated: generated.iter().find(|row| text(row, 4) == "t").map(|row| text(row, 0)),
     };
-    identity.validate(name).map_err(PostgresError::Setup)?;
+    let is_column = |name: &String| columns.iter().any(|column| column.name == *name);
+    let message_key = message_key.filter(|key| !key.is_empty() && key.iter().all(is_column));
+    if message_key.is_none() {
+        identity.validate(name).map_err(PostgresError::Setup)?;
+    }
     let is_partitioned = text(first, 3) == "p";
-    if is_partitioned && let Some(partition) = partition_without_key(connection, name, &key).await? {
+    if is_partitioned
+        && message_key.is_none()
+        && let Some(partition) = partition_without_key(connection, name, &key).await?
+    {
         let identity = if text(first, 2) == "d" { "DEFAULT" } else { "FULL" };
         return Err(PostgresError::Setup(format!(
             "the log would not say which row of the partition {partition} changes, since its REPLICA IDENTITY lacks a column \
@@ -127,9 +141,18 @@ pub(super) async fn describe(
         domains: rows.iter().map(|row| text(row, 7) == "t").collect(),
         grants: rows.iter().map(|row| text(row, 9).to_owned()).collect(),
         generated: generated.iter().map(|row| text(row, 0).to_owned()).collect(),
-        key,
+        key: message_key.cloned().unwrap_or(key),
         is_partitioned,
     }))
+}
+
+/// The query for the `relid` of the tables that `roots` selects, and of all their partitions. Unlike `pg_partition_tree`, it
+/// locks no table, so a long migration does not hold up the check of the catalog.
+fn partition_tree(roots: &str) -> String {
+    format!(
+        "(WITH RECURSIVE tree (relid) AS ({roots} UNION SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = relid \
+         JOIN pg_class child ON child.oid = inhrelid WHERE child.relispartition) TABLE tree)"
+    )
 }
 
 /// Whether an index `i` tells all rows from each other.
@@ -255,12 +278,13 @@ async fn partition_without_key(
     table: &TableName,
     key: &[String],
 ) -> Result<Option<String>, PostgresError> {
+    let tree = partition_tree("SELECT c.oid");
     let names: Vec<String> = key.iter().map(|column| literal(column)).collect();
     let sql = format!(
         "SELECT format('%I.%I', m.nspname, p.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-         CROSS JOIN LATERAL pg_partition_tree(c.oid) t JOIN pg_class p ON p.oid = t.relid \
+         CROSS JOIN LATERAL {tree} t JOIN pg_class p ON p.oid = t.relid \
          JOIN pg_namespace m ON m.oid = p.relnamespace \
-         WHERE n.nspname = {} AND c.relname = {} AND t.isleaf AND p.relkind = 'r' AND p.relreplident <> 'f' \
+         WHERE n.nspname = {} AND c.relname = {} AND p.relkind = 'r' AND p.relreplident <> 'f' \
          AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = p.oid \
          AND CASE p.relreplident WHEN 'i' THEN i.indisreplident WHEN 'd' THEN i.indisprimary AND i.indimmediate \
          ELSE false END AND {} = (SELECT count(*) FROM pg_attribute a WHERE a.attrelid = p.oid AND a.attname IN ({}) \
@@ -284,6 +308,34 @@ fn with_mapped(mapping: &Mapping) -> String {
          JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (n.nspname, c.relname) IN ({}))",
         names.collect::<Vec<_>>().join(", ")
     )
+}
+
+/// Whether updates of the mapped tables work only if their publication has stored generated columns. Fails for a virtual one
+/// in a replica identity, which no publication can have. Each partition has an identity of its own.
+pub(super) async fn needs_generated_columns(
+    connection: &mut Connection,
+    mapping: &Mapping,
+) -> Result<bool, PostgresError> {
+    if server_version(connection).await? < GENERATED_COLUMNS_VERSION {
+        return Ok(false);
+    }
+    let tree = partition_tree("SELECT oid FROM mapped");
+    let sql = format!(
+        "{} SELECT a.attgenerated, c.oid::regclass, a.attname FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
+         WHERE c.oid IN {tree} \
+         AND c.relkind = 'r' AND a.attgenerated <> '' AND NOT a.attisdropped AND (c.relreplident = 'f' OR EXISTS \
+         (SELECT FROM pg_index i WHERE i.indexrelid = {} AND a.attnum = ANY ({KEY_COLUMNS}))) ORDER BY 1 DESC LIMIT 1",
+        with_mapped(mapping),
+        key_index()
+    );
+    match connection.query(&sql).await?.first().map(|row| [0, 1, 2].map(|at| text(row, at))) {
+        Some(["v", table, column]) => Err(PostgresError::Setup(format!(
+            "the REPLICA IDENTITY of {table} has the virtual generated column {column:?}, so its updates and deletions fail \
+             once they are published: make the column STORED, or, with a primary key, run ALTER TABLE {table} REPLICA \
+             IDENTITY DEFAULT"
+        ))),
+        found => Ok(found.is_some()),
+    }
 }
 
 /// Says which table inherits from a mapped one and is not mapped, if any does: queries of the parent return its rows, but
@@ -418,16 +470,22 @@ pub(super) async fn publish(
         mapping.tables().iter().map(|table| format!("ONLY {}", table_identifier(&table.name))).collect();
     let tables = tables.join(", ");
     let of = format!("WHERE pubname = {}", literal(publication));
+    let has_generated = if needs_generated_columns(connection, mapping).await? { "pubgencols = 's'" } else { "true" };
+    // Also for tables without generated columns: a migration may add one.
+    let options = match server_version(connection).await? {
+        ..GENERATED_COLUMNS_VERSION => "publish_via_partition_root = true",
+        _ => "publish_via_partition_root = true, publish_generated_columns = stored",
+    };
     // The options and the tables of a publication are changed one after the other.
     for attempt in 0.. {
         let is_whole = "pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot";
-        let found = connection.query(&format!("SELECT {is_whole} FROM pg_publication {of}")).await?;
+        let found =
+            connection.query(&format!("SELECT {is_whole} AND {has_generated} FROM pg_publication {of}")).await?;
         let sql = match found.first().map(|row| text(row, 0) == "t") {
-            None => format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH (publish_via_partition_root = true)"),
-            Some(false) => format!(
-                "ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', \
-                 publish_via_partition_root = true)"
-            ),
+            None => format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH ({options})"),
+            Some(false) => {
+                format!("ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', {options})")
+            }
             Some(true) if unpublished_table(connection, &of, mapping).await?.is_none() => break,
             Some(true) => format!("ALTER PUBLICATION {name} SET TABLE {tables}"),
         };
@@ -478,20 +536,32 @@ pub(super) async fn unpublish_keyless_tables(
     }
 }
 
-/// A mapped table that the publication lacks, or whose rows or columns it filters.
+/// A mapped table that the publication lacks, or whose rows or columns it filters. With REPLICA IDENTITY FULL, even a list of
+/// all columns makes updates fail. The view `pg_publication_tables` would wait for locks on the tables.
 async fn unpublished_table(
     connection: &mut Connection,
     of: &str,
     mapping: &Mapping,
 ) -> Result<Option<TableName>, PostgresError> {
-    let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
-    let limits = if version < 150_000 {
-        "false"
-    } else {
-        "rowfilter IS NOT NULL OR cardinality(attnames) < (SELECT count(*) FROM pg_attribute a WHERE a.attnum > 0 AND \
-         NOT a.attisdropped AND a.attgenerated = '' AND a.attrelid = format('%I.%I', schemaname, tablename)::regclass)"
+    let version = server_version(connection).await?;
+    let (has_schema, is_filtered) = match version {
+        ..150_000 => ("false", "false"),
+        _ => (
+            "EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = c.relnamespace)",
+            "prqual IS NOT NULL OR prattrs IS NOT NULL AND (c.relreplident = 'f' OR EXISTS (SELECT FROM pg_attribute WHERE \
+             attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attnum <> ALL (prattrs::int2[])))",
+        ),
     };
-    let sql = format!("SELECT schemaname, tablename FROM pg_publication_tables {of} AND NOT ({limits})");
+    let listed = "SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = c.oid";
+    // The changes of a partition come under the name of its topmost published ancestor.
+    let sql = format!(
+        "{} SELECT n.nspname, c.relname FROM mapped m JOIN pg_class c ON c.oid = m.oid \
+         JOIN pg_namespace n ON n.oid = c.relnamespace, pg_publication p {of} \
+         AND (puballtables OR {has_schema} OR EXISTS ({listed} AND NOT ({is_filtered}))) \
+         AND NOT EXISTS (SELECT FROM pg_partition_ancestors(m.oid) a JOIN pg_class c ON c.oid = a.relid WHERE c.oid <> m.oid \
+         AND (puballtables OR {has_schema} OR EXISTS ({listed})))",
+        with_mapped(mapping)
+    );
     let published = connection.query(&sql).await?;
     let is_published =
         |name: &TableName| published.iter().any(|row| (text(row, 0), text(row, 1)) == (&name.schema, &name.name));

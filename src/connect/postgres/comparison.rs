@@ -20,11 +20,13 @@ use super::comparison_page::{PageReader, log_end, visible};
 use super::comparison_requests::{ComparisonRequest, ComparisonRequests};
 use super::connection::Connection;
 use super::error::PostgresError;
+use super::session::Session;
 use super::stream_journal::{ComparisonSummary, PageState, Repairs, StreamJournal, SuspectRows};
 use super::tables::{Table, Tables};
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::{ClusterError, ConnectorApi};
 use crate::events::{ConnectorEvent, EventListener};
+use crate::health::{Duty, Health};
 use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
@@ -46,31 +48,24 @@ const LOG_END_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a page is read again that lacks a transaction, and the pause before.
 const PAGE_ATTEMPTS: usize = 3;
 const PAGE_RETRY_PAUSE: Duration = Duration::from_millis(100);
-const ERROR_PAUSE: Duration = Duration::from_secs(5);
+const ERROR_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a page could not be compared. It is tried again.
+#[derive(Debug, thiserror::Error)]
 enum PageError {
-    Postgres(PostgresError),
-    Cluster(ClusterError),
-    /// The writer has ended, and this comparison with it.
+    #[error(transparent)]
+    Postgres(#[from] PostgresError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("the connector has stopped writing")]
     Over,
-}
-
-impl From<PostgresError> for PageError {
-    fn from(error: PostgresError) -> Self {
-        Self::Postgres(error)
-    }
-}
-
-impl From<ClusterError> for PageError {
-    fn from(error: ClusterError) -> Self {
-        Self::Cluster(error)
-    }
 }
 
 /// The comparison of a database that is followed.
 pub(super) struct RowComparison<'c, C> {
     pub(super) address: &'c Address,
+    pub(super) stream: &'c Session,
+    pub(super) health: &'c Health,
     pub(super) tables: &'c Tables,
     pub(super) cluster: &'c C,
     pub(super) journal: StreamJournal,
@@ -86,6 +81,12 @@ struct TableScan<'t> {
     known: KnownKeys,
     /// Who asked for it, if this is not a part of a regular pass.
     request: Option<ComparisonRequest>,
+}
+
+impl TableScan<'_> {
+    fn duty(&self) -> Duty {
+        Duty::Comparison { table: self.table.name().to_string(), was_altered: self.request.is_some() }
+    }
 }
 
 /// The keys that the cluster had during a scan, as hashes. Each scan has another seed, so no collision lasts.
@@ -123,35 +124,36 @@ enum ScanSide {
 struct Pass {
     rows: u64,
     repairs: Repairs,
-    /// Whether a table could not be compared.
-    lacks_tables: bool,
 }
 
-impl<C: ConnectorApi> RowComparison<'_, C> {
+impl<'c, C: ConnectorApi> RowComparison<'c, C> {
     /// Compares until it is dropped.
     pub(super) async fn run(self) -> Infallible {
         let mut connection = None;
         let mut is_first = true;
+        let mut failed = Vec::new();
         loop {
             let since = Instant::now();
             if self.is_on || !self.requests.is_idle() {
-                self.pass(&mut connection, &mut is_first).await;
+                self.pass(&mut connection, &mut is_first, &mut failed).await;
             }
             while since.elapsed() < MIN_PASS_INTERVAL && self.requests.is_idle() {
                 tokio::time::sleep(LOG_END_INTERVAL).await;
-                if let Ok(open) = self.connected(&mut connection, &mut is_first).await
-                    && let Ok(end) = log_end(open).await
-                {
-                    self.journal.note_server(end);
-                } else {
-                    connection = None;
+                let end = async { log_end(self.connected(&mut connection, &mut is_first).await?).await }.await;
+                match end {
+                    Ok(end) => self.journal.note_server(end),
+                    Err(error) => {
+                        (self.listener)(ConnectorEvent::Note(format!("the lag cannot be measured: {error}")));
+                        connection = None;
+                    }
                 }
             }
         }
     }
 
-    /// Compares all tables once, and those first for which somebody asks.
-    async fn pass(&self, connection: &mut Option<Connection>, is_first: &mut bool) {
+    /// Compares all tables once, and those first for which somebody asks. Other tables do not wait for the scans that have
+    /// `failed`; those continue later at the same page, if necessary in the next pass.
+    async fn pass(&self, connection: &mut Option<Connection>, is_first: &mut bool, failed: &mut Vec<TableScan<'c>>) {
         let mut pass = Pass::default();
         let regular = |table| TableScan {
             table,
@@ -163,21 +165,35 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
             if self.is_on { self.tables.iter().map(regular).collect() } else { Vec::new() };
         // Tables that are looked up come first there, and the last one is taken first.
         scans.reverse();
-        let mut postponed = Vec::new();
+        scans.retain(|scan| failed.iter().all(|failed| failed.duty() != scan.duty()));
+        let is_whole = failed.is_empty();
+        let mut retry_at = Instant::now();
         loop {
+            if Instant::now() >= retry_at {
+                scans.append(failed);
+            }
             while let Some(request) = self.requests.take() {
                 (self.listener)(ConnectorEvent::Note(format!("comparing {}: {}", request.table, request.reason)));
                 let table = self.tables.iter().find(|table| *table.name() == request.table);
-                scans.extend(table.map(|table| TableScan { request: Some(request), ..regular(table) }));
+                let Some(scan) = table.map(|table| TableScan { request: Some(request), ..regular(table) }) else {
+                    continue;
+                };
+                // The new request covers an earlier one that failed.
+                let covered = failed.extract_if(.., |failed| failed.duty() == scan.duty());
+                covered.filter_map(|failed| failed.request).for_each(ComparisonRequest::finish);
+                scans.push(scan);
             }
             let Some(scan) = scans.last_mut() else { break };
             let since = Instant::now();
+            let duty = scan.duty();
+            self.health.begin(duty.clone(), None);
             let compared = match self.connected(connection, is_first).await {
                 Ok(open) => self.page(open, scan, &mut pass).await,
                 Err(error) => Err(error.into()),
             };
             match compared {
                 Ok((rows, is_done)) => {
+                    self.health.finish(&duty);
                     if !is_done {
                         // A small table must not wait for a large one.
                         let first = scans.iter().position(|scan| scan.request.is_some()).unwrap_or(0);
@@ -190,31 +206,16 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
                 }
                 Err(error) => {
                     *connection = None;
-                    if self.is_lasting(&error) {
-                        // Other tables must not wait for the table that failed. Its request is queued again when the
-                        // pass is over.
-                        postponed.extend(scans.pop());
-                        pass.lacks_tables = true;
-                    }
+                    self.health.fail(duty, &error, self.listener);
+                    failed.extend(scans.pop());
                     tokio::time::sleep(ERROR_PAUSE).await;
+                    retry_at = Instant::now() + MIN_PASS_INTERVAL;
                 }
             }
         }
-        if self.is_on && !pass.lacks_tables {
+        if self.is_on && is_whole && failed.is_empty() {
             self.journal.end(ComparisonSummary { rows: pass.rows, repairs: pass.repairs });
         }
-    }
-
-    /// Whether the same page will fail again until somebody changes something; says so. The reader of changes tells of
-    /// connections that are lost.
-    fn is_lasting(&self, error: &PageError) -> bool {
-        let message = match error {
-            PageError::Postgres(error) if !error.is_transient() => error.to_string(),
-            PageError::Cluster(error) if !error.is_transient => error.to_string(),
-            PageError::Postgres(_) | PageError::Cluster(_) | PageError::Over => return false,
-        };
-        (self.listener)(ConnectorEvent::Note(format!("a table cannot be compared with the cluster: {message}")));
-        true
     }
 
     async fn connected<'o>(
@@ -223,7 +224,11 @@ impl<C: ConnectorApi> RowComparison<'_, C> {
         is_first: &mut bool,
     ) -> Result<&'o mut Connection, PostgresError> {
         if connection.is_none() {
-            let mut open = Connection::open(self.address, false).await?;
+            let mut open = Connection::open_bounded(self.address, false).await?;
+            // The rows of another server must not repair those of the stream.
+            if !self.stream.is_seen_by(&mut open).await? {
+                return Err(PostgresError::Moved(self.address.to_string()));
+            }
             // Values of keys stand in statements.
             open.query("SET standard_conforming_strings = on").await?;
             if *is_first {

@@ -15,8 +15,8 @@ use super::stream_journal::VisibleTransactions;
 use super::tables::{Table, Tables};
 use crate::mapping::TableName;
 
-/// How long a page waits for somebody who alters its table.
-const LOCK_TIMEOUT: &str = "5s";
+const LOG_END: &str =
+    "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END";
 
 struct KeyColumn {
     name: String,
@@ -50,7 +50,7 @@ pub(super) async fn visible(connection: &mut Connection) -> Result<VisibleTransa
 
 /// The end of the server's log.
 pub(super) async fn log_end(connection: &mut Connection) -> Result<Lsn, PostgresError> {
-    let rows = connection.query("SELECT pg_current_wal_insert_lsn()").await?;
+    let rows = connection.query(LOG_END).await?;
     end_in(rows.first())
 }
 
@@ -173,8 +173,7 @@ impl<'t> PageReader<'t> {
         // Each statement has a snapshot of its own. The third statement sees all that the second statement sees.
         let sql = format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL row_security = off; \
-             SET LOCAL lock_timeout = '{LOCK_TIMEOUT}'; SELECT {} FROM {} LIMIT 0; SELECT pg_current_snapshot(); {sql}; \
-             SELECT pg_current_wal_insert_lsn(); COMMIT",
+             SELECT {} FROM {} LIMIT 0; SELECT pg_current_snapshot(); {sql}; {LOG_END}; COMMIT",
             identifier(&self.key[0].name),
             self.from
         );

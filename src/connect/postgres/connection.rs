@@ -2,32 +2,30 @@
 //! plain queries need it.
 
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::PoisonError;
 use std::time::Duration;
 
-use quorate_io::{Resolver, client_config};
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
+use quorate_io::Resolver;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::address::{Address, Host};
+use super::address::{Address, ChannelBinding};
 use super::error::PostgresError;
 use super::quoting::identifier;
-use super::scram;
-use super::scram::Scram;
-use crate::tls::{CA_HINT, TlsMode};
+use super::scram::{self, Scram};
+use super::transport::{self, Stream};
 
 /// What the server calls our connections.
 pub(super) const APPLICATION_NAME: &str = "quorate";
 /// PostgreSQL's own limit of a message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const SKIPPED_HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of one read, and of the buffer kept between messages.
 const READ_BYTES: usize = 128 << 10;
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+/// Parameters that a pooler refuses at the login.
+const DIRECT_ONLY: [(&str, &str); 2] = [("IntervalStyle", "postgres"), ("statement_timeout", "0")];
 
 /// A connection that is logged in.
 pub(super) struct Connection {
@@ -36,6 +34,10 @@ pub(super) struct Connection {
     read: Vec<u8>,
     /// How many bytes of `read` were returned as messages.
     taken: usize,
+    /// How long a query waits for its next message.
+    response_timeout: Option<Duration>,
+    /// The server process, according to the login. A pooler makes that number up.
+    pub(super) announced_process: Option<u32>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -48,35 +50,121 @@ pub(super) struct Message {
 pub(super) type Row = Vec<Option<String>>;
 
 impl Connection {
+    fn new(stream: Box<dyn Stream>, address: String) -> Self {
+        Self { stream, address, read: Vec::new(), taken: 0, response_timeout: None, announced_process: None }
+    }
+
     /// Connects to `address`, as a replication connection if `replicates`.
     pub(super) async fn open(address: &Address, replicates: bool) -> Result<Self, PostgresError> {
-        let name = address.to_string();
-        let made = tokio::time::timeout(CONNECT_TIMEOUT, stream(address)).await;
-        let made = made.unwrap_or_else(|_| Err(ConnectError::Io(io::ErrorKind::TimedOut.into())));
-        let stream = made.map_err(|trouble| match trouble {
-            ConnectError::Io(error) => PostgresError::Connection { address: name.clone(), error },
-            ConnectError::Setup(text) => PostgresError::Setup(text),
-        })?;
-        let mut connection = Self { stream, address: name, read: Vec::new(), taken: 0 };
-        let login = connection.log_in(address, replicates);
-        match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
-            Ok(done) => done.map_err(|error| match error {
-                PostgresError::Refused { code, message, .. } if lacks_replication(&code, &message) => {
-                    let hint = format!("run as an administrator: ALTER ROLE {} REPLICATION", identifier(&address.user));
-                    PostgresError::Refused { code, message, hint }
-                }
-                error => error,
-            })?,
-            Err(_) => return Err(connection.broken(io::ErrorKind::TimedOut.into())),
+        let mut parameters = DIRECT_ONLY.to_vec();
+        parameters.extend(replicates.then_some(("replication", "database")));
+        let mut opened = Self::choose_server(address, &parameters).await;
+        if let Err(PostgresError::Refused { code, message, hint }) = &mut opened {
+            if lacks_replication(code, message) {
+                *hint = format!("run as an administrator: ALTER ROLE {} REPLICATION", identifier(&address.user));
+            } else if code == "08P01" {
+                *hint = "if this is a pooler such as PgBouncer, connect to the server itself".to_owned();
+            }
         }
+        opened
+    }
+
+    /// The same for short queries, which must not wait long for a lock or for a server that hangs.
+    pub(super) async fn open_bounded(address: &Address, replicates: bool) -> Result<Self, PostgresError> {
+        let mut connection = Self::open(address, replicates).await?;
+        connection.disable_timeouts().await?;
+        connection.response_timeout = Some(RESPONSE_TIMEOUT);
+        // A server process that waits for a lock does not notice that its client has left.
+        connection.query("SET lock_timeout = '5s'").await?;
         Ok(connection)
+    }
+
+    /// Connects in a way that a pooler accepts, and changes no setting that the pooler's other clients could inherit.
+    pub(super) async fn open_for_output(address: &Address) -> Result<Self, PostgresError> {
+        Ok(Self { response_timeout: Some(RESPONSE_TIMEOUT), ..Self::choose_server(address, &[]).await? })
+    }
+
+    /// Tries the IP addresses of all hosts, until a server is as `target_session_attrs` prefers it.
+    async fn choose_server(address: &Address, parameters: &[(&str, &str)]) -> Result<Self, PostgresError> {
+        let timed_out = || address.unreachable(io::ErrorKind::TimedOut.into());
+        let (mut candidates, mut errors) = (Vec::new(), Vec::new());
+        for host in &address.hosts {
+            if host.0.starts_with('/') {
+                candidates.push((host, None));
+                continue;
+            }
+            match tokio::time::timeout(RESPONSE_TIMEOUT, Resolver::shared().resolve(&host.0, host.1)).await {
+                Ok(Ok(sockets)) => candidates.extend(sockets.into_iter().map(|socket| (host, Some(socket)))),
+                Ok(Err(error)) => errors.push(address.unreachable(error)),
+                Err(_) => errors.push(timed_out()),
+            }
+        }
+        let last_used = || address.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *last_used();
+        // The order of hosts decides, as for the application. That of a name's addresses may change with each lookup.
+        candidates.sort_by_key(|(host, socket)| (address.hosts.iter().position(|it| it == *host), *socket != last));
+        let skipped = candidates.iter().position(|(_, socket)| last.is_some() && *socket == last).unwrap_or(0);
+        let limits =
+            std::iter::repeat_n(SKIPPED_HOST_TIMEOUT, skipped).chain(std::iter::repeat(address.connect_timeout));
+        candidates.extend_from_within(..skipped);
+        let preferred = if address.hosts.len() > 1 { address.target.preferred } else { &[] };
+        let mut best: Option<(usize, Option<SocketAddr>, Self)> = None;
+        for ((host, socket), limit) in candidates.into_iter().zip(limits) {
+            let opening = Box::pin(Self::open_at(address, host, socket, parameters, preferred));
+            match tokio::time::timeout(limit, opening).await.unwrap_or_else(|_| Err(timed_out())) {
+                Ok((flaws, connection)) if best.as_ref().is_some_and(|best| best.0 <= flaws) => {
+                    connection.close().await
+                }
+                Ok((flaws, connection)) => best = Some((flaws, socket, connection)),
+                Err(error) => errors.push(error),
+            }
+            if matches!(best, Some((0, ..))) {
+                break;
+            }
+        }
+        // A server that refuses the login may be the primary, which no lesser one must replace.
+        let refusal = errors.iter().position(|error| !matches!(error, PostgresError::Connection { .. }));
+        match best.filter(|(flaws, ..)| *flaws == 0 || refusal.is_none()) {
+            Some((_, socket, connection)) => {
+                *last_used() = socket;
+                Ok(connection)
+            }
+            None => Err(errors.into_iter().nth(refusal.unwrap_or(0)).unwrap_or_else(timed_out)),
+        }
+    }
+
+    /// Logs in at one server. Also returns how many of the `preferred` conditions the server does not meet.
+    async fn open_at(
+        address: &Address,
+        host: &(String, u16),
+        socket: Option<SocketAddr>,
+        parameters: &[(&str, &str)],
+        preferred: &[&str],
+    ) -> Result<(usize, Self), PostgresError> {
+        let (stream, certificate) = transport::connect(address, host, socket).await?;
+        let mut connection = Self::new(stream, address.to_string());
+        connection.start_session(address, parameters).await?;
+        connection.log_in(address, socket.is_none() || certificate.is_some(), certificate).await?;
+        if let Some(condition) = address.target.required
+            && !connection.is_true(condition).await?
+        {
+            connection.close().await;
+            return Err(
+                address.unreachable(io::Error::other(format!("{} does not match target_session_attrs", host.0)))
+            );
+        }
+        let mut flaws = 0;
+        for condition in preferred {
+            flaws += usize::from(!connection.is_true(condition).await?);
+        }
+        Ok((flaws, connection))
     }
 
     fn broken(&self, error: io::Error) -> PostgresError {
         PostgresError::Connection { address: self.address.clone(), error }
     }
 
-    async fn log_in(&mut self, address: &Address, replicates: bool) -> Result<(), PostgresError> {
+    async fn start_session(&mut self, address: &Address, more: &[(&str, &str)]) -> Result<(), PostgresError> {
         // Fixes the text format of values, whatever the defaults of server, database or user are.
         let mut parameters = vec![
             ("user", address.user.as_str()),
@@ -84,13 +172,10 @@ impl Connection {
             ("application_name", APPLICATION_NAME),
             ("client_encoding", "UTF8"),
             ("DateStyle", "ISO"),
-            ("IntervalStyle", "postgres"),
             ("TimeZone", "UTC"),
-            ("statement_timeout", "0"),
         ];
-        if replicates {
-            parameters.push(("replication", "database"));
-        }
+        parameters.extend_from_slice(more);
+        parameters.extend(address.options.as_deref().map(|options| ("options", options)));
         let mut body = 196_608_u32.to_be_bytes().to_vec();
         for text in parameters.iter().flat_map(|(name, value)| [name, value]) {
             body.extend_from_slice(text.as_bytes());
@@ -99,36 +184,49 @@ impl Connection {
         body.push(0);
         let mut start = length(body.len() + 4).to_vec();
         start.extend_from_slice(&body);
-        self.write(&start).await?;
+        self.write(&start).await
+    }
 
-        let is_private = !matches!((&address.tls, &address.host), (TlsMode::Off, Host::Name(_)));
+    /// `is_private`: nobody else can read the connection. `certificate` is that of the server.
+    async fn log_in(
+        &mut self,
+        address: &Address,
+        is_private: bool,
+        certificate: Option<Vec<u8>>,
+    ) -> Result<(), PostgresError> {
+        const UNBOUND: &str = "channel_binding=require needs TLS, and a server that offers SCRAM-SHA-256-PLUS";
         let password = || {
             let missing = "the server wants a password: put it into PGPASSWORD or a file for --password-file";
-            address.password.as_deref().ok_or_else(|| PostgresError::Setup(missing.to_owned()))
+            address.password.as_ref().map(|it| it.current()).ok_or_else(|| PostgresError::Setup(missing.to_owned()))
         };
+        let offers = |offered: &[u8], name: &str| offered.split(|byte| *byte == 0).any(|it| it == name.as_bytes());
+        let certificate = certificate.filter(|_| address.channel_binding != ChannelBinding::Disable);
+        let binding = certificate.as_deref().and_then(scram::certificate_hash);
+        let mut must_bind = address.channel_binding == ChannelBinding::Require;
         loop {
             let Message { tag, body } = self.message().await?;
             match tag {
                 b'R' => match code(&body)? {
-                    (0, _) => {}
-                    (3, _) if is_private => self.send(b'p', &terminated(password()?)).await?,
-                    (10, offered)
-                        if offered.split(|byte| *byte == 0).any(|name| name == scram::MECHANISM.as_bytes()) =>
-                    {
-                        self.prove(password()?).await?;
+                    (10, offered) if binding.is_some() && offers(offered, scram::BOUND_MECHANISM) => {
+                        self.prove(&password()?, binding.clone()).await?;
+                        must_bind = false;
                     }
+                    _ if must_bind => return Err(PostgresError::Setup(UNBOUND.to_owned())),
+                    (0, _) => {}
+                    (3, _) if is_private => self.send(b'p', &terminated(&password()?)).await?,
+                    (10, offered) if offers(offered, scram::MECHANISM) => self.prove(&password()?, None).await?,
                     (kind, _) => return Err(PostgresError::Setup(unknown_login(kind, &address.user))),
                 },
-                b'Z' => return Ok(()),
+                b'Z' if !must_bind => return Ok(()),
                 _ => {}
             }
         }
     }
 
-    async fn prove(&mut self, password: &str) -> Result<(), PostgresError> {
-        let scram = Scram::new();
+    async fn prove(&mut self, password: &str, binding: Option<Vec<u8>>) -> Result<(), PostgresError> {
+        let mut body = terminated(if binding.is_some() { scram::BOUND_MECHANISM } else { scram::MECHANISM });
+        let scram = Scram::new(binding);
         let first = scram.first();
-        let mut body = terminated(scram::MECHANISM);
         body.extend_from_slice(&length(first.len()));
         body.extend_from_slice(first.as_bytes());
         self.send(b'p', &body).await?;
@@ -156,7 +254,8 @@ impl Connection {
             while let Some(message) = self.complete()? {
                 match message.tag {
                     b'E' => return Err(refused(&message.body)),
-                    b'N' | b'S' | b'K' => {}
+                    b'K' => self.announced_process = Some(code(&message.body)?.0),
+                    b'N' | b'S' => {}
                     _ => return Ok(message),
                 }
             }
@@ -169,6 +268,12 @@ impl Connection {
                 Err(error) => return Err(self.broken(error)),
             }
         }
+    }
+
+    /// The next message, within the time limit for queries.
+    pub(super) async fn response(&mut self) -> Result<Message, PostgresError> {
+        let Some(limit) = self.response_timeout else { return self.message().await };
+        tokio::time::timeout(limit, self.message()).await.map_err(|late| self.broken(late.into()))?
     }
 
     /// The next message in the buffer, if it has arrived completely.
@@ -208,11 +313,11 @@ impl Connection {
     /// The next row of the query; `None` at its end.
     pub(super) async fn row(&mut self) -> Result<Option<Row>, PostgresError> {
         loop {
-            let message = match self.message().await {
+            let message = match self.response().await {
                 Ok(message) => message,
-                // After an error, the server still reports that it is ready.
+                // After an error, the server still reports that it is ready, unless the error ends the session.
                 Err(error @ PostgresError::Refused { .. }) => {
-                    while self.message().await?.tag != b'Z' {}
+                    while self.response().await.is_ok_and(|message| message.tag != b'Z') {}
                     return Err(error);
                 }
                 Err(error) => return Err(error),
@@ -235,12 +340,20 @@ impl Connection {
         Ok(rows)
     }
 
-    /// Lifts the limits that the server's or the user's settings put on the time of a transaction: reading a large table
-    /// takes long. Each version of the server has other ones.
+    pub(super) async fn is_true(&mut self, condition: &str) -> Result<bool, PostgresError> {
+        Ok(!self.query(&format!("SELECT WHERE {condition}")).await?.is_empty())
+    }
+
+    /// Lifts the limits on the time of a query or a session: reading a large table takes long. Each version of the server has
+    /// other ones. In their place, keepalives end the session, with its locks, if this process loses its network.
     pub(super) async fn disable_timeouts(&mut self) -> Result<(), PostgresError> {
-        let sql = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('transaction_timeout', \
-                   'idle_in_transaction_session_timeout', 'idle_session_timeout')";
-        self.query(sql).await.map(drop)
+        let sql = "SET statement_timeout = 0; SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 3; \
+                   SET tcp_keepalives_count = 3; SELECT set_config(name, '0', false) FROM unnest(ARRAY['transaction_timeout', \
+                   'idle_in_transaction_session_timeout', 'idle_session_timeout']) name WHERE current_setting(name, true) <> '0'";
+        self.response_timeout = Some(RESPONSE_TIMEOUT);
+        self.query(sql).await?;
+        self.response_timeout = None;
+        Ok(())
     }
 
     /// Ends the session, if the server still responds.
@@ -251,41 +364,6 @@ impl Connection {
         };
         let _ = tokio::time::timeout(Duration::from_secs(1), goodbye).await;
     }
-}
-
-enum ConnectError {
-    Io(io::Error),
-    Setup(String),
-}
-
-impl From<io::Error> for ConnectError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-async fn stream(address: &Address) -> Result<Box<dyn Stream>, ConnectError> {
-    let name = match &address.host {
-        Host::Directory(directory) => {
-            let socket = directory.join(format!(".s.PGSQL.{}", address.port));
-            return Ok(Box::new(UnixStream::connect(socket).await?));
-        }
-        Host::Name(name) => name,
-    };
-    let mut tcp = TcpStream::connect(&*Resolver::shared().resolve(name, address.port).await?).await?;
-    tcp.set_nodelay(true)?;
-    let TlsMode::Verified { ca, client } = &address.tls else { return Ok(Box::new(tcp)) };
-    tcp.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await?;
-    if tcp.read_u8().await? != b'S' {
-        let text = format!("{name} has no TLS; on a trusted network, write sslmode=disable in the address");
-        return Err(ConnectError::Setup(text));
-    }
-    let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-    let config =
-        client_config(ca.as_deref(), client, CA_HINT).map_err(|error| ConnectError::Setup(error.to_string()))?;
-    let server = ServerName::try_from(name.clone())
-        .map_err(|_| ConnectError::Setup(format!("{name:?} is not the name of a host")))?;
-    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(server, tcp).await?))
 }
 
 /// Whether the server refuses a replication connection since the user has not the right to it.
@@ -380,13 +458,12 @@ mod tests {
             [(5, "SET password_encryption = 'scram-sha-256'; ALTER ROLE \"ada\""), (3, "TLS"), (7, "kind 7")]
         {
             let (client, mut server) = tokio::io::duplex(1_000);
-            let mut connection =
-                Connection { stream: Box::new(client), address: String::new(), read: Vec::new(), taken: 0 };
+            let mut connection = Connection::new(Box::new(client), String::new());
             let asked = [b"R\0\0\0\x0c\0\0\0".as_slice(), &[kind], b"salt"].concat();
             server.write_all(&asked).await.expect("there is room");
             let address = Address::parse("postgresql://ada@10.0.0.1/crm?sslmode=disable").expect("valid");
             let address = address.with_password(Some("secret".to_owned()));
-            let error = connection.log_in(&address, false).await.expect_err("it is not made").to_string();
+            let error = connection.log_in(&address, false, None).await.expect_err("it is not made").to_string();
             assert!(error.contains(text) && !error.contains("secret"), "{error}");
         }
     }
@@ -394,8 +471,7 @@ mod tests {
     #[tokio::test]
     async fn messages_arrive_in_any_pieces() {
         let (client, mut server) = tokio::io::duplex(3);
-        let mut connection =
-            Connection { stream: Box::new(client), address: String::new(), read: Vec::new(), taken: 0 };
+        let mut connection = Connection::new(Box::new(client), String::new());
         let sent = b"N\0\0\0\x05xD\0\0\0\x06\0\0Z\0\0\0\x05IA\0\0\0\x03";
         let sending = tokio::spawn(async move { server.write_all(sent).await });
         assert_eq!(connection.message().await.expect("whole"), Message { tag: b'D', body: vec![0, 0] });

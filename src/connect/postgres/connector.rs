@@ -11,7 +11,7 @@ use std::sync::Arc;
 use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
-use super::address::Address;
+use super::address::{Address, IS_READ_ONLY};
 use super::catalog::{ServerObjects, publish, unpublish_keyless_tables, validate_server};
 use super::change_batches::BatchBuilder;
 use super::comparison::RowComparison;
@@ -20,12 +20,14 @@ use super::ddl_detection::DdlDetector;
 use super::error::PostgresError;
 use super::ingest::{Database, DatabaseIngester};
 use super::initial_load::{InitialLoad, OvertakenRows};
+use super::log_probes::Prober;
 use super::open_transactions::wait_for_slot;
 use super::pgoutput::lsn_text;
 use super::position::DatabasePosition;
 use super::replication::{Replication, stream_failure};
 use super::replication_slot;
 use super::replication_slot::{ServerIdentity, Slot, own_name};
+use super::session::Session;
 use super::tables::{MappingMismatch, Tables};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -95,7 +97,12 @@ impl Connector for PostgresConnector {
             }
         };
 
-        let mut connection = Connection::open(&self.address, true).await?;
+        let mut connection = Connection::open_bounded(&self.address, true).await?;
+        let session = &Session::of(&mut connection).await?;
+        let reached = replication_slot::identify(&mut connection).await?;
+        if (&reached.system, &reached.timeline) != (&server.system, &server.timeline) {
+            return Err(PostgresError::Moved(self.address.to_string()).into());
+        }
         let started = replication_slot::start(&mut connection, &names.slot, &names.publication, ingester.position.lsn);
         started.await.map_err(stream_failure)?;
         if load.is_none() {
@@ -105,7 +112,10 @@ impl Connector for PostgresConnector {
         let builder = BatchBuilder::new(tables.mapping().clone(), tables.followed());
         let (load, rows) = load.unzip();
         let journal = ingester.source.journal.clone();
+        let health = &ingester.source.health.clone();
         let comparison = RowComparison {
+            stream: session,
+            health,
             address: &self.address,
             tables,
             cluster,
@@ -119,13 +129,14 @@ impl Connector for PostgresConnector {
             comparison.run().await
         };
         let (probes, cluster_time) = (ingester.source.probes.clone(), ingester.lease.cluster_time.subscribe());
+        let prober = Prober { address: &self.address, stream: session, catalog: followed, tables, names, probes };
         let stream = Replication::new(connection, builder, journal, ingester.position.lsn, until).with_rows(rows);
         let ended = tokio::select! {
             ingester = stream.run(ingester, stop) => ingester,
             error = read(load, tables, listener) => Err(error.into()),
             never = comparison => match never {},
-            never = probes.run(&self.address, cluster_time, listener) => match never {},
-            altered = followed.altered(&self.address, tables, names) => Err(altered.into()),
+            never = health.log_trouble(listener) => match never {},
+            error = prober.run(cluster_time, health, listener) => Err(error.into()),
         };
         progress.has_all = are_all_stored.is_cancelled();
         progress.follows = are_all_stored.is_cancelled();
@@ -186,6 +197,15 @@ pub(super) enum StartPosition {
     Snapshot(String),
 }
 
+/// Whether the cluster has a later state of the database than `server`.
+fn is_ahead(known: &wire::Source, server: &ServerIdentity) -> bool {
+    let stored = || {
+        let (timeline, _) = known.lineage.strip_prefix(&format!("postgresql {}/", server.system))?.split_once('/')?;
+        Some((timeline.parse::<u32>().ok()?, DatabasePosition::read(&known.position).unwrap_or_default().lsn))
+    };
+    stored() > Some((server.timeline.parse().unwrap_or_default(), server.end))
+}
+
 impl From<MappingMismatch> for ConnectorError {
     fn from(mismatch: MappingMismatch) -> Self {
         PostgresError::from(mismatch).into()
@@ -202,7 +222,7 @@ impl PreparedDatabase {
     ) -> Result<Self, ConnectorError> {
         let source = job.mapping.source();
         let sources = register_again(cluster, &job.mapping, is_registered).await?;
-        let mut connection = Connection::open(&job.address, true).await?;
+        let mut connection = Connection::open_bounded(&job.address, true).await?;
         validate_server(&mut connection).await?.into_iter().for_each(|note| listener(ConnectorEvent::Note(note)));
         let server = replication_slot::identify(&mut connection).await?;
         let name = own_name(source, &server.system, &job.address.database, &sources);
@@ -218,8 +238,17 @@ impl PreparedDatabase {
         }
         let tables = Tables::read(&mut connection, &job.mapping).await?;
         let slot = replication_slot::find(&mut connection, &names.slot).await?;
+        let is_read_only = connection.is_true(IS_READ_ONLY).await?;
         connection.close().await;
         let known = sources.into_iter().find(|known| known.name == source);
+        // A stale DNS record may lead back to a former primary, whose rows would bring back revoked access.
+        if is_read_only && !job.reconcile && known.as_ref().is_some_and(|known| is_ahead(known, &server)) {
+            return Err(ConnectorError::Later(format!(
+                "{} leads to a read-only server that lacks changes which the cluster has: point it at the primary, or accept \
+                 the older rows with --reconcile",
+                job.address
+            )));
+        }
         Ok(Self { tables, names, server, slot, known })
     }
 
@@ -248,7 +277,7 @@ impl PreparedDatabase {
         let opened = SourceLease::open(cluster, &job.claim, self.tables.digest(), self.lineage(job), relations).await;
         let (lease, opened) = opened?;
         // What is published can be altered at any time.
-        let mut connection = Connection::open(&job.address, false).await?;
+        let mut connection = Connection::open_bounded(&job.address, false).await?;
         publish(&mut connection, &self.names, &job.mapping).await?;
         let followed = DdlDetector::read(&mut connection, &self.tables, &self.names.publication).await?;
         connection.close().await;

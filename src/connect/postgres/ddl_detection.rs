@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::address::Address;
-use super::catalog::{ServerObjects, publish, setting};
+use super::catalog::{ServerObjects, publish, server_version};
 use super::comparison_requests::ComparisonRequests;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
@@ -24,8 +23,7 @@ use super::quoting::literal;
 use super::tables::Tables;
 use crate::mapping::TableName;
 
-/// How often the catalog is read; and the pause before it is read because the stream describes a table anew.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause before the catalog is read because the stream describes a table anew.
 const REDEFINITION_DELAY: Duration = Duration::from_millis(500);
 
 /// The kinds of entries about a table.
@@ -50,6 +48,8 @@ pub(super) struct DdlDetector {
 
 struct State {
     entries: Entries,
+    /// Whether the tables were validated after they had these entries.
+    is_validated: bool,
     digest: CatalogDigest,
     /// The digest when the last comparison was finished: what a connector that begins anew has to know.
     compared: CatalogDigest,
@@ -66,12 +66,18 @@ impl DdlDetector {
         tables: &Tables,
         publication: &str,
     ) -> Result<Self, PostgresError> {
-        let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
-        let sql = query(tables, publication, version);
+        let sql = query(tables, publication, server_version(connection).await?);
         let names = tables.iter().map(|table| (table.number(), table.name().clone())).collect();
         let entries = entries(connection, &sql).await?;
         let digest = digest(&names, &entries);
-        let state = Mutex::new(State { entries, digest, compared: digest, trouble: String::new(), has_gap: false });
+        let state = Mutex::new(State {
+            entries,
+            is_validated: false,
+            digest,
+            compared: digest,
+            trouble: String::new(),
+            has_gap: false,
+        });
         Ok(Self { sql, names, requests: ComparisonRequests::default(), is_redefined: Notify::new(), state })
     }
 
@@ -126,25 +132,15 @@ impl DdlDetector {
         self.is_redefined.notify_one();
     }
 
-    /// Reads the catalog from time to time. Returns when a mapped name refers to another table, or one with another key or
-    /// other columns: then all rows have to be read.
-    pub(super) async fn altered(&self, address: &Address, tables: &Tables, names: &ServerObjects) -> PostgresError {
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-                () = self.is_redefined.notified() => tokio::time::sleep(REDEFINITION_DELAY).await,
-            }
-            // The reader of changes notices if the server does not respond.
-            let Ok(mut connection) = Connection::open(address, false).await else { continue };
-            let looked = self.poll_catalog(&mut connection, tables, names).await;
-            connection.close().await;
-            if let Err(altered @ PostgresError::Altered(_)) = looked {
-                return altered;
-            }
-        }
+    /// Returns when [`Self::poll_soon`] is due.
+    pub(super) async fn redefined(&self) {
+        self.is_redefined.notified().await;
+        tokio::time::sleep(REDEFINITION_DELAY).await;
     }
 
-    async fn poll_catalog(
+    /// Reads the catalog, and fails unless the tables are in order. With [`PostgresError::Altered`], a mapped name refers to
+    /// another table, or one with another key or other columns: then all rows have to be read.
+    pub(super) async fn poll_catalog(
         &self,
         connection: &mut Connection,
         tables: &Tables,
@@ -153,7 +149,7 @@ impl DdlDetector {
         let found = entries(connection, &self.sql).await?;
         {
             let state = self.state();
-            if found == state.entries && state.trouble.is_empty() {
+            if found == state.entries && state.is_validated && state.trouble.is_empty() {
                 return Ok(());
             }
         }
@@ -169,6 +165,7 @@ impl DdlDetector {
         };
         // The publication may have been repaired just now. A comparison that begins now covers the changes that were
         // missed before the repair.
+        let validated = found;
         let found = entries(connection, &self.sql).await?;
         let changes = changes(&self.state().entries, &found);
         let has_gap = self.has_gap() || !trouble.is_empty() || changes.contains_key(PUBLICATION_ALTERED);
@@ -177,10 +174,11 @@ impl DdlDetector {
         }
         let mut state = self.state();
         state.digest = digest(&self.names, &found);
+        state.is_validated = found == validated;
         state.entries = found;
-        state.trouble = trouble;
+        state.trouble.clone_from(&trouble);
         state.has_gap = has_gap;
-        Ok(())
+        if trouble.is_empty() { Ok(()) } else { Err(PostgresError::Setup(trouble)) }
     }
 
     /// Says which mapped table has another name now, if one has.
@@ -218,6 +216,7 @@ async fn entries(connection: &mut Connection, sql: &str) -> Result<Entries, Post
 }
 
 /// The query for all entries: of several rows of the catalog, the digest. `xmin` is the transaction that wrote a row.
+/// Unlike `pg_partition_tree`, the query locks no table, so a long migration does not make the source silent.
 fn query(tables: &Tables, publication: &str, version: u32) -> String {
     let mut numbers = Vec::new();
     let mut columns = Vec::new();
@@ -240,7 +239,8 @@ fn query(tables: &Tables, publication: &str, version: u32) -> String {
     format!(
         "WITH RECURSIVE mapped (number) AS (VALUES {numbers}), \
          parts (number, part) AS (SELECT number, number FROM mapped \
-         UNION SELECT number, relid::oid FROM mapped, pg_partition_tree(number)), \
+         UNION SELECT number, inhrelid FROM parts JOIN pg_inherits ON inhparent = part \
+         JOIN pg_class c ON c.oid = inhrelid WHERE relispartition), \
          related (number, part) AS (SELECT * FROM parts \
          UNION SELECT number, relid::oid FROM mapped, pg_partition_ancestors(number)), \
          types (number, type) AS (SELECT attrelid, atttypid FROM pg_attribute \

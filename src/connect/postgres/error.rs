@@ -2,6 +2,9 @@
 
 use std::io;
 
+/// The SQLSTATE after `lock_timeout`.
+pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
+
 /// Why a request to a server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
@@ -15,6 +18,8 @@ pub enum PostgresError {
     /// There is no connection, or it was lost.
     #[error("no connection to {address}: {error}")]
     Connection { address: String, error: io::Error },
+    #[error("{0} leads to another server now, or the server has ended the session; connecting again")]
+    Moved(String),
     /// The server's configuration does not allow this. The message says what to do.
     #[error("{0}")]
     Setup(String),
@@ -35,12 +40,12 @@ impl PostgresError {
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Connection { .. } | Self::Protocol(_) => true,
+            Self::Connection { .. } | Self::Moved(_) | Self::Protocol(_) => true,
             Self::Setup(_) | Self::Altered(_) => false,
             // Connection errors, conflicts with other transactions, lack of resources, operator intervention, system
             // errors; and objects in use.
             Self::Refused { code, .. } => {
-                ["08", "40", "53", "57", "58"].iter().any(|class| code.starts_with(class)) || code == "55006"
+                ["08", "40", "53", "57", "58", "55006", LOCK_NOT_AVAILABLE].iter().any(|class| code.starts_with(class))
             }
         }
     }

@@ -19,6 +19,7 @@ use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
+use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::TableName;
 use crate::row::RowKey;
@@ -27,9 +28,6 @@ use crate::source_lease::PositionUpdate;
 
 /// The seconds from 1970 to 2000: PostgreSQL counts time from 2000.
 const EPOCH_SECONDS: i64 = 946_684_800;
-
-const SILENT: &str = "the database has sent nothing for a minute: check the server and the network. If both work, restart \
-                      the connector";
 
 /// The only writer of a database's changes.
 pub(super) type DatabaseIngester<'c, C> = ingest::Ingester<'c, C, Database<'c>>;
@@ -58,8 +56,7 @@ pub(super) struct Database<'c> {
     pub(super) is_whole: bool,
     /// The last known end of the server's log.
     pub(super) server: Lsn,
-    /// Whether the server has sent nothing for long, although it was asked.
-    pub(super) is_silent: bool,
+    pub(super) health: Health,
     /// When the last change was committed, in microseconds since 2000.
     time: Option<i64>,
     /// What the comparison beside the stream has to know.
@@ -78,7 +75,7 @@ impl<'c> Database<'c> {
             overtaken,
             is_whole: false,
             server,
-            is_silent: false,
+            health: Health::default(),
             time: None,
             journal,
             probes: LogProbes::default(),
@@ -105,13 +102,14 @@ impl Source for Database<'_> {
             seconds: time.div_euclid(1_000_000) + EPOCH_SECONDS,
             nanos: i32::try_from(time.rem_euclid(1_000_000) * 1_000).expect("below a thousand million"),
         });
+        let Assessment { trouble, is_reliable } = self.health.assess();
         let progress = wire::SourceProgress {
             position: lsn_text(position.lsn),
             committed_at,
             behind: self.server.saturating_sub(position.lsn),
-            trouble: if self.is_silent { SILENT.to_owned() } else { self.followed.trouble() },
+            trouble: if trouble.is_empty() { self.followed.trouble() } else { trouble },
         };
-        let complete_to = if self.is_whole { position.lsn } else { 0 };
+        let complete_to = if self.is_whole && is_reliable { position.lsn } else { 0 };
         let bytes = DatabasePosition { catalog: self.followed.digest(), ..*position }.to_bytes();
         // Later changes commit here or after, and their versions are greater than their commits' positions.
         PositionUpdate { position: bytes, complete_to, settled_below: position.lsn + 1, progress }

@@ -28,9 +28,11 @@ mod replication_slot;
 mod sample;
 mod scram;
 mod server_log;
+mod session;
 mod statement;
 mod stream_journal;
 mod tables;
+mod transport;
 mod verify;
 
 pub use address::Address;

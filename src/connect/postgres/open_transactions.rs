@@ -39,7 +39,8 @@ pub(super) async fn wait_for_slot<C: ConnectorApi, S>(
             created = &mut created => return Ok(created?),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        let message = blocker(address).await.unwrap_or_default();
+        let message =
+            blocker(address).await.unwrap_or_else(|error| format!("waiting for the replication slot: {error}"));
         if !message.is_empty() {
             listener(ConnectorEvent::Note(message.clone()));
         }
@@ -49,7 +50,7 @@ pub(super) async fn wait_for_slot<C: ConnectorApi, S>(
 
 /// What the server waits for; empty if that is nothing.
 async fn blocker(address: &Address) -> Result<String, PostgresError> {
-    let mut connection = Connection::open(address, false).await?;
+    let mut connection = Connection::open_bounded(address, false).await?;
     let rows = connection.query(BLOCKER_QUERY).await?;
     connection.close().await;
     Ok(rows.first().map(explain).unwrap_or_default())

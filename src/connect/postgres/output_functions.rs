@@ -7,7 +7,7 @@
 
 use super::address::Address;
 use super::connection::Connection;
-use super::error::PostgresError;
+use super::error::{LOCK_NOT_AVAILABLE, PostgresError};
 use super::output_position::schema_name;
 use super::quoting::{identifier, literal};
 
@@ -50,17 +50,20 @@ pub(super) async fn close(connection: &mut Connection, schema: &str, reason: &st
 
 /// The error that applications get from the permission tables of the output `name`, if the tables are closed.
 pub async fn closed_message(address: &Address, name: &str) -> Result<Option<String>, PostgresError> {
-    let mut connection = Connection::open(address, false).await?;
+    let mut connection = Connection::open_for_output(address).await?;
     let schema = schema_name(name);
     let called = match functions(&mut connection, &schema).await?.first() {
-        Some((name, _)) => connection.query(&format!("SELECT {}.{}('')", identifier(&schema), identifier(name))).await,
+        Some((name, _)) => {
+            let (schema, name) = (identifier(&schema), identifier(name));
+            connection.query(&format!("SET LOCAL lock_timeout = '1s'; SELECT {schema}.{name}('')")).await
+        }
         None => Ok(Vec::new()),
     };
     connection.close().await;
     match called {
         Err(PostgresError::Refused { code, message, .. }) if code == CLOSED => Ok(Some(message)),
-        // A role for monitoring may lack the privilege to read the rows, which a closed function does not need.
-        Err(error) if error.is("42501") => Ok(None),
+        // A closed function does not read the rows, which may be locked, or hidden from a role for monitoring.
+        Err(error) if error.is("42501") || error.is(LOCK_NOT_AVAILABLE) => Ok(None),
         called => called.map(|_| None),
     }
 }

@@ -11,8 +11,28 @@ use super::error::PostgresError;
 use super::output_functions;
 use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
+use super::session::Session;
 use super::statement::Values;
 use crate::error::ConnectorError;
+
+const POOLED: &str = "the address leads to a pooler that shares sessions, but an output holds a lock in its session: use \
+                      pool_mode = session, or connect to the server itself";
+
+/// Each table and command to which row-level security applies for the user, and whether the policies hide no row from it.
+const POLICIES: &str = "(SELECT c.oid, coalesce((SELECT bool_or(polpermissive AND is_true) AND \
+    bool_and(polpermissive OR is_true) FROM pg_policy, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) is_true \
+    WHERE polrelid = c.oid AND polcmd::text IN ('*', command) \
+    AND EXISTS (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))), false) AS allows_all \
+    FROM pg_class c, LATERAL (VALUES ('r', has_any_column_privilege(c.oid, 'SELECT')), \
+    ('w', has_any_column_privilege(c.oid, 'UPDATE')), ('d', has_table_privilege(c.oid, 'DELETE'))) v (command, is_granted) \
+    WHERE relrowsecurity AND row_security_active(c.oid) AND is_granted) policies";
+/// The tables that this transaction has read or written, apart from the checks of foreign keys.
+const USED_TABLES: &str =
+    "ARRAY(SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode <> 'RowShareLock')";
+const ROW_SECURITY_REMEDY: &str =
+    "the output's role needs BYPASSRLS, or to accept the policies, ALTER ROLE … SET row_security = on";
+const ROW_SECURITY_IS_CHOSEN: &str =
+    "(SELECT source IN ('user', 'database user', 'client') FROM pg_settings WHERE name = 'row_security')";
 
 /// The position of an output: everything up to this state was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +49,9 @@ pub struct OutputPosition {
 /// The schema, locked by this process.
 pub(crate) struct PositionTable {
     connection: Connection,
+    session: Session,
+    /// Whether `row_security` stays on for policies that allow all rows. Each commit then checks the tables that it used.
+    relies_on_policies: bool,
     schema: String,
     reached: Option<OutputPosition>,
     /// Whether the table has a column for the hash of the history.
@@ -44,14 +67,20 @@ pub fn schema_name(name: &str) -> String {
 impl PositionTable {
     /// Locks the schema of the output `name`, and creates it if it is missing.
     pub(crate) async fn lock(address: &Address, name: &str) -> Result<Self, ConnectorError> {
-        let mut connection = Connection::open(address, false).await?;
-        // The lock belongs to the session, which may have nothing to write for days.
-        connection.disable_timeouts().await?;
-        let schema = schema_name(name);
-        // A process that lost its network must not keep its lock for hours.
-        for setting in ["tcp_keepalives_idle = 5", "tcp_keepalives_interval = 3", "tcp_keepalives_count = 3"] {
-            connection.query(&format!("SET {setting}")).await?;
+        let mut connection = Connection::open_for_output(address).await?;
+        let session = own_session(&mut connection, address).await?;
+        // A process that lost its network must not keep its lock for minutes.
+        connection
+            .query("SET statement_timeout = 0; SET IntervalStyle = postgres; SET tcp_user_timeout = '20s'")
+            .await?;
+        // A DELETE silently skips the rows that a policy hides. Without `row_security`, it fails instead.
+        let is_chosen = connection.is_true(ROW_SECURITY_IS_CHOSEN).await?;
+        let relies_on_policies =
+            !is_chosen && connection.is_true(&format!("EXISTS (SELECT FROM {POLICIES} WHERE allows_all)")).await?;
+        if !is_chosen && !relies_on_policies {
+            connection.query("SET row_security = off").await?;
         }
+        let schema = schema_name(name);
         let lock = format!("SELECT pg_try_advisory_lock(hashtextextended({}, 0))", literal(&schema));
         if field(&connection.query(&lock).await?, 0) != Some("t") {
             connection.close().await;
@@ -60,7 +89,13 @@ impl PositionTable {
         make(&mut connection, &schema).await?;
         let has_history_hash = add_history_hash(&mut connection, &schema).await?;
         let reached = read(&mut connection, &schema).await?;
-        Ok(Self { connection, schema, reached, has_history_hash, is_open: false })
+        // The lock belongs to the session, which may have nothing to write for days.
+        connection.disable_timeouts().await?;
+        Ok(Self { connection, session, relies_on_policies, schema, reached, has_history_hash, is_open: false })
+    }
+
+    pub(crate) fn session(&self) -> Session {
+        self.session.clone()
     }
 
     /// The position up to which everything was written.
@@ -97,7 +132,13 @@ impl PositionTable {
     /// Runs one statement with parameters in the same transaction, once with each of `runs`.
     pub(crate) async fn run(&mut self, sql: &str, runs: &[Values]) -> Result<Vec<Row>, PostgresError> {
         self.begin().await?;
-        self.connection.run(sql, runs).await
+        let mut rows = self.connection.run(sql, runs).await;
+        if let Err(PostgresError::Refused { code, hint, .. }) = &mut rows
+            && code == "42501"
+        {
+            *hint = format!("with row-level security, {ROW_SECURITY_REMEDY}");
+        }
+        rows
     }
 
     async fn begin(&mut self) -> Result<(), PostgresError> {
@@ -110,17 +151,25 @@ impl PositionTable {
 
     /// Commits everything written, together with the new position `reached`.
     pub(crate) async fn commit(&mut self, reached: OutputPosition) -> Result<(), ConnectorError> {
-        const POOLED: &str = "another process writes there, although this one holds the lock of the session; connect to \
-                              the server itself, and not to a pooler that shares sessions";
         self.begin().await?;
+        if self.relies_on_policies {
+            let sql =
+                format!("SELECT oid::regclass FROM {POLICIES} WHERE oid = ANY ({USED_TABLES}) AND NOT allows_all");
+            if let Some(table) = field(&self.connection.query(&sql).await?, 0) {
+                return Err(ConnectorError::Setup(format!(
+                    "row-level security may hide rows of {table}: {ROW_SECURITY_REMEDY}"
+                )));
+            }
+        }
         let index = Zookie::decode(&reached.zookie).map_or(0, |zookie| zookie.revision.index());
         let sql = format!(
             "INSERT INTO {} AS p (zookie, index, settings, current_at, written_at) \
              VALUES ($1, $2::bigint, $3, clock_timestamp() - $4::interval, clock_timestamp()) \
              ON CONFLICT (one) DO UPDATE SET zookie = excluded.zookie, index = excluded.index, \
              settings = excluded.settings, current_at = coalesce(excluded.current_at, p.current_at), written_at = excluded.written_at \
-             WHERE p.zookie = $5 RETURNING 1",
-            self.name("position")
+             WHERE p.zookie = $5 AND pg_backend_pid() = {} RETURNING 1",
+            self.name("position"),
+            self.session.process
         );
         let values = vec![
             Some(reached.zookie.clone()),
@@ -131,7 +180,7 @@ impl PositionTable {
         ];
         let kept = self.connection.run(&sql, &[values]).await?;
         if kept.is_empty() {
-            return Err(ConnectorError::Later(POOLED.to_owned()));
+            return Err(ConnectorError::Later(format!("another process writes there, or {POOLED}")));
         }
         let stored = self.reached.as_ref().map_or("", |stored| stored.history_hash.as_str());
         if self.has_history_hash && stored != reached.history_hash {
@@ -159,9 +208,24 @@ impl PositionTable {
     }
 }
 
+/// The session of `connection`. Fails if a pooler shares it with other clients, which would inherit its lock and its settings.
+async fn own_session(connection: &mut Connection, address: &Address) -> Result<Session, PostgresError> {
+    // Some proxies stop sharing a session once it has a setting.
+    connection.query("SET quorate.output = on").await?;
+    let session = Session::of(connection).await?;
+    if connection.announced_process == Some(session.process) {
+        return Ok(session);
+    }
+    // A pooler hands an idle session to the next client, or else takes turns among its sessions.
+    let mut other = Connection::open_for_output(address).await?;
+    let is_shared = Session::of(&mut other).await? == session || Session::of(connection).await? != session;
+    other.close().await;
+    if is_shared { Err(PostgresError::Setup(POOLED.to_owned())) } else { Ok(session) }
+}
+
 /// The position of the output `name`, without locking its schema; `None` if it never wrote anything.
 pub async fn reached(address: &Address, name: &str) -> Result<Option<OutputPosition>, PostgresError> {
-    let mut connection = Connection::open(address, false).await?;
+    let mut connection = Connection::open_for_output(address).await?;
     let schema = schema_name(name);
     let found = if is_there(&mut connection, &schema).await? { read(&mut connection, &schema).await } else { Ok(None) };
     connection.close().await;
@@ -173,7 +237,8 @@ pub async fn validate_statements(
     address: &Address,
     statements: &[String],
 ) -> Result<Option<(usize, String)>, PostgresError> {
-    let mut connection = Connection::open(address, false).await?;
+    let mut connection = Connection::open_for_output(address).await?;
+    own_session(&mut connection, address).await?;
     for (at, sql) in statements.iter().enumerate() {
         match connection.validate_sql(sql).await {
             Ok(()) => {}
@@ -241,7 +306,8 @@ async fn add_history_hash(connection: &mut Connection, schema: &str) -> Result<b
 
 async fn read(connection: &mut Connection, schema: &str) -> Result<Option<OutputPosition>, PostgresError> {
     let sql = format!(
-        "SELECT zookie, settings, round(extract(epoch FROM clock_timestamp() - current_at) * 1000)::bigint, \
+        "SET LOCAL lock_timeout = '5s'; \
+         SELECT zookie, settings, round(extract(epoch FROM clock_timestamp() - current_at) * 1000)::bigint, \
          to_jsonb(p) ->> 'history_hash' FROM {}.position p",
         identifier(schema)
     );

@@ -17,15 +17,13 @@ use super::pgoutput::{Lsn, ReplicationMessage, confirmation};
 use super::stream_journal::StreamJournal;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
+use crate::health::Duty;
 use crate::ingest::SweepProgress;
 
 /// The shortest interval between calls that store only a new position, while other tables make the server's log grow.
 const MIN_ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval between confirmations to the server.
 const MAX_CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the server may send nothing before that is reported. A new connection is no remedy: a server that is busy with
-/// a large transaction would begin it again.
-const MAX_SERVER_SILENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Replication {
     connection: Connection,
@@ -107,11 +105,17 @@ impl Replication {
         ingester: DatabaseIngester<'c, C>,
         stop: &CancellationToken,
     ) -> Result<DatabaseIngester<'c, C>, ConnectorError> {
+        let health = ingester.source.health.clone();
         let mut idle = Some(ingester);
         let mut under_way: Option<UnderWay<'c, C>> = None;
         let mut ticks = tokio::time::interval(Duration::from_millis(100));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            if !self.builder.has_room() {
+                self.received = Instant::now();
+            }
+            // A new connection is no remedy for silence: a server that is busy with a large transaction would begin it again.
+            health.renew(Duty::Stream, self.received);
             if let Some(mut ingester) = idle.take() {
                 if stop.is_cancelled() || self.is_done(&ingester) {
                     self.confirm().await?;
@@ -119,10 +123,6 @@ impl Replication {
                     return Ok(ingester);
                 }
                 ingester.source.server = self.sent.max(ingester.source.server);
-                if !self.builder.has_room() {
-                    self.received = Instant::now();
-                }
-                ingester.source.is_silent = self.received.elapsed() > MAX_SERVER_SILENCE;
                 if self.builder.take_redefined() {
                     ingester.source.followed().poll_soon();
                 }
@@ -172,6 +172,7 @@ impl Replication {
         }
         if let Some(time_ms) = ingester.source.probes.take_reached(ingester.position.lsn)
             && !ingester.source.followed().has_gap()
+            && ingester.source.health.assess().is_reliable
         {
             return Some(IngestStep::Current(time_ms));
         }
@@ -249,7 +250,10 @@ pub(super) fn stream_failure(error: PostgresError) -> ConnectorError {
         PostgresError::Refused { .. } | PostgresError::Protocol(_) => {
             ConnectorError::Later(format!("{error}; if this repeats, restart the connector with --reconcile"))
         }
-        PostgresError::Connection { .. } | PostgresError::Setup(_) | PostgresError::Altered(_) => error.into(),
+        PostgresError::Connection { .. }
+        | PostgresError::Moved(_)
+        | PostgresError::Setup(_)
+        | PostgresError::Altered(_) => error.into(),
     }
 }
 

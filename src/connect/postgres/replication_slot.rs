@@ -95,6 +95,8 @@ pub(super) struct ExportedSnapshot {
 /// Creates the slot anew, with a snapshot of the state at its start. Waits for all open transactions.
 pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnapshot, PostgresError> {
     let mut replication = Connection::open(address, true).await?;
+    replication.disable_timeouts().await?;
+    replication.query("SET lock_timeout = 0").await?;
     let since = Instant::now();
     while let Some(Slot { process, .. }) = find(&mut replication, name).await? {
         let Some(process) = process else {
@@ -150,8 +152,9 @@ pub(super) async fn start(
         super::pgoutput::lsn_text(start),
         literal(&identifier(publication))
     );
+    connection.query("SET lock_timeout = 0").await?;
     connection.ask(&sql).await?;
-    match connection.message().await?.tag {
+    match connection.response().await?.tag {
         b'W' => Ok(()),
         _ => Err(PostgresError::Protocol("it does not start the replication")),
     }

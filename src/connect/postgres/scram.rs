@@ -10,15 +10,34 @@ use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
 
 pub(super) const MECHANISM: &str = "SCRAM-SHA-256";
+pub(super) const BOUND_MECHANISM: &str = "SCRAM-SHA-256-PLUS";
 
 /// The most rounds that a server may ask for; PostgreSQL's default is 4,096.
 const MAX_ROUNDS: u32 = 1_000_000;
-/// The header for no channel binding.
-const HEADER: &str = "n,,";
 const BYTES: usize = digest::SHA256_OUTPUT_LEN;
 
 pub(super) struct Scram {
     nonce: String,
+    /// The [`certificate_hash`] to which the login is bound, so that nobody can relay it.
+    binding: Option<Vec<u8>>,
+}
+
+/// The channel binding `tls-server-end-point` (RFC 5929): a certificate's hash, by the function that its signature uses.
+pub(super) fn certificate_hash(certificate: &[u8]) -> Option<Vec<u8>> {
+    // The encoded identifiers of RSA, ECDSA and the parameter of RSA-PSS, each with its last byte for SHA-256. The signature's
+    // algorithm is the first identifier in a certificate.
+    const FAMILIES: [(&[u8], u8); 3] = [
+        (b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01", 11),
+        (b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03", 2),
+        (b"\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02", 1),
+    ];
+    let function = (0..certificate.len()).find_map(|at| {
+        let index = FAMILIES
+            .iter()
+            .find_map(|(id, first)| certificate[at..].strip_prefix(*id)?.first()?.checked_sub(*first))?;
+        [&digest::SHA256, &digest::SHA384, &digest::SHA512].get(usize::from(index)).copied()
+    })?;
+    Some(digest::digest(function, certificate).as_ref().to_vec())
 }
 
 /// Verifies the server's proof: a signature of the exchange, which needs the password, too.
@@ -28,12 +47,16 @@ pub(super) struct Expected {
 }
 
 impl Scram {
-    pub(super) fn new() -> Self {
-        Self::with_nonce(STANDARD.encode(rand::random::<[u8; 18]>()))
+    pub(super) fn new(binding: Option<Vec<u8>>) -> Self {
+        Self { binding, ..Self::with_nonce(STANDARD.encode(rand::random::<[u8; 18]>())) }
     }
 
     fn with_nonce(nonce: String) -> Self {
-        Self { nonce }
+        Self { nonce, binding: None }
+    }
+
+    fn header(&self) -> &'static str {
+        if self.binding.is_some() { "p=tls-server-end-point,," } else { "n,," }
     }
 
     /// Without a user name: PostgreSQL knows it from the start of the connection.
@@ -42,7 +65,7 @@ impl Scram {
     }
 
     pub(super) fn first(&self) -> String {
-        format!("{HEADER}{}", self.client_first_message_bare())
+        format!("{}{}", self.header(), self.client_first_message_bare())
     }
 
     /// The response to `challenge`, which proves the password.
@@ -61,7 +84,8 @@ impl Scram {
         let salted = hmac::Key::new(hmac::HMAC_SHA256, &salted);
         let client_key = hmac::sign(&salted, b"Client Key");
         let stored_key = digest::digest(&digest::SHA256, client_key.as_ref());
-        let unproved = format!("c={},r={nonce}", STANDARD.encode(HEADER));
+        let channel = [self.header().as_bytes(), self.binding.as_deref().unwrap_or_default()].concat();
+        let unproved = format!("c={},r={nonce}", STANDARD.encode(channel));
         let message = format!("{},{challenge},{unproved}", self.client_first_message_bare());
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, stored_key.as_ref()), message.as_bytes());
         let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, sign)| key ^ sign).collect();

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use quorate_core::model::Tuple;
 use quorate_wire::quorate::v1 as wire;
 
-use super::catalog::{SourceTable, describe, explain_missing_table, find_nested_partition, find_unmapped_child};
+use super::catalog::{
+    SourceTable, describe, explain_missing_table, find_nested_partition, find_unmapped_child, needs_generated_columns,
+};
 use super::change_batches::{FollowedTable, FollowedTables};
 use super::column_types::bind;
 use super::connection::{Connection, Row};
@@ -56,10 +58,20 @@ impl From<MappingMismatch> for PostgresError {
 impl Tables {
     /// Checks `mapping` against the database.
     pub(super) async fn read(connection: &mut Connection, mapping: &Arc<Mapping>) -> Result<Self, MappingMismatch> {
+        needs_generated_columns(connection, mapping).await?;
+        Self::read_with_keys(connection, mapping, &BTreeMap::new()).await
+    }
+
+    /// The same for tables that Debezium replicates, with the columns in the keys of their messages.
+    pub(super) async fn read_with_keys(
+        connection: &mut Connection,
+        mapping: &Arc<Mapping>,
+        keys: &BTreeMap<String, Vec<String>>,
+    ) -> Result<Self, MappingMismatch> {
         let mut tables = Vec::new();
         let mut problems = Vec::new();
         for mapped in mapping.tables() {
-            let Some(source) = describe(connection, &mapped.name).await? else {
+            let Some(source) = describe(connection, &mapped.name, keys.get(&mapped.name.to_string())).await? else {
                 problems.push(mapping.missing_table(mapped, explain_missing_table(connection, &mapped.name).await?));
                 continue;
             };

@@ -16,6 +16,7 @@ use super::error::PostgresError;
 use super::tables::{Table, Tables};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
+use crate::kafka::message_keys;
 use crate::mapping::Mapping;
 use crate::row::RowKey;
 use crate::verification::{Comparison, Verifier};
@@ -33,7 +34,8 @@ pub async fn verify<C: ConnectorApi>(
     for _ in 0..PASSES {
         let mut reader = Connection::open(address, false).await?;
         let begun = log_end(&mut reader).await?;
-        let tables = begin(&mut reader, mapping).await?;
+        begin(&mut reader).await?;
+        let tables = Tables::read(&mut reader, mapping).await?;
         let before = log_end(&mut reader).await?;
         for table in tables.iter() {
             read(&mut reader, &tables, table, &mut verifier, |key| key.as_str().to_owned()).await?;
@@ -59,7 +61,9 @@ pub(crate) async fn compare_behind_debezium<C: ConnectorApi>(
     spelling: fn(String) -> String,
 ) -> Result<(), ConnectorError> {
     let mut reader = Connection::open(address, false).await?;
-    let tables = begin(&mut reader, mapping).await?;
+    let keys = message_keys(cluster, mapping.source()).await?;
+    begin(&mut reader).await?;
+    let tables = Tables::read_with_keys(&mut reader, mapping, &keys).await?;
     for table in tables.iter() {
         let columns = tables.keys()[table.name()];
         // The keys of messages are sorted by the names of their columns.
@@ -76,12 +80,11 @@ pub(crate) async fn compare_behind_debezium<C: ConnectorApi>(
     Ok(())
 }
 
-/// Begins the transaction of a pass, and takes its snapshot.
-async fn begin(reader: &mut Connection, mapping: &Arc<Mapping>) -> Result<Tables, ConnectorError> {
+/// Begins the transaction of a pass. The next query takes its snapshot.
+async fn begin(reader: &mut Connection) -> Result<(), PostgresError> {
     reader.disable_timeouts().await?;
     reader.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
-    reader.query("SET LOCAL row_security = off").await?;
-    Ok(Tables::read(reader, mapping).await?)
+    reader.query("SET LOCAL row_security = off").await.map(drop)
 }
 
 /// Passes the relationships of a table's rows to `verifier`.

@@ -185,8 +185,11 @@ impl Drop for Postgres {
     }
 }
 
-/// The programs of the newest version that is installed.
+/// The directory that `TEST_POSTGRES` names, or else the programs of the newest version that is installed.
 fn programs() -> Option<PathBuf> {
+    if let Some(directory) = std::env::var_os("TEST_POSTGRES") {
+        return Some(directory.into());
+    }
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
     let directories = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     directories.filter(|directory| directory.join("initdb").exists()).max()

@@ -44,7 +44,7 @@ use super::change_stream::{LagMeter, OutputRun, index};
 use crate::cluster_api::{ChangeStreamError, MessageStream as _, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
-use crate::postgres::{Address, OutputPosition, PositionTable};
+use crate::postgres::{OutputPosition, PositionTable};
 
 /// The most changed relationships collected before their rows are computed.
 const MAX_PENDING_CHANGES: usize = 5_000;
@@ -56,7 +56,6 @@ pub(super) const SETTINGS: &str = "permissions";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Permissions<'p> {
-    pub(super) name: &'p str,
     pub(super) questions: &'p [Question],
     pub(super) max_rows: u64,
 }
@@ -184,11 +183,10 @@ struct TableUpdater<'f, S> {
 /// Keeps the tables up to date with the cluster, until `run.stop`.
 pub(super) async fn follow<S: StoreApi>(
     store: &S,
-    address: &Address,
+    position_table: PositionTable,
     permissions: Permissions<'_>,
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
-    let position_table = PositionTable::lock(address, permissions.name).await?;
     run.metrics.is_active();
     position_table.require_settings(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();

@@ -1,0 +1,154 @@
+//! Opens the socket to a PostgreSQL server: TCP that notices a vanished peer, and TLS as the address asks for it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_io::{Authorities, Reloading, client_config};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+use super::address::Address;
+use super::error::PostgresError;
+use crate::tls::{CA_HINT, TlsMode};
+
+const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A connection ends after three unanswered keepalives, or when sent data stays unacknowledged for as long.
+const KEEPALIVE: Duration = Duration::from_secs(4);
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Connects to `host` at `socket`, or else to the Unix socket in the directory `host`. Also returns the server's certificate.
+pub(super) async fn connect(
+    address: &Address,
+    (host, port): &(String, u16),
+    socket: Option<SocketAddr>,
+) -> Result<(Box<dyn Stream>, Option<Vec<u8>>), PostgresError> {
+    let broken = |error| address.unreachable(error);
+    let Some(socket) = socket else {
+        return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await.map_err(broken)?), None));
+    };
+    let mut tcp = connect_tcp(socket).await.map_err(broken)?;
+    let Some(config) = tls_config(address).map_err(PostgresError::Setup)? else { return Ok((Box::new(tcp), None)) };
+    tcp.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await.map_err(broken)?;
+    if tcp.read_u8().await.map_err(broken)? != b'S' {
+        let text = format!("{host} has no TLS; on a trusted network, write sslmode=disable in the address");
+        return Err(PostgresError::Setup(text));
+    }
+    let name = ServerName::try_from(host.clone());
+    let name = name.map_err(|_| PostgresError::Setup(format!("{host:?} is not the name of a host")))?;
+    let tls = TlsConnector::from(config).connect(name, tcp).await.map_err(with_remedy).map_err(broken)?;
+    let certificate = tls.get_ref().1.peer_certificates().and_then(|chain| Some(chain.first()?.to_vec()));
+    Ok((Box::new(tls), certificate))
+}
+
+async fn connect_tcp(socket: SocketAddr) -> io::Result<TcpStream> {
+    let tcp = tokio::time::timeout(TCP_CONNECT_TIMEOUT, TcpStream::connect(socket)).await??;
+    tcp.set_nodelay(true)?;
+    let options = SockRef::from(&tcp);
+    options.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(3))?;
+    #[cfg(target_os = "linux")]
+    options.set_tcp_user_timeout(Some(4 * KEEPALIVE))?;
+    Ok(tcp)
+}
+
+fn with_remedy(error: io::Error) -> io::Error {
+    let remedy = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+            "if the CA signs only your own servers, sslmode=verify-ca&sslrootcert=FILE accepts any name"
+        }
+        Some(
+            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))
+            | rustls::Error::Other(_),
+        ) => {
+            "every sslmode verifies the certificate: name your provider's CA, or a self-signed certificate, with sslrootcert=FILE"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}; {remedy}"))
+}
+
+/// The configuration is kept, since it reads its files for each handshake, and remembers the last ones that were usable.
+fn tls_config(address: &Address) -> Result<Option<Arc<ClientConfig>>, String> {
+    let TlsMode::Verified { ca, client, checks_name } = &address.tls else { return Ok(None) };
+    if address.tls_config.get().is_none() {
+        let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+        let mut config = client_config(ca.as_deref(), client, CA_HINT).map_err(|error| error.to_string())?;
+        if let Some(file) = ca {
+            let trusted = Authorities::watch(file).map_err(|error| error.to_string())?;
+            let algorithms = config.crypto_provider().signature_verification_algorithms;
+            config.dangerous().set_certificate_verifier(Arc::new(RootFile {
+                trusted,
+                checks_name: *checks_name,
+                algorithms,
+            }));
+        }
+        address.tls_config.get_or_init(|| Arc::new(config));
+    }
+    Ok(address.tls_config.get().cloned())
+}
+
+/// Verifies with `sslrootcert` as libpq does: the file may have the server's own certificate, and the name may not matter.
+#[derive(Debug)]
+struct RootFile {
+    trusted: Reloading<Authorities>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for RootFile {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let (trusted, parsed) = (self.trusted.current(), ParsedCertificate::try_from(certificate)?);
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.certificates.iter().cloned());
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all) {
+            // OpenSSL marks a self-signed certificate as a CA, which webpki refuses once it has checked the dates.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                if trusted.certificates.contains(certificate) => {}
+            verified => verified?,
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

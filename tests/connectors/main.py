@@ -1,0 +1,63 @@
+"""Tries lasting faults against the rule in rule.py, each in a network of its own. By default, a seeded sample of them."""
+
+import argparse
+import os
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import kafka_faults
+import postgres_faults
+import providers
+from harness.processes import end_on_signals
+from rule import Site
+
+Cases = dict[str, Callable[[Site], None]]
+POSTGRES: Cases = {f"postgres-{name}": partial(postgres_faults.run, fault) for name, fault in postgres_faults.FAULTS.items()}
+KAFKA: Cases = {f"kafka-{name}": partial(kafka_faults.run, fault) for name, fault in kafka_faults.FAULTS.items()}
+ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": providers.run}
+CASES = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
+
+
+def passes(binary: str, home: Path, name: str) -> bool:
+    since = time.monotonic()
+    command = ["unshare", "--net", "--mount", sys.executable, __file__, binary, str(home / name), "--inside", name]
+    ran = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    print(f"{ran.stdout}{name} ({time.monotonic() - since:.0f} s): {'FAILED' if ran.returncode else 'ok'}", flush=True)
+    return ran.returncode == 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("home", type=Path)
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--only", nargs="+", choices=CASES)
+    parser.add_argument("--seed", type=int, default=1 if os.environ.get("CI") else random.randrange(1000))
+    parser.add_argument("--jobs", type=int, default=4)
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    end_on_signals()
+    if args.inside:
+        with ExitStack() as stack:
+            CASES[args.inside](Site(args.binary, args.home, stack))
+        return 0
+    names = list(CASES) if args.all else args.only
+    if not names:
+        print(f"seed {args.seed}")
+        chance = random.Random(args.seed)
+        names = [chance.choice(list(KAFKA)), *ALWAYS, *chance.sample(list(POSTGRES), 2)]
+    with ThreadPoolExecutor(args.jobs) as pool:
+        results = list(pool.map(partial(passes, args.binary, args.home), names))
+    print(f"{results.count(True)} passed, {results.count(False)} failed")
+    return int(not all(results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
