@@ -104,12 +104,21 @@ impl Certificate {
 
     /// Reads the files again; returns whether they changed. An error names a file whose previous content stays in force.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        self.status.record(self.reload_at(handshake_time()))
+        self.status.record(self.reload_at(handshake_time(), None))
     }
 
-    fn reload_at(&self, now: Duration) -> Result<bool, TlsError> {
+    /// Like [`Self::reload`], after that of `other`. If both present the same file, this listener adopts no certificate that
+    /// `other` has refused: a node's port for other nodes knows the CAs, so it finds more problems.
+    pub fn reload_after(&self, other: &Self) -> Result<bool, TlsError> {
+        let shared = (self.files.certificate == other.files.certificate).then(|| other.current().identity.clone());
+        self.status.record(self.reload_at(handshake_time(), shared))
+    }
+
+    fn reload_at(&self, now: Duration, shared: Option<Identity>) -> Result<bool, TlsError> {
         let (old, files) = (self.current(), &self.files);
-        let identity = if is_pipe(&files.certificate) || is_pipe(&files.key) {
+        let identity = if let Some(shared) = shared {
+            Ok(shared)
+        } else if is_pipe(&files.certificate) || is_pipe(&files.key) {
             Ok(old.identity.clone())
         } else {
             Identity::read(&files.certificate, &files.key, Some(&old.identity))

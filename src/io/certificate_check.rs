@@ -44,7 +44,7 @@ pub enum CertificateProblem {
     LacksUsage(&'static str),
     #[error("lacks the advertised name {0} in its subjectAltName, so whoever connects to that name refuses it")]
     LacksName(String),
-    #[error("has no name in common with the current certificate; to rename a server, first issue one with both names")]
+    #[error("has no name in common with the current certificate; to rename a server, restart it")]
     OtherNames,
     #[error("will not be accepted by other nodes that trust the same CAs as this one: {0}")]
     Unaccepted(String),
@@ -144,7 +144,8 @@ impl Role {
         let verified = if roots.is_some() { chain } else { &chain[..1] };
         // Wrong dates would hide all other problems.
         let valid_time = Validity::of(&chain[0]).map_or(now, |own| now.max(own.not_before).min(own.not_after));
-        let mut problems = Vec::new();
+        let mut problems =
+            Vec::from_iter((roots.is_none() && has_expired_issuer(chain, now)).then_some(Problem::Expired));
         for (time, &(name, usage)) in
             [now, valid_time].into_iter().flat_map(|time| usages.iter().map(move |it| (time, it)))
         {
@@ -187,11 +188,7 @@ impl Role {
         if !is_peer && known.contains(&Problem::Expired) {
             return None;
         }
-        let is_fatal = |problem: &Problem| match problem {
-            Problem::ExpiresSoon | Problem::Unsupported(_) => false,
-            Problem::LacksName(_) | Problem::OtherNames => is_peer,
-            Problem::Expired | Problem::NotYetValid | Problem::LacksUsage(_) | Problem::Unaccepted(_) => true,
-        };
+        let is_fatal = |problem: &Problem| *problem != Problem::ExpiresSoon;
         let is_new = |problem: &Problem| known.iter().all(|known| discriminant(known) != discriminant(problem));
         let is_renamed = match self {
             Self::Server(host) => {
@@ -201,6 +198,14 @@ impl Role {
         };
         self.problems(new, now).into_iter().filter(is_fatal).find(is_new).or(is_renamed.then_some(Problem::OtherNames))
     }
+}
+
+/// Whether `chain` has the intermediate CA that has issued its first certificate, but only in expired versions.
+fn has_expired_issuer(chain: &[CertificateDer<'static>], now: Duration) -> bool {
+    let Ok(own) = EndEntityCert::try_from(&chain[0]) else { return false };
+    let is_issuer = |ca: EndEntityCert<'_>| ca.subject() == own.issuer() && ca.subject() != ca.issuer();
+    let issuers = chain[1..].iter().filter(|ca| EndEntityCert::try_from(*ca).is_ok_and(is_issuer));
+    issuers.filter_map(Validity::of).map(|validity| validity.not_after).max().is_some_and(|last| last < now)
 }
 
 fn verify_name(certificate: &CertificateDer<'static>, host: &str) -> Result<(), Error> {

@@ -109,6 +109,14 @@ fn parse_certificates(
     Ok((certificates, lost))
 }
 
+/// Whether a certificate has the length that it states. No more is required of a chain, which other libraries may verify.
+fn is_whole(certificate: &CertificateDer<'static>) -> bool {
+    match &certificate[..] {
+        [0x30, 0x82, high, low, content @ ..] => content.len() == usize::from(u16::from_be_bytes([*high, *low])),
+        other => other.first() == Some(&0x30),
+    }
+}
+
 /// A bundle of CAs.
 #[derive(Clone)]
 pub struct Authorities {
@@ -153,7 +161,7 @@ impl Identity {
         if let Some(same) = in_force.filter(|old| old.certificate_pem == certificate_pem && old.key_pem == key_pem) {
             return Ok(same.clone());
         }
-        let (chain, lost) = parse_certificates(certificate, &certificate_pem, in_force.map(|old| old.lost), |_| true)?;
+        let (chain, lost) = parse_certificates(certificate, &certificate_pem, in_force.map(|old| old.lost), is_whole)?;
         let signing_key = match PrivateKeyDer::from_pem_slice(key_pem.as_bytes()) {
             Ok(der) => ring::sign::any_supported_type(&der).or(Err(TlsFault::UnsupportedKey)),
             // In the label of PKCS #8, or in the header of OpenSSL's older format.

@@ -102,7 +102,8 @@ fn a_replacement_is_refused_only_for_a_new_problem_that_matters_in_its_role() {
         (server(), good(), only(ServerAuth), None),
         (server(), good(), only(ClientAuth), Some("lacks serverAuth")),
         (server(), good(), expired(), Some("has expired")),
-        (server(), good(), named("other"), Some("no name in common")),
+        (server(), good(), named("other"), Some("lacks the advertised name")),
+        (server(), named("one"), named("other"), Some("no name in common")),
         (server(), expired(), named("other"), None),
         (server(), named("other"), good(), None),
         (server(), named("10.0.0.1"), named("10.0.0.1"), None),
@@ -133,10 +134,10 @@ fn a_refused_file_is_adopted_when_the_other_file_or_its_time_arrives() {
     assert!(loaded.reload().expect("both are there"));
     files.issue(leaf("127.0.0.1", 1, 90), &old);
     let later = handshake_time() + DAY * 2;
-    loaded.reload_at(later).expect_err("its CA is missing");
+    loaded.reload_at(later, None).expect_err("its CA is missing");
     files.write("ca", &old.pem());
     loaded.reload().expect_err("it is not valid yet");
-    assert!(loaded.reload_at(later).expect("its time has come"));
+    assert!(loaded.reload_at(later, None).expect("its time has come"));
 }
 
 #[test]
@@ -157,6 +158,45 @@ fn a_bad_certificate_delays_no_withdrawal_and_a_bad_bundle_no_renewal() {
         files.write("ca", &if is_unreadable { String::new() } else { withdrawn.pem() });
         loaded.reload().expect_err("the bundle is bad");
         assert_eq!(loaded.own(), renewed);
+    }
+}
+
+#[test]
+fn clients_get_no_certificate_that_the_nodes_refuse() {
+    let (old, new) = (authority(), authority());
+    let files = Files::new(good(), &old);
+    let (for_nodes, for_clients) = (files.load(peer()), files.load(Role::Server(None)));
+    let (before, after) = (for_clients.own(), files.issue(good(), &new));
+    for (bundle, expected) in [(old.pem(), before), (new.pem(), after.clone())] {
+        files.write("ca", &bundle);
+        assert_eq!(for_nodes.reload().is_ok(), expected == after);
+        for_clients.reload_after(&for_nodes).expect("only the nodes' listener reports a refusal");
+        assert_eq!(for_clients.own(), expected);
+    }
+}
+
+#[test]
+fn a_chain_with_an_expired_or_damaged_issuer_is_refused() {
+    let root = authority();
+    for (until, lost_line, is_adopted) in [(90, None, true), (-1, None, false), (90, Some(3), false)] {
+        let files = Files::new(good(), &root);
+        let loaded = files.load(Role::Server(None));
+        let mut params = leaf("intermediate", -9, until);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
+        let issuer = CertifiedIssuer::signed_by(params, KeyPair::generate().expect("a key"), &root).expect("a CA");
+        files.issue(good(), &issuer);
+        let mut chain = fs::read_to_string(files.path("certificate")).expect("readable");
+        chain.extend(
+            issuer
+                .pem()
+                .split_inclusive('\n')
+                .enumerate()
+                .filter(|(at, _)| Some(*at) != lost_line)
+                .map(|(_, line)| line),
+        );
+        files.write("certificate", &chain);
+        assert_eq!(loaded.reload().is_ok(), is_adopted, "{until} {lost_line:?}");
     }
 }
 

@@ -43,6 +43,11 @@ impl Tls {
         self.certificate.reload()
     }
 
+    /// See [`Certificate::reload_after`].
+    pub fn reload_after(&self, other: &Self) -> Result<bool, TlsError> {
+        self.certificate.reload_after(&other.certificate)
+    }
+
     /// The files' contents for outgoing connections. After a change of the files, this is another `Arc`.
     pub fn pem(&self) -> Arc<Pem> {
         Arc::clone(&self.certificate.current().pem)

@@ -119,9 +119,12 @@ impl Secrets {
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "the current keys stay in use"),
         }
-        for (listener, tls) in [("client", &self.grpc), ("gateway", &self.gateway), ("peer", &self.peer)] {
+        let peer = self.peer.as_deref();
+        for (listener, tls, after) in
+            [("peer", &self.peer, None), ("client", &self.grpc, peer), ("gateway", &self.gateway, peer)]
+        {
             let Some(tls) = tls else { continue };
-            match tls.reload() {
+            match after.map_or_else(|| tls.reload(), |peer| tls.reload_after(peer)) {
                 Ok(true) => {
                     tracing::info!(listener, certificate = %tls.files().certificate.display(), "new certificate")
                 }

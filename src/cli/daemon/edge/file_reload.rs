@@ -115,6 +115,8 @@ pub(super) struct ReloadedFiles {
     /// What the edge answers by itself.
     pub(super) questions: Vec<Question>,
     pub(super) rules: Option<Arc<ReloadableRules>>,
+    /// Rules name the signing keys of tokens.
+    pub(super) rules_status: ReloadStatus,
     pub(super) keys: Option<Arc<EdgeKeys>>,
     pub(super) certificate: Option<Arc<Certificate>>,
 }
@@ -183,7 +185,7 @@ impl ReloadedFiles {
             }
         }
         if let Some(rules) = &self.rules {
-            let looked = rules.reload();
+            let looked = self.rules_status.record(rules.reload());
             let is_new = matches!(looked, Ok(true));
             log_reload("rules", looked);
             if is_new {

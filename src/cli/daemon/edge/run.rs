@@ -341,6 +341,7 @@ impl EdgeSettings {
         Ok(ReloadedFiles {
             questions: questions.to_vec(),
             rules: rules.transpose().map_err(|error| Failure::usage(error.to_string()))?,
+            rules_status: Default::default(),
             keys: keys.transpose()?,
             certificate: certificate.transpose().map_err(|error| Failure::new(error.to_string()))?,
         })
