@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -233,7 +234,15 @@ impl StateMachine {
         {
             recent_changes.note_change_of_everything(Revision::new(entry.position.index));
         }
-        let applied = self.applier.apply(&entries).map_err(io::Error::other)?;
+        // openraft takes a panic of this task for a clean stop, and the node would run on without a replica. After an error,
+        // nothing uses the applier again.
+        let applied = catch_unwind(AssertUnwindSafe(|| self.applier.apply(&entries))).map_err(|_| {
+            let index = entries.first().map_or(0, |entry| entry.position.index);
+            io::Error::other(format!(
+                "applying the log from index {index} panicked; see \"Every node stops at the same entry\" in the runbook"
+            ))
+        })?;
+        let applied = applied.map_err(io::Error::other)?;
         self.publish();
         // Only measured, and never used by apply itself.
         self.took = begin.elapsed();

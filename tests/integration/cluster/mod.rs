@@ -1,6 +1,7 @@
 //! Members, elections, snapshots, clocks and upgrades.
 
 mod address_changes;
+mod apply_panic;
 mod clock_jumps;
 mod copies_in_a_minority;
 mod fencing;
