@@ -1,7 +1,7 @@
 //! The layout of help: paragraphs flow to the width of the terminal, examples fit into 80 columns, and a line with a
 //! single word gets another one from the line before, if possible.
 
-use clap::Command;
+use clap::{Arg, Command};
 
 /// The width for examples: terminals are rarely narrower.
 const COLUMNS: usize = 80;
@@ -19,6 +19,18 @@ pub(super) fn laid_out(command: Command) -> Command {
         None => command,
     };
     command.mut_subcommands(laid_out)
+}
+
+/// Leaves only the settings that a first cluster needs in `quorate serve -h`. `--help` has all.
+pub(super) fn brief_serve(command: Command) -> Command {
+    let brief = |argument: Arg| {
+        let name = argument.get_long().unwrap_or_default();
+        let is_basic =
+            name.ends_with("-listen") || ["key", "key-file", "peer-advertise", "cluster-peers"].contains(&name);
+        let is_hidden = argument.get_help_heading().is_some() && !is_basic;
+        argument.hide_short_help(is_hidden)
+    };
+    command.mut_subcommands(|inner| if inner.get_name() == "serve" { inner.mut_args(brief) } else { inner })
 }
 
 /// Joins consecutive lines into one paragraph, unless they are indented: those are examples or a list.

@@ -18,7 +18,8 @@ use tokio::runtime::Runtime;
 use super::args;
 use super::args::Cli;
 use super::command_groups::grouped;
-use super::help_text::{laid_out, without_widows};
+use super::foreign_flags::equivalent;
+use super::help_text::{brief_serve, laid_out, without_widows};
 use super::typos::{in_order, misspelt_variables, pasted_option};
 
 /// A parsed command line.
@@ -42,7 +43,7 @@ impl Invocation {
                 note(format_args!("warning: {warning}"));
             }
         }
-        let mut command = grouped(laid_out(without_empty_variables(command)));
+        let mut command = grouped(laid_out(brief_serve(without_empty_variables(command))));
         // First: such a word may pass for the name of a file, and the command would run without the option.
         if let Some(message) = pasted_option(&command, &words) {
             return Err(print_clap_error(
@@ -125,6 +126,14 @@ fn with_suggestion(mut error: clap::Error, command: &Command, words: &[OsString]
         if !found.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(found));
         }
+    }
+    if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)
+        && let Some(ContextValue::String(word)) =
+            error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand))
+        && let Some(tip) = equivalent(at, word)
+    {
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
 }

@@ -10,6 +10,7 @@
 mod args;
 mod command_groups;
 mod completions;
+mod foreign_flags;
 mod help_text;
 mod invocation;
 mod man;

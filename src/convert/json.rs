@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn a_long_integer_keeps_its_digits_and_a_stored_double_stays_one() {
         let read = |text: &str| from_json_text(text).expect("an object").fields["n"].kind.clone();
-        assert_eq!(read(r#"{"n":1790000000000000001}"#), Some(Kind::StringValue("1790000000000000001".to_owned())));
+        assert_eq!(read(r#"{"n":1790000000000000001}"#), Some(Kind::StringValue("1790000000000000001.".to_owned())));
         for exponent in 50..70 {
             let stored = Struct { fields: [("n".to_owned(), value(Kind::NumberValue(2_f64.powi(exponent))))].into() };
             assert!(

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::fmt;
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
-use quorate_core::text_encoding::abridge;
+use quorate_core::text_encoding::ellipsize;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use tonic::Status;
 
@@ -37,7 +37,10 @@ pub(super) fn scan_limits(message: &MessageDescriptor, text: &[u8], share: &mut 
 
 /// The status for a request that is not valid JSON.
 pub(super) fn not_json(error: &serde_json::Error) -> Status {
-    Status::invalid_argument(abridge(format!("the body is not the JSON of this request: {error}")))
+    Status::invalid_argument(format!(
+        "the body is not the JSON of this request: {}",
+        ellipsize(&error.to_string(), 300)
+    ))
 }
 
 /// The expected type of a value.

@@ -67,7 +67,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
         answer
     } else {
         if !connection.json {
-            note(format_args!("waiting: source {} is behind; `quorate connect sources list` shows why", args.name));
+            note(format_args!(
+                "waiting: no answer for source {} yet; `quorate connect sources list` shows its state",
+                args.name
+            ));
         }
         answer.await
     };

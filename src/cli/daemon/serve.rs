@@ -85,7 +85,11 @@ pub(super) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         std::thread::spawn(|| end_after_grace(finish_log));
         let failure = Failure::new(error.to_string());
         let advice = error.disk_fault().and_then(|fault| match fault {
-            DiskFault::Denied => file_permissions::advice(&data_dir),
+            DiskFault::Denied => file_permissions::advice(&data_dir).or_else(|| {
+                let is_of_audit = matches!(error, node::ServeError::Audit(_) | node::ServeError::Trail(_));
+                (!is_of_audit)
+                    .then(|| "check the owner of that path; --data-dir chooses another data directory".to_owned())
+            }),
             DiskFault::Damaged => Some(damage_advice(&data_dir)),
         });
         match advice {

@@ -20,7 +20,8 @@ pub(super) fn plain_values(
     text: &str,
 ) -> Result<Vec<String>, RowError> {
     let is_list = matches!(kind, ColumnKind::List(_));
-    let may_be_json = kind == ColumnKind::Json || (of.is_set && !is_list && text.trim_start().starts_with('['));
+    // The elements of a list for a set are read below. A list for a single value is refused here.
+    let may_be_json = kind == ColumnKind::Json || (of.is_set != is_list && text.trim_start().starts_with('['));
     match may_be_json.then(|| serde_json::from_str::<Json>(text).ok()).flatten() {
         Some(Json::Array(_)) if !of.is_set => {
             return Err(RowError(format!("a JSON array is no single value; declare the attribute as `set<{of}>`")));
@@ -33,7 +34,7 @@ pub(super) fn plain_values(
         }
         Some(Json::String(plain)) => return Ok(vec![plain]),
         Some(Json::Null) => return Ok(Vec::new()),
-        None if of.is_set && is_list_of_texts(text) => {
+        None if of.is_set && !is_list && is_list_of_texts(text) => {
             return Err(RowError("the value begins like a JSON array, but is no valid JSON".to_owned()));
         }
         Some(Json::Object(_) | Json::Bool(_) | Json::Number(_)) | None => {}
@@ -196,6 +197,8 @@ mod tests {
             ("set<string>", ColumnKind::Json, false, r#"[["secret"]]"#, None),
             ("set<string>", ColumnKind::Json, false, r#"{"secret": true}"#, None),
             ("string", ColumnKind::Json, false, r#"["secret"]"#, None),
+            ("string", ColumnKind::List(ElementKind::Text), false, r#"["secret"]"#, None),
+            ("set<string>", ColumnKind::List(ElementKind::Padded), false, r#"["a ","b"]"#, Some("a|b")),
             ("string", ColumnKind::Json, false, r#""secret""#, Some("secret")),
             ("string", ColumnKind::Text, false, r#"["secret"]"#, Some(r#"["secret"]"#)),
         ] {

@@ -268,6 +268,39 @@ fn long_chains_are_no_nesting() {
 }
 
 #[test]
+fn long_integers_are_exact_and_other_values_keep_their_answers() {
+    const ID: &str = "1790000000000000001";
+    const ROUNDED: &str = "1.79e18";
+    const STRING: &str = r#""1790000000000000001""#;
+    let context =
+        |name: &str, value: &str| CaveatContext::from_json_text(&format!(r#"{{"{name}": {value}}}"#)).unwrap();
+    for (expression, stored, given, expected) in [
+        ("a == b", ID, ID, CaveatOutcome::True),
+        ("a == b", ID, "1790000000000000002", CaveatOutcome::False),
+        ("a <= b", ID, "20000000000000000", CaveatOutcome::False),
+        ("a == b", ROUNDED, ID, CaveatOutcome::True),
+        ("a == b", ID, ROUNDED, CaveatOutcome::True),
+        ("a == b", STRING, ROUNDED, CaveatOutcome::False),
+        ("a == b", ROUNDED, STRING, CaveatOutcome::False),
+    ] {
+        for parameters in ["a int, b int", "a any, b any"] {
+            let outcome =
+                compile(parameters, expression).unwrap().evaluate(&context("a", stored), &context("b", given));
+            assert_eq!(outcome.unwrap(), expected, "{parameters}: {expression} for {stored} and {given}");
+        }
+    }
+    assert!(compile("a string", "a != ''").unwrap().check_context(&context("a", ID)).is_err());
+}
+
+#[test]
+fn converting_a_large_context_costs_steps() {
+    let context = CaveatContext::from_json_text(&format!("{{\"l\": {:?}}}", vec![0; 20_000])).unwrap();
+    let outcome =
+        compile("l list<int>", "l[0] == 0").unwrap().evaluate_within(&CaveatContext::new(), &context, &mut 5_000);
+    assert!(matches!(outcome, Err(EvaluationError::TooExpensive { .. })), "{outcome:?}");
+}
+
+#[test]
 fn work_is_bounded() {
     let list: Vec<String> = (0..1500).map(|n| n.to_string()).collect();
     let context =

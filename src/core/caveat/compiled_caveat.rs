@@ -13,6 +13,7 @@ use super::error::{CompileError, ContextError, EvaluationError};
 use super::evaluate::{Evaluator, MAX_STEPS, Stop};
 use super::formatter::canonical;
 use super::json_values::convert;
+use super::long_integers::RoundedNumbers;
 use super::parameter_type::ParameterType;
 use super::parser::parse;
 use super::type_checker::{CheckedExpr, check};
@@ -22,6 +23,8 @@ use crate::model::CaveatName;
 
 /// The longest expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 100_000;
+/// Converting parameters up to this weight costs no steps.
+const FREE_CONTEXT_WEIGHT: u64 = 4_096;
 
 /// A caveat whose expression was checked against its parameters. Two caveats are equal if they were made from the same
 /// text.
@@ -158,13 +161,18 @@ impl Caveat {
         if self.is_void(stored) {
             return Ok(CaveatOutcome::False);
         }
+        let given = |name: &String| stored.get(name).or_else(|| request.get(name));
+        let mut rounded = RoundedNumbers::default();
+        self.parameters.keys().filter_map(given).for_each(|json| rounded.collect(json));
         let mut values = Vec::with_capacity(self.parameters.len());
         for (name, of) in &self.parameters {
-            let json = stored.get(name).or_else(|| request.get(name));
-            let value = json.map(|json| convert(self.dialect, of, json)).transpose();
+            let value = given(name).map(|json| convert(self.dialect, of, &rounded.round_alike(json))).transpose();
             let shown = |reason| if stored.get(name).is_some() { STORED_VALUE.to_owned() } else { reason };
             values.push(value.map_err(|reason| self.wrong_type(name, shown(reason)))?);
         }
+        // A large context is converted again for each relationship.
+        let weight = sum(values.iter().flatten().map(Value::weight));
+        *steps = steps.saturating_sub(weight.saturating_sub(FREE_CONTEXT_WEIGHT));
         if self.dialect == Dialect::Openfga && values.iter().any(Option::is_none) {
             let missing = self.parameters.keys().zip(&values).filter(|(_, value)| value.is_none());
             return Ok(CaveatOutcome::Missing(missing.map(|(name, _)| name.clone()).collect()));

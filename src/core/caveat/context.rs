@@ -6,6 +6,8 @@ use std::fmt;
 
 use serde_json::{Map, Number, Value as Json};
 
+use super::long_integers::{MAX_EXACT_INTEGER, long_integer};
+
 /// A JSON object of limited size and depth. Its numbers are doubles, as on the wire, so contexts with the same meaning
 /// are equal and have the same text. An integer that is too long for a double becomes a string: see [`long_integer`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -118,15 +120,6 @@ fn canonical(value: Json, depth: usize) -> Result<Json, ContextParseError> {
     })
 }
 
-/// Doubles represent all integers up to this one.
-pub(super) const MAX_EXACT_INTEGER: u128 = 1 << 53;
-
-/// The digits of an integer beyond 2⁵³, which would equal its neighbours as a double. Numeric parameters read such a string
-/// exactly. Stored contexts have no such integers: a double of that size is written with a fraction or an exponent.
-pub fn long_integer(number: &Number) -> Option<String> {
-    number.as_i128().filter(|integer| integer.unsigned_abs() > MAX_EXACT_INTEGER).map(|integer| integer.to_string())
-}
-
 /// The number as a double, written without a fraction if it is a whole number that a double represents exactly.
 fn canonical_number(number: &Number) -> Number {
     let Some(double) = number.as_f64() else { return number.clone() };
@@ -145,7 +138,7 @@ mod tests {
         for (text, expected) in [
             ("{}", "{}"),
             (r#" { "b" : 1.0, "a" : {"z": 1, "y": [1e2, -0.0]} } "#, r#"{"a":{"y":[100,0],"z":1},"b":1}"#),
-            (r#"{"a": [-9007199254740993]}"#, r#"{"a":["-9007199254740993"]}"#),
+            (r#"{"a": [-9007199254740993]}"#, r#"{"a":["-9007199254740993."]}"#),
             (r#"{"a": 9007199254740992}"#, r#"{"a":9007199254740992.0}"#),
             (r#"{"a": 9007199254740994.0}"#, r#"{"a":9007199254740994.0}"#),
             (r#"{"\"": "é\n"}"#, r#"{"\"":"é\n"}"#),

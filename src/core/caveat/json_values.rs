@@ -11,6 +11,7 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Value as Json;
 
 use super::dialect::Dialect;
+use super::long_integers::read_long_integer;
 use super::parameter_type::ParameterType;
 use super::time::{self, Timestamp};
 use super::value::{Key, Value};
@@ -22,6 +23,9 @@ pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Resu
     match of {
         ParameterType::Any => Ok(untyped(json)),
         ParameterType::Bool => json.as_bool().map(Value::Bool).ok_or_else(|| wanted("true or false", json)),
+        ParameterType::String if json.as_str().and_then(read_long_integer).is_some() => {
+            Err("expected text, found a number".to_owned())
+        }
         ParameterType::String => text(json, "text").map(Value::string),
         ParameterType::Int => i64::try_from(whole_number(dialect, json)?).map(Value::Int).map_err(|_| too_large()),
         ParameterType::Uint => match whole_number(dialect, json)? {
@@ -70,7 +74,9 @@ fn untyped(json: &Json) -> Value {
         Json::Null => Value::Null,
         Json::Bool(b) => Value::Bool(*b),
         Json::Number(number) => Value::Double(number.as_f64().unwrap_or(f64::NAN)),
-        Json::String(text) => Value::string(text),
+        Json::String(text) => read_long_integer(text)
+            .and_then(|number| number.as_i64().map(Value::Int).or(number.as_u64().map(Value::Uint)))
+            .unwrap_or_else(|| Value::string(text)),
         Json::Array(elements) => Value::list(elements.iter().map(untyped).collect()),
         Json::Object(map) => {
             let entries = map.iter().map(|(name, value)| (Key::String(Arc::from(name.as_str())), untyped(value)));

@@ -53,7 +53,7 @@ fn ordered(operator: Operator, left: &Value, right: &Value, holds: fn(Ordering) 
             let Some(order) = compare_numbers(left, right) else { return Ok(Value::Bool(false)) };
             order
         }
-        _ => compare_numbers(left, right).ok_or_else(|| mismatch(operator, left, right))?,
+        _ => return Err(mismatch(operator, left, right)),
     };
     Ok(Value::Bool(holds(order)))
 }

@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::context::MAX_EXACT_INTEGER;
 use super::time::Timestamp;
 
 #[derive(Debug, Clone)]
@@ -194,21 +193,13 @@ pub(super) fn equal(left: &Value, right: &Value) -> bool {
 }
 
 /// Compares two numbers across their types. If one is a double, both are compared as doubles, which may round the
-/// other. `None` if one is not a number or is NaN. A context carries an integer beyond 2⁵³ as a string, which stays one in a
-/// parameter of type `any`; so such a string counts as that integer.
+/// other. `None` if one is not a number or is NaN.
 pub(super) fn compare_numbers(left: &Value, right: &Value) -> Option<Ordering> {
-    const MAX_DIGITS: usize = 20;
-    let integer = |value: &Value| match value {
-        Value::String(digits) if digits.len() <= MAX_DIGITS && !digits.starts_with(['0', '+']) => {
-            digits.parse::<i128>().ok().filter(|integer| integer.unsigned_abs() > MAX_EXACT_INTEGER)
-        }
-        _ => value.as_whole_number(),
-    };
     match (left, right) {
         (Value::Double(a), Value::Double(b)) => a.partial_cmp(b),
-        (Value::Double(a), b) => a.partial_cmp(&(integer(b)? as f64)),
-        (a, Value::Double(b)) => (integer(a)? as f64).partial_cmp(b),
-        (a, b) => Some(integer(a)?.cmp(&integer(b)?)),
+        (Value::Double(a), b) => a.partial_cmp(&(b.as_whole_number()? as f64)),
+        (a, Value::Double(b)) => (a.as_whole_number()? as f64).partial_cmp(b),
+        (a, b) => Some(a.as_whole_number()?.cmp(&b.as_whole_number()?)),
     }
 }
 

@@ -329,12 +329,12 @@ mod tests {
     #[test]
     fn every_kind_of_removal_has_its_guard() {
         let cases = [
-            (" | user:*", "", vec!["subject type `user:*`"]),
-            (" | team#member", "", vec!["subject type `team#member`"]),
+            (" | user:*", "", vec!["allowed type `user:*`"]),
+            (" | team#member", "", vec!["allowed type `team#member`"]),
             ("definition bot {}", "", vec!["definition `bot`", "definition `bot`"]),
             ("relation owner: user", "", vec!["cannot delete relation `owner`", "cannot delete relation `owner`"]),
             ("relation owner: user", "permission owner = viewer", vec!["cannot become a permission"]),
-            ("relation owner: user", "relation owner: bot", vec!["subject type `user`"]),
+            ("relation owner: user", "relation owner: bot", vec!["allowed type `user`"]),
         ];
         for (from, to, expected) in cases {
             let found = guards(&OLD.replace(from, to));

@@ -177,7 +177,8 @@ async fn a_long_integer_differs_from_its_neighbour() {
             let values = json!({ "account": account });
             let ran = server.run(&format!("permission check note:same reader user:ann --context {values}")).await;
             assert_eq!(ran.code, Some(if account == owner { 0 } else { 3 }), "{account}: {ran:?}");
-            let decision = format!(r#""decision":{}"#, account == owner);
+            // Under `any`, 2⁵³ is still a double, and CEL rounds an integer that it compares with one.
+            let decision = format!(r#""decision":{}"#, account == owner || account == 1 << 53);
             server.expect("/access/v1/evaluation", evaluation("same_property", &values), 200, &decision).await;
         }
     }
@@ -229,5 +230,22 @@ async fn a_node_needs_a_key_which_the_proxy_of_the_manual_adds() {
         [("host: localhost", "200"), ("host: example.com", "403"), ("host: localhost\r\norigin: null", "403")]
     {
         assert_eq!(status(&proxy, headers).await, expected, "{headers}");
+    }
+}
+
+#[tokio::test]
+async fn a_flag_of_another_server_gets_a_hint_and_the_short_help_is_short() {
+    for (line, hint) in [
+        ("serve --grpc-preshared-key=secret", "use '--key'"),
+        ("schema read --token secret", "use '--key'"),
+        ("serve-testing --http-enabled", "use '--gateway-listen'"),
+        ("serve-testing --grpc-preshared-key secret", "any key works"),
+        ("run", "serve-testing"),
+    ] {
+        let ran = run(&Vec::from_iter(line.split(' ')), SETTLE_LIMIT).await;
+        assert!(ran.code == Some(2) && ran.err.contains(hint) && !ran.err.contains("similar argument"), "{ran:?}");
+    }
+    for (flag, has_all) in [("-h", false), ("--help", true)] {
+        assert_eq!(run(&["serve", flag], SETTLE_LIMIT).await.out.contains("--heartbeat-ms"), has_all);
     }
 }

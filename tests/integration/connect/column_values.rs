@@ -123,7 +123,7 @@ async fn a_value_means_the_same_by_every_way_in() {
     for exact in [
         r#"{"value":["eu","us"]}"#,
         r#"{"value":"18446744073709551617"}"#,
-        r#"{"value":{"id":"1790000000000000001"}}"#,
+        r#"{"value":{"id":"1790000000000000001."}}"#,
         r#"{"value":"2030-01-01T00:00:00.0005Z"}"#,
         "[expiration:9999-12-31T00:00:00Z]",
     ] {

@@ -64,8 +64,8 @@ export function contextOf(text = "") {
   if (!text.trim()) return {};
   let context;
   try {
-    // An integer beyond 2⁵³ would be rounded, so it is sent as a string.
-    context = JSON.parse(text, (_, value, { source = "" } = {}) => (/^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? source : value));
+    // An integer beyond 2⁵³ would be rounded, so it is sent as the string that the command line sends.
+    context = JSON.parse(text, (_, value, { source = "" } = {}) => (/^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? `${source}.` : value));
   } catch (error) {
     throw new Error(`The context is not valid JSON: ${error.message}`);
   }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use member::parse_node_id;
 pub use overview::state_name;
+use quorate_cli_common::call_error::UNKNOWN_HINT;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::print_answer;
@@ -121,7 +122,8 @@ impl ClusterArgs {
 
 pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
     args.connection.note_all_stores("`quorate cluster`");
-    match args.command {
+    let hint = args.interruption_hint();
+    let result = match args.command {
         ClusterCommand::Init => init(&args.connection).await,
         ClusterCommand::Join(join) => join::run(&args.connection, join).await,
         ClusterCommand::Status(status) => match status.refreshed_every() {
@@ -143,7 +145,12 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
         ClusterCommand::Compact(compact) => compact::run(&args.connection, compact).await,
         ClusterCommand::Clients => clients::run(&args.connection).await,
         ClusterCommand::Report(report) => report::run(&args.connection, report).await,
-    }
+    };
+    // The usual advice after an unknown outcome is about relationships.
+    result.map_err(|failure| match hint {
+        Some(hint) => failure.replace_hint(UNKNOWN_HINT, hint),
+        None => failure,
+    })
 }
 
 const INIT_EXAMPLES: &str = "\
