@@ -168,7 +168,7 @@ groups:
           summary: "{{ $labels.instance }} refuses evaluations, because too many are waiting, or have waited too long."
           runbook_url: docs/runbook.md#a-disk-is-slow-or-a-node-is-overloaded
       - alert: QuorateConnectionsFull
-        expr: sum by (cluster, namespace, instance, listener) (rate(quorate_connections_ended_total{reason=~"full|address_full|gave_way"}[5m])) > 0
+        expr: sum by (cluster, namespace, instance, listener) (rate(quorate_connections_ended_total{reason=~"full|address_full|gave_way|displaced"}[5m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:

@@ -16,6 +16,7 @@ use tonic::body::Body;
 
 use crate::audit::{Recorder, caller, with_token};
 use crate::call_info::CallInfo;
+use crate::connection_auth::connection_owner;
 use crate::headers::bearer;
 use crate::headers::needed_scope;
 use crate::methods::{CallKind, Method};
@@ -68,8 +69,9 @@ impl RequireKey {
         method: Option<&'static Method>,
     ) -> Result<Admission, Status> {
         let holder = self.admit(extensions, headers, method)?;
-        if let Some(handle) = extensions.get::<ConnectionHandle>() {
-            handle.prove();
+        let owner = || Some(connection_owner(Arc::clone(&holder.name), method));
+        if extensions.get::<ConnectionHandle>().is_some_and(|handle| !handle.prove_as(owner)) {
+            return Err(Status::unavailable("this node has no room for the connection; see limits.connections"));
         }
         let store = presumed_store(headers, holder.stores.as_deref());
         let admitted = self.quotas.begin(&holder, store, method).map_err(to_status).map_err(|status| {
@@ -92,9 +94,16 @@ impl RequireKey {
 
     /// Whether a request with these headers has a known key, whatever its scopes.
     pub(crate) fn knows(&self, headers: &HeaderMap) -> bool {
+        self.holder_name(headers).is_some()
+    }
+
+    /// The name of the holder of such a key.
+    pub(crate) fn holder_name(&self, headers: &HeaderMap) -> Option<Arc<str>> {
         match self.keyring.admit(bearer(headers), Scope::Read) {
-            Ok(_) | Err(Denied::Scope { .. } | Denied::TokenScope { .. }) => true,
-            Err(Denied::Missing | Denied::Wrong | Denied::Token(_)) => false,
+            Ok(KeyHolder { name, .. }) | Err(Denied::Scope { name, .. } | Denied::TokenScope { name, .. }) => {
+                Some(name)
+            }
+            Err(Denied::Missing | Denied::Wrong | Denied::Token(_)) => None,
         }
     }
 

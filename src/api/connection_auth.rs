@@ -2,11 +2,14 @@
 //! authenticated (is *proved*). Until the client has, only a few calls may be open on the connection at the same time:
 //! each could occupy memory with an answer that the client does not read.
 
+use std::sync::Arc;
+
 use http::{HeaderMap, Request, Response};
-use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
+use quorate_runtime::security::{ConnectionHandle, ConnectionOwner, OpenCall};
 use tonic::body::Body;
 
 use crate::auth::RequireKey;
+use crate::methods::Method;
 use crate::middleware::{AnswerFuture, Middleware, MiddlewareLayer, boxed};
 use crate::response::has_ended;
 
@@ -15,17 +18,20 @@ use crate::response::has_ended;
 const MAX_UNAUTHENTICATED_CALLS: usize = 32;
 
 /// Notes a client's request at its connection. The key is checked before the request is processed, because many may come at
-/// once over a new connection. The call of a stranger must keep the result until its answer has been sent.
+/// once over a new connection. The call must keep the result until its answer has been sent.
 pub(crate) fn note_request(
     handle: &ConnectionHandle,
     key: &RequireKey,
     headers: &HeaderMap,
-) -> Option<UnauthenticatedCall> {
+    method: Option<&Method>,
+) -> OpenCall {
     handle.asked();
-    if !handle.is_proved() && key.knows(headers) {
-        handle.prove();
-    }
-    (!handle.is_proved()).then(|| handle.open_call(MAX_UNAUTHENTICATED_CALLS))
+    handle.prove_as(|| Some(connection_owner(key.holder_name(headers)?, method)));
+    handle.open_call(MAX_UNAUTHENTICATED_CALLS)
+}
+
+pub(crate) fn connection_owner(key: Arc<str>, method: Option<&Method>) -> ConnectionOwner {
+    ConnectionOwner { key, is_administration: method.is_some_and(Method::is_administration) }
 }
 
 /// Notes the requests of a node at their connection. A successful answer authenticates the node: only nodes make such calls. The
@@ -65,7 +71,6 @@ impl<In> Middleware<In> for ConnectionAuth {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
-    use std::sync::Arc;
     use std::time::Duration;
 
     use http_body_util::Full;
@@ -100,18 +105,18 @@ mod tests {
         Response::new(Body::new(Full::new(Bytes::from_static(b"message"))))
     }
 
-    fn ask(over: &Connection, key: Option<&str>) -> Option<UnauthenticatedCall> {
+    fn ask(over: &Connection, key: Option<&str>) -> OpenCall {
         let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
         let value = key.map(|key| format!("Bearer {key}").parse::<http::HeaderValue>().expect("ASCII"));
         let headers = HeaderMap::from_iter(value.map(|value| (http::header::AUTHORIZATION, value)));
-        note_request(over.handle(), &RequireKey::new(keyring, Quotas::default(), Recorder::off()), &headers)
+        note_request(over.handle(), &RequireKey::new(keyring, Quotas::default(), Recorder::off()), &headers, None)
     }
 
     #[tokio::test]
     async fn a_known_key_authenticates_its_connection() {
         let (over, _client) = connect().await;
         for (key, proved) in [(None, false), (Some("other"), false), (Some("key"), true)] {
-            assert_eq!(ask(&over, key).is_none(), proved, "{key:?}");
+            drop(ask(&over, key));
             assert_eq!(over.handle().is_proved(), proved, "{key:?}");
         }
     }

@@ -63,6 +63,7 @@ async fn serve_one(connection: Connection, router: Router, age: Option<Duration>
     let begin = Instant::now();
     let service = service_fn(|mut request: Request<Incoming>| {
         handle.asked();
+        let call = handle.open_call(usize::MAX);
         request.extensions_mut().insert(handle.clone());
         let expects = request.headers().contains_key(EXPECT);
         let request = request.map(|body| Body::new(DrainOnDrop { body: Some(body), expects }));
@@ -72,7 +73,12 @@ async fn serve_one(connection: Connection, router: Router, age: Option<Duration>
             if age.is_some_and(|age| begin.elapsed() >= age) || distrusted.is_cancelled() {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(answer)
+            // The call is open until its body is dropped. Unlike `map_frame`, `map_err` keeps the body's length.
+            let keep_open = move |error: axum::Error| {
+                let _call = &call;
+                error
+            };
+            Ok::<_, Infallible>(answer.map(|body| Body::new(body.map_err(keep_open))))
         }
     });
     let serving = http1::Builder::new()

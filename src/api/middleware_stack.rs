@@ -25,7 +25,7 @@ use futures::TryFutureExt as _;
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Bytes;
-use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
+use quorate_runtime::security::{ConnectionHandle, OpenCall};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -65,7 +65,7 @@ pub(crate) struct ClientCalls {
 pub(crate) struct CallEnding {
     additions: ResponseTrailers,
     counter: CallCounter,
-    _stranger: Option<UnauthenticatedCall>,
+    _call: OpenCall,
 }
 
 impl Handler for ClientCalls {
@@ -82,9 +82,10 @@ impl Handler for ClientCalls {
 
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
         let server = &*self.server;
+        let method = Method::from_request(&mut request);
         let headers = request.headers();
         server.key.await_issuer(headers).await;
-        let stranger = note_request(&self.connection, &server.key, headers);
+        let call = note_request(&self.connection, &server.key, headers, method);
         request.extensions_mut().insert(self.connection.clone());
         let mut additions = server.meta.begin(&request);
         let answer = observed(request, |request| server.route(request, whole));
@@ -92,7 +93,7 @@ impl Handler for ClientCalls {
         if let Some(code) = additions.add_to_headers(response.headers_mut()) {
             counter.ends_with(code);
         }
-        (response, CallEnding { additions, counter, _stranger: stranger })
+        (response, CallEnding { additions, counter, _call: call })
     }
 
     fn end(mut ending: CallEnding, trailers: &mut HeaderMap) {

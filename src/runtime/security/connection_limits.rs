@@ -1,14 +1,19 @@
 //! Admission of connections to a listener, and the choice of which to close when there is no room for one more.
 //!
-//! A connection is a *stranger* until its client has authenticated. Invariants: the count never exceeds the limits; an
-//! authenticated connection keeps its place until it ends; of the strangers, the oldest is closed first. So a client
-//! that opens connections without authenticating must keep opening new ones, and cannot keep out clients that
-//! authenticate soon. This module does not depend on how clients authenticate.
+//! A connection is a *stranger* until its client has authenticated. Invariants:
+//!
+//! - Authenticated connections never exceed the limit. A few spare places beyond it let strangers authenticate, or ask for health.
+//! - A stranger displaces only the oldest stranger. So a client that opens connections without authenticating must keep opening
+//!   new ones, and cannot keep out clients that authenticate soon.
+//! - A connection that authenticates at a full listener displaces one of the owner that has most, an idle one if possible. A
+//!   connection with open calls yields only to an owner that has fewer. Connections between nodes have no owner, and never yield.
+//!
+//! This module does not depend on how clients authenticate.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -20,6 +25,19 @@ use crate::telemetry::{ConnectionEndLabels, ConnectionLabels, METRICS};
 
 /// The minimum time between two log messages about missing room.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// A full listener has a quarter more places for strangers, but at most this many.
+const MAX_SPARE_PLACES: usize = 16;
+/// A connection without a call for this long yields even to an owner that has more connections.
+const LONG_IDLE: Duration = Duration::from_secs(10);
+
+/// Whom a connection counts for, by its first authenticated call.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct ConnectionOwner {
+    /// The name of the key's holder.
+    pub key: Arc<str>,
+    /// Administration counts apart, since an operator may share a key with the application that has filled the listener.
+    pub is_administration: bool,
+}
 
 /// The maximum number of connections of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +57,8 @@ pub(super) enum CloseReason {
     AddressFull,
     /// A stranger, closed to make room for a new connection.
     GaveWay,
+    /// Authenticated, and closed to make room for another authenticated connection.
+    Displaced,
     /// It sent no request in time.
     Silent,
     /// It did not read the sent data for too long.
@@ -55,6 +75,7 @@ impl CloseReason {
             Self::Full => "full",
             Self::AddressFull => "address_full",
             Self::GaveWay => "gave_way",
+            Self::Displaced => "displaced",
             Self::Silent => "silent",
             Self::Stalled => "stalled",
             Self::Distrusted => "distrusted",
@@ -77,6 +98,7 @@ struct ConnectionTable {
     open: usize,
     /// Ordered by age.
     strangers: BTreeMap<u64, Arc<ConnectionEntry>>,
+    authenticated: HashMap<Option<ConnectionOwner>, BTreeMap<u64, Arc<ConnectionEntry>>>,
     by_address: HashMap<IpAddr, AddressEntry>,
     /// The time of the last log message about missing room.
     warned_at: Option<Instant>,
@@ -101,6 +123,10 @@ struct ConnectionEntry {
     /// The waker of the only task that reads from and writes to the connection.
     waker: AtomicWaker,
     calls: AtomicUsize,
+    /// When the last call ended.
+    last_used: Mutex<Instant>,
+    /// Set only under the lock of the table.
+    owner: OnceLock<ConnectionOwner>,
 }
 
 impl Admission {
@@ -123,7 +149,8 @@ impl Admission {
                 return None;
             }
         }
-        if table.open >= self.limits.max_total {
+        let spare_places = MAX_SPARE_PLACES.min(self.limits.max_total / 4);
+        if table.open >= self.limits.max_total && table.strangers.len() >= spare_places {
             let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
             if !self.evict(&mut table, oldest) {
                 self.refuse(&mut table, CloseReason::Full, from);
@@ -143,6 +170,8 @@ impl Admission {
             ended: AtomicBool::default(),
             waker: AtomicWaker::new(),
             calls: AtomicUsize::default(),
+            last_used: Mutex::new(Instant::now()),
+            owner: OnceLock::new(),
         });
         let address = table.by_address.entry(network).or_default();
         address.open += 1;
@@ -174,13 +203,52 @@ impl Admission {
         true
     }
 
+    /// Counts a connection as authenticated. If that exceeds the limit, closes another connection, or else this one.
+    fn authenticate(&self, entry: &Arc<ConnectionEntry>, owner: Option<ConnectionOwner>) {
+        let mut table = self.table.lock();
+        if !entry.is_counted.load(Ordering::Relaxed) {
+            return;
+        }
+        table.unlist(entry);
+        entry.proved.store(true, Ordering::Relaxed);
+        if let Some(owner) = owner {
+            entry.owner.get_or_init(|| owner);
+        }
+        let of_owner = table.authenticated.entry(entry.owner.get().cloned()).or_default();
+        of_owner.insert(entry.number, Arc::clone(entry));
+        let owned = of_owner.len();
+        if table.open - table.strangers.len() <= self.limits.max_total {
+            return;
+        }
+        let Some((key, displaced)) = table.displaced_by(entry, owned) else {
+            self.warn_of_refusal(&mut table, CloseReason::Full, entry.from);
+            entry.uncount(&mut table);
+            return entry.end(CloseReason::Full);
+        };
+        if table.may_warn() {
+            log_warn!(
+                listener = self.listener,
+                most = self.limits.max_total,
+                %key,
+                "there is no room for more connections; those of this key are closed to accept new ones. Does its \
+                 application close its connections?"
+            );
+        }
+        displaced.uncount(&mut table);
+        displaced.end(CloseReason::Displaced);
+    }
+
     fn refuse(&self, table: &mut ConnectionTable, why: CloseReason, from: SocketAddr) {
+        self.warn_of_refusal(table, why, from);
+        self.count(why);
+    }
+
+    fn warn_of_refusal(&self, table: &mut ConnectionTable, why: CloseReason, from: SocketAddr) {
         if table.may_warn() {
             let listener = self.listener;
             let limits = self.limits;
             log_warn!(listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
         }
-        self.count(why);
     }
 
     fn count(&self, why: CloseReason) {
@@ -190,6 +258,35 @@ impl Admission {
 }
 
 impl ConnectionTable {
+    /// The connection that yields to `new`, whose owner has `owned` connections with it, and the key of that connection.
+    fn displaced_by(&self, new: &ConnectionEntry, owned: usize) -> Option<(Arc<str>, Arc<ConnectionEntry>)> {
+        let now = Instant::now();
+        let all =
+            self.authenticated.values().flat_map(|entries| entries.values().map(move |entry| (entries.len(), entry)));
+        let yielding = all.filter(|(_, entry)| entry.number != new.number).filter_map(|(count, entry)| {
+            let is_idle = entry.calls.load(Ordering::Relaxed) == 0;
+            let unused = now.saturating_duration_since(*entry.last_used.lock());
+            let yields = count > owned || (is_idle && (count == owned || unused >= LONG_IDLE));
+            yields.then_some(((count, is_idle, unused), entry.owner.get()?, entry))
+        });
+        yielding.max_by_key(|(rank, ..)| *rank).map(|(_, owner, entry)| (Arc::clone(&owner.key), Arc::clone(entry)))
+    }
+
+    /// Removes a connection from the strangers, or from its owner's connections.
+    fn unlist(&mut self, entry: &ConnectionEntry) {
+        self.strangers.remove(&entry.number);
+        if let Some(address) = self.by_address.get_mut(&network(entry.from.ip())) {
+            address.strangers.remove(&entry.number);
+        }
+        let owner = entry.owner.get().cloned();
+        if let Some(entries) = self.authenticated.get_mut(&owner) {
+            entries.remove(&entry.number);
+            if entries.is_empty() {
+                self.authenticated.remove(&owner);
+            }
+        }
+    }
+
     fn may_warn(&mut self) -> bool {
         let now = Instant::now();
         let may = self.warned_at.is_none_or(|warned_at| now.duration_since(warned_at) >= WARNING_INTERVAL);
@@ -207,11 +304,10 @@ impl ConnectionEntry {
             return;
         }
         table.open -= 1;
-        table.strangers.remove(&self.number);
+        table.unlist(self);
         let network = network(self.from.ip());
         if let Some(address) = table.by_address.get_mut(&network) {
             address.open -= 1;
-            address.strangers.remove(&self.number);
             if address.open == 0 {
                 table.by_address.remove(&network);
             }
@@ -242,16 +338,22 @@ impl ConnectionHandle {
         self.0.asked.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the client has authenticated. From now on the connection is not closed to make room for others.
+    /// Notes that the client has authenticated without a key: by a certificate, or as a node.
     pub fn prove(&self) {
-        if self.0.proved.swap(true, Ordering::Relaxed) {
-            return;
+        if !self.is_proved() {
+            self.0.admission.authenticate(&self.0, None);
         }
-        let mut table = self.0.admission.table.lock();
-        table.strangers.remove(&self.0.number);
-        if let Some(address) = table.by_address.get_mut(&network(self.0.from.ip())) {
-            address.strangers.remove(&self.0.number);
+    }
+
+    /// Notes that the client has authenticated, if `owner` finds a key; a connection keeps its first owner. Returns whether the
+    /// connection stays open.
+    pub fn prove_as(&self, owner: impl FnOnce() -> Option<ConnectionOwner>) -> bool {
+        if self.0.owner.get().is_none()
+            && let Some(owner) = owner()
+        {
+            self.0.admission.authenticate(&self.0, Some(owner));
         }
+        self.0.is_counted.load(Ordering::Relaxed)
     }
 
     /// Whether the client has authenticated.
@@ -259,13 +361,13 @@ impl ConnectionHandle {
         self.0.proved.load(Ordering::Relaxed)
     }
 
-    /// Counts one more call of a stranger, until the returned value is dropped. Ends the connection if it has more than
+    /// Counts one more call, until the returned value is dropped. Ends the connection of a stranger with more than
     /// `max_calls`.
-    pub fn open_call(&self, max_calls: usize) -> UnauthenticatedCall {
-        if self.0.calls.fetch_add(1, Ordering::Relaxed) >= max_calls {
+    pub fn open_call(&self, max_calls: usize) -> OpenCall {
+        if self.0.calls.fetch_add(1, Ordering::Relaxed) >= max_calls && !self.is_proved() {
             self.end(CloseReason::Greedy);
         }
-        UnauthenticatedCall(Arc::clone(&self.0))
+        OpenCall(Arc::clone(&self.0))
     }
 
     /// The flag that [`Self::asked`] sets.
@@ -285,12 +387,13 @@ impl ConnectionHandle {
     }
 }
 
-/// An open call of a stranger.
+/// While a call is open, its connection is not idle.
 #[derive(Debug)]
-pub struct UnauthenticatedCall(Arc<ConnectionEntry>);
+pub struct OpenCall(Arc<ConnectionEntry>);
 
-impl Drop for UnauthenticatedCall {
+impl Drop for OpenCall {
     fn drop(&mut self) {
+        *self.0.last_used.lock() = Instant::now();
         self.0.calls.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -370,7 +473,7 @@ mod tests {
     fn an_unauthenticated_connection_with_too_many_calls_is_closed() {
         let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         let slot = admission.admit(from("10.0.0.1")).expect("room");
-        let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
+        let calls: Vec<OpenCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
         drop(calls);
         let _two = [slot.handle().open_call(2), slot.handle().open_call(2)];
         assert!(!has_ended(&slot));
@@ -406,5 +509,40 @@ mod tests {
         slots[0].handle().prove();
         admission.make_room();
         assert_eq!(slots.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
+    }
+
+    fn connect(admission: &Arc<Admission>, key: &str) -> ConnectionSlot {
+        let slot = admission.admit(from("10.0.0.1")).expect("a spare place");
+        slot.handle().prove_as(|| Some(ConnectionOwner { key: key.into(), is_administration: false }));
+        slot
+    }
+
+    #[test]
+    fn a_full_listener_closes_the_longest_idle_connection_of_the_key_that_has_most() {
+        let admission = Admission::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
+        let slots = ["quiet", "leaky", "leaky", "leaky", "leaky"].map(|key| connect(&admission, key));
+        let ended = || slots.each_ref().map(has_ended);
+        let _watch = slots[1].handle().open_call(0);
+        drop(slots[2].handle().open_call(0));
+        let _strangers: Vec<_> = (0..9).map(|_| admission.admit(from("10.0.0.2")).expect("a spare place")).collect();
+        assert_eq!((ended(), admission.table.lock().open), ([false; 5], 6), "strangers displace only strangers");
+        let operator = connect(&admission, "operator");
+        assert_eq!(ended(), [false, false, false, true, false]);
+        let _leaked: Vec<_> = (0..9).map(|_| connect(&admission, "leaky")).collect();
+        assert_eq!((ended(), has_ended(&operator)), ([false, false, true, true, true], false));
+    }
+
+    #[test]
+    fn a_busy_connection_yields_only_to_a_key_with_fewer_and_that_of_a_node_never() {
+        let admission = Admission::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
+        let nodes = [(); 3].map(|()| admission.admit(from("10.0.0.2")).expect("room"));
+        nodes.iter().for_each(|node| node.handle().prove());
+        let slots = ["busy"; 2].map(|key| connect(&admission, key));
+        let _watches = slots.each_ref().map(|slot| slot.handle().open_call(0));
+        assert!(has_ended(&connect(&admission, "busy")) && !slots.iter().any(has_ended));
+        assert!(!has_ended(&connect(&admission, "quiet")));
+        assert_eq!((slots.each_ref().map(has_ended), nodes.each_ref().map(has_ended)), ([true, false], [false; 3]));
+        drop((nodes, slots));
+        assert!(admission.table.lock().authenticated.is_empty());
     }
 }

@@ -7,7 +7,7 @@ mod listener;
 mod tls;
 
 pub use connection::Connection;
-pub use connection_limits::{ConnectionHandle, ConnectionLimits, UnauthenticatedCall};
+pub use connection_limits::{ConnectionHandle, ConnectionLimits, ConnectionOwner, OpenCall};
 pub use listener::{Listener, ListenerSettings};
 pub use quorate_io::{CertificateProblem, Pem, Role, TlsError, TlsFiles, Validity};
 pub use quorate_keys::{

@@ -8,3 +8,4 @@ mod idle_watchers;
 mod isolation;
 mod overload;
 mod quotas;
+mod tenants;
