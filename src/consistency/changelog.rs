@@ -206,7 +206,11 @@ impl ChangeSource for ReplicaChanges {
         if through > after {
             return Ok(Some(Changes { records: Vec::new(), through }));
         }
-        Ok(self.recent.lock().get(store, after, applied, max_records))
+        let mut recent = self.recent.lock();
+        if let Some(tail) = recent.by_store.get_mut(&store) {
+            tail.through = self.unchanged_through(store, tail.through);
+        }
+        Ok(recent.get(store, after, applied, max_records))
     }
 
     fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error> {

@@ -37,6 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MEASURE_EVERY: u32 = 4;
 /// A smaller log is never purged for its size, since its write-ahead log alone may take half of this.
 const MIN_BUDGET_BYTES: u64 = 64 << 20;
+/// The files shrink some time after a purge, at about this rate or faster. Until then, their size says nothing.
+const TRIMMED_BYTES_PER_SECOND: u64 = 64 << 20;
 /// Nothing is kept for a member that has not answered for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
@@ -168,6 +170,9 @@ impl LogPurger {
         let mut looks = 0_u32;
         let mut bytes = 0;
         let mut excess = 0;
+        // A log that is too large at the start may have been kept for a backup, which has yet to read again.
+        let was_kept = size_of(&self.log.dir) > self.log.budget.max(MIN_BUDGET_BYTES);
+        let mut next_excess_at = monotonic() + if was_kept { MAX_READER_SILENCE } else { Duration::ZERO };
         let mut ends = LogEndHistory::default();
         loop {
             let measures = looks.is_multiple_of(MEASURE_EVERY);
@@ -195,10 +200,11 @@ impl LogPurger {
                     None => ends.forget(),
                 }
                 let needed = needed(&catching_up(&metrics), &self.log.transfers.last_indexes(), purged);
-                if measures {
+                if measures && now >= next_excess_at {
+                    next_excess_at = now + Duration::from_secs(bytes / TRIMMED_BYTES_PER_SECOND);
                     excess = last_excess_entry(purged, index(&metrics.last_applied), bytes, self.log.budget);
                 }
-                // Only the limit of entries may cost a member a snapshot, or a backup its log.
+                // Only the limit of entries may purge what a member or a backup is known to need.
                 excess = excess
                     .min(needed.map_or(u64::MAX, |(_, after)| after))
                     .min(self.log.needless_for_backups(0, purged));

@@ -25,6 +25,8 @@ const BACKLOG_DELAY: Duration = Duration::from_secs(1);
 /// With at most this many proposals in flight, another proposal is always accepted: its latency shows whether the
 /// backlog is gone.
 const ALWAYS_ACCEPTED: usize = 64;
+/// A few bulk writes at once are no flood: each deletion with a limit of 100 is one.
+const PROTECTED_BULK_WRITES: usize = 3;
 
 /// The writes of clients that are in flight on one node.
 pub(crate) struct WriteAdmission {
@@ -49,12 +51,16 @@ pub(crate) struct AdmittedWrite {
 impl WriteAdmission {
     pub(crate) fn new(limit: usize) -> Self {
         let class = |protected| WriteClass { in_flight: FairLimit::new(limit), backlog: Arc::default(), protected };
-        Self { small: class(ALWAYS_ACCEPTED), bulk: class(0) }
+        Self { small: class(ALWAYS_ACCEPTED), bulk: class(PROTECTED_BULK_WRITES) }
     }
 
     /// `None` if the write is shed.
     pub(crate) fn admit(&self, body: &CommandBody, now: Instant) -> Option<AdmittedWrite> {
-        let class = if bulk_tuples(body).is_some() { &self.bulk } else { &self.small };
+        let is_bulk = bulk_tuples(body).is_some();
+        // Beside bulk writes, small writes may be late through no fault of their clients.
+        let may_shed =
+            is_bulk || (self.bulk.in_flight.held() == 0 && !matches!(body.change(), CommandBody::ChangeSuspensions(_)));
+        let class = if is_bulk { &self.bulk } else { &self.small };
         // All are changes, so none needs protection from reads.
         let mut client = Client { is_change: false, ..Client::current() };
         let is_local = !client.key.is_empty();
@@ -63,7 +69,7 @@ impl WriteAdmission {
             let store = body.store().map(|store| format!("#{store}")).unwrap_or_default();
             client = Client::new(&store, body.author().map_or("", |author| author.key.as_str()));
         }
-        let admitted = class.admit(&client, now);
+        let admitted = class.admit(&client, may_shed, now);
         if admitted.is_none() && is_local {
             count_refusal(&client);
         }
@@ -72,8 +78,11 @@ impl WriteAdmission {
 }
 
 impl WriteClass {
-    fn admit(&self, client: &Client, now: Instant) -> Option<AdmittedWrite> {
-        if self.backlog.has_backlog(self.in_flight.held(), now) && self.in_flight.is_heavy(client, self.protected) {
+    fn admit(&self, client: &Client, may_shed: bool, now: Instant) -> Option<AdmittedWrite> {
+        if may_shed
+            && self.backlog.has_backlog(self.in_flight.held(), now)
+            && self.in_flight.is_heavy(client, self.protected)
+        {
             return None;
         }
         Some(AdmittedWrite {
@@ -162,6 +171,8 @@ mod tests {
             assert_eq!(admit(&flood, 1).len(), 1, "nothing is late yet");
             first.committed(begin + 2 * MAX_LATENCY);
             assert_only_the_flood_is_refused();
+            let _bulk = admit(&write(3, 1_000), 1);
+            assert_eq!(admit(&write(2, 1), 1).len(), 1, "the bulk write may be why small writes are late");
         }
     }
 }

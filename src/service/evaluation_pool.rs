@@ -63,6 +63,8 @@ pub(crate) struct EvaluationPool {
     admitted: FairLimit,
     /// The bytes of results that wait for their clients.
     pub(crate) unread: FairLimit,
+    /// The same for watches, which carry revocations, and so must not wait for the readers of lists.
+    pub(crate) unread_changes: FairLimit,
     pub(crate) walks: WalkMemory,
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
@@ -178,8 +180,16 @@ impl EvaluationPool {
     pub(crate) fn new(concurrent: usize, wait: Duration) -> Self {
         let admitted = FairLimit::new(concurrent + WAITING);
         let unread = FairLimit::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES));
+        let unread_changes = FairLimit::new(buffer_size(UNREAD_BYTES / 2).max(LEAST_UNREAD_BYTES));
         if concurrent == 0 {
-            return Self { admitted, unread, walks: WalkMemory::default(), queue: None, network: Arc::default() };
+            return Self {
+                admitted,
+                unread,
+                unread_changes,
+                walks: WalkMemory::default(),
+                queue: None,
+                network: Arc::default(),
+            };
         }
         let jobs = FairQueue::new(concurrent);
         let threads = jobs.threads_with_spares();
@@ -199,6 +209,7 @@ impl EvaluationPool {
         Self {
             admitted,
             unread,
+            unread_changes,
             walks: WalkMemory::default(),
             queue: Some(Arc::new(Queue(jobs))),
             network: Arc::default(),

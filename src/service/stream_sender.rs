@@ -137,19 +137,25 @@ impl<T: StreamItem> StreamSender<T> {
 
     /// Waits until `bytes` are claimed. The writer must hold no other claim, or streams could wait for each other.
     pub(crate) async fn await_memory(&self, bytes: usize) -> Result<Claim, StreamError> {
-        let stalled_at = monotonic() + self.limits.reader_timeout;
         let (mut memory, mut pause) = (self.no_memory(), FIRST_PAUSE);
-        while !memory.try_grow(bytes.min(MAX_AWAITED_BYTES)) {
-            if monotonic() >= stalled_at {
-                return Err(Some(self.memory_error()));
+        let claim = async {
+            while !memory.try_grow(bytes.min(MAX_AWAITED_BYTES)) {
+                sleep(pause).await;
+                pause = LONGEST_PAUSE.min(2 * pause);
             }
-            if let Ok(ended) = timeout(pause, self.over()).await {
-                return Err(ended);
-            }
-            pause = LONGEST_PAUSE.min(2 * pause);
-        }
+        };
+        self.pause_until(claim).await?;
         memory.resize(bytes);
         Ok(memory)
+    }
+
+    /// Waits for `memory`, but no longer than for a reader.
+    pub(crate) async fn pause_until(&self, memory: impl Future<Output = ()>) -> Result<(), StreamError> {
+        tokio::select! {
+            biased;
+            waited = timeout(self.limits.reader_timeout, memory) => waited.map_err(|_| Some(self.memory_error())),
+            ended = self.over() => Err(ended),
+        }
     }
 
     /// Sends the first item, which is made already.

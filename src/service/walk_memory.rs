@@ -1,6 +1,6 @@
 //! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen, until the lookup ends.
 //!
-//! While the limit is reached, the lookups of a client that is over its share pause between batches. Paused lookups free
+//! While the limit is reached, the large lookups of a client that is over its share pause between batches. Paused lookups free
 //! nothing, so they could wait for each other for ever. Therefore one lookup at a time may exceed the limit, and runs to its end.
 
 use std::sync::Arc;
@@ -16,6 +16,8 @@ const BUDGET: MemorySize = MemorySize::Percent(15);
 const MIN_BUDGET_BYTES: usize = 32 << 20;
 /// The memory of a seen object, with its place in an answer that is one message.
 const OBJECT_BYTES: usize = 160;
+/// A smaller walk never pauses: its client may be waiting for it before it reads on from a large one.
+const FREE_OBJECTS: usize = if cfg!(test) { 3 } else { 1_000 };
 /// How often a paused lookup checks for room.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -66,7 +68,7 @@ impl WalkClaim<'_> {
     /// Counts the `objects` that the walk has seen, and waits until the walk may grow.
     pub(crate) async fn await_room(&mut self, objects: usize) {
         self.claim.resize(objects * OBJECT_BYTES);
-        if self.overdraft.is_some() {
+        if objects < FREE_OBJECTS || self.overdraft.is_some() {
             return;
         }
         let room = async {
@@ -101,6 +103,7 @@ mod tests {
                 walk.await_room(objects).await;
                 assert!(memory.limit.held() <= (100 + WALKS + OBJECTS) * OBJECT_BYTES);
                 assert!(memory.claim_for(Client::new("quiet", "app")).await_room(10).now_or_never().is_some());
+                assert!(memory.claim_for(Client::new("noisy", "app")).await_room(0).now_or_never().is_some());
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         });

@@ -4,7 +4,7 @@
 //! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
 //! A watcher that reads nothing keeps its position but no data, and gets an error after a while.
 //!
-//! What a watcher has read counts against the memory for unread answers. While its client is over its share of that memory, a
+//! What a watcher has read counts against the memory for unread changes. While its client is over its share of that memory, a
 //! watcher still sends small transactions, which may be revocations. It drops a large one, waits, and reads it again.
 
 use std::ops::ControlFlow;
@@ -160,7 +160,8 @@ impl WatchService {
             // If the start is too old, the call fails at once, and not the stream.
             let source = Arc::clone(&changes);
             self.backend.pool.run(call.deadline, move || source.changes(store, from, 1).map(drop)).await?;
-            let stream_limits = self.backend.stream_limits(call, "continue after the last token");
+            let mut stream_limits = self.backend.stream_limits(call, "continue after the last token");
+            stream_limits.unread = self.backend.pool.unread_changes.clone();
             let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let watcher = Watcher {
                 pool: self.backend.pool.clone(),

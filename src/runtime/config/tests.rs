@@ -84,7 +84,7 @@ fn every_key_has_a_flag_and_a_variable_of_the_same_name() {
         assert_eq!(variable, expected);
         seen += 1;
     }
-    assert_eq!(seen, 79);
+    assert_eq!(seen, 80);
 }
 
 #[test]
@@ -252,6 +252,7 @@ fn each_rule_names_its_key() {
         (&["--history-expired-grace-ms", "999"], "history.expired_grace_ms"),
         (&["--request-timeout-ms", "0"], "limits.request_timeout_ms"),
         (&["--concurrent-evaluations", "0"], "limits.concurrent_evaluations"),
+        (&["--memory-mib", "4"], "limits.memory_mib"),
         (&["--waiting-writes", "0"], "limits.waiting_writes"),
         (&["--node-region", "eu north"], "node.region"),
         (&["--node-zone", "a/b"], "node.zone"),
@@ -302,4 +303,10 @@ fn a_report_has_no_secret_of_a_collector() {
     let flags = ["--traces-endpoint", "https://tom:hunter2@collector:4317/?token=hunter2"];
     let shown = load(&flags, KEY).unwrap().to_toml_for_report();
     assert!(shown.contains("https://…") && !shown.contains("hunter2") && !shown.contains("k1"), "{shown}");
+}
+
+#[test]
+fn the_default_buffers_follow_the_stated_memory() {
+    let config = load(&["--key", "a", "--memory-mib", "256", "--write-buffer-mib", "40"], "").unwrap();
+    assert_eq!((config.store.block_cache_mib, config.store.write_buffer_mib), (16, 40));
 }

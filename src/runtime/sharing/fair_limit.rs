@@ -177,7 +177,7 @@ impl FairLimit {
     pub fn is_heavy(&self, client: &Client, amount: usize) -> bool {
         let ledger = self.0.lock();
         let Holdings { total, keys, .. } = &ledger.all;
-        keys.get(&key_of(client)).is_some_and(|key| key.held > amount && key.held >= total.held / keys.len())
+        keys.get(&key_of(client)).is_some_and(|key| key.held > amount && key.held * keys.len() >= total.held)
     }
 
     /// The sum of all claims.

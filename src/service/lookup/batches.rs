@@ -179,11 +179,7 @@ impl BatchRunner {
         let mut memory = self.pool.walks.claim_for(Client::current());
         while let Some((lookup, mut next)) = under_way.take() {
             let objects = lookup.objects();
-            tokio::select! {
-                biased;
-                () = memory.await_room(objects) => {}
-                ended = batches.over() => return Err(ended),
-            }
+            batches.pause_until(memory.await_room(objects)).await?;
             let permit = batches.reserve().await?;
             let view = Arc::clone(&self.view);
             let ready = Arc::clone(&self.ready);

@@ -121,7 +121,7 @@ async fn a_watch_ends_when_its_reader_has_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resumed_watches_stay_within_the_memory_for_answers_and_miss_nothing() {
+async fn resumed_watches_stay_within_their_memory_and_miss_nothing() {
     const ROOM: usize = 1 << 20;
     let inline = crate::ServiceLimits { concurrent_evaluations: 0, ..crate::testing::limits() };
     let (_, services) = TestNode::start_with(Services::new(inline));
@@ -132,7 +132,8 @@ async fn resumed_watches_stay_within_the_memory_for_answers_and_miss_nothing() {
             (0..size).map(|n| update(UpdateKind::Touch, &format!("document:d{part}-{n}#viewer@user:b"))).collect();
         services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
     }
-    let unread = &services.backend.pool.unread;
+    let _unread_lists = services.backend.pool.unread.force_claim(Client::default(), 1 << 30);
+    let unread = &services.backend.pool.unread_changes;
     let mut other_streams = unread.claim_for(Client::default());
     while other_streams.try_grow(1 << 10) {}
     let limit = unread.held();
