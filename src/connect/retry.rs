@@ -25,6 +25,8 @@ const MAX_STUCK_PAUSE: Duration = Duration::from_secs(300);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An attempt that follows changes and lasts this long counts as a success.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
+/// The same failure within this time is reported, even if each attempt lasts long before it fails.
+const REPETITION_WINDOW: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct AttemptProgress {
@@ -65,6 +67,7 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
     let mut backoff = BACKOFF;
     let mut has_worked = false;
     let mut is_registered = false;
+    let mut last_failure: Option<String> = None;
     let health = Health::default();
     loop {
         let since = Instant::now();
@@ -106,7 +109,8 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
             }
             ConnectorError::Later(message) => {
                 // A failure that the next attempt resolves is not reported.
-                if !backoff.is_reset() {
+                let is_repeated = last_failure.replace(message.clone()).is_some_and(|last| last == *message);
+                if !backoff.is_reset() || is_repeated && since.elapsed() < REPETITION_WINDOW {
                     report(cluster, claim, message).await;
                 }
                 backoff.next_pause()
