@@ -271,7 +271,7 @@ tests:
             (
                 "  - tuples: [{user: 'user:a', relation: viewer, object: 'doc:1', condition: {name: odd, context: {n: x}}}]",
                 25,
-                "of condition odd",
+                "for condition `odd`",
             ),
             ("  - checks: []", 25, "unknown name \"checks\""),
             ("  - check: [{user: 'user:a', assertions: {viewer: true}}]", 25, "a check has a `user` and an `object`"),
