@@ -210,9 +210,8 @@ mod tests {
     #[test]
     fn a_caveat_context_has_the_same_size_limit_as_on_a_node() {
         let of = |bytes: usize| {
-            // The text of a context has a lower limit. A number takes 11 bytes in a message, and two as text.
-            let numbers = vec!["0"; bytes / 11].join(",");
-            CaveatContext::from_json_text(&format!(r#"{{"numbers": [{numbers}]}}"#)).expect("valid")
+            let note = ("note".to_owned(), "x".repeat(bytes).into());
+            CaveatContext::from_map([note].into_iter().collect()).expect("valid")
         };
         let bounded = |context: &CaveatContext| limit_context(context).map_err(DecisionError::from);
         assert_eq!(bounded(&CaveatContext::new()), Ok(()));
