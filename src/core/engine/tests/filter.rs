@@ -170,7 +170,7 @@ fn unsuitable_columns_and_column_names_are_refused() {
         ("anyone", "exactly one type"),
         ("tags", "a set"),
         ("view", "computed"),
-        ("absent", "has no relation"),
+        ("absent", "`absent` not found under definition `document`"),
     ] {
         let error = ask(&request(&format!("view ann {column}")), "{}").unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
