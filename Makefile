@@ -96,7 +96,18 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
 # Crates whose unit tests are CPU-bound and have no timeouts, so that they can run in the background at a low priority.
-CLOCKLESS = quorate-core quorate-jepsen quorate-storage
+CLOCKLESS = quorate-core quorate-storage
+CLOCKLESS_TESTS = $(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib
+# Parts of the names of their expensive tests, which `make test-slow` runs in full. `make test` tries FEW_CASES of the random ones,
+# and skips the exhaustive ones.
+RANDOM_TESTS = engine::tests::property:: attribute_property:: dependency_property:: filter_property:: views_agree_with_the_store \
+	both_stores_agree collection_changes_no_answer
+EXHAUSTIVE_TESTS = model_check::nothing_revoked_is_allowed_below_a_relay_that_moves_ model_check::no_read_is_stale_ \
+	the_comparison_catches_each_deliberate_bug leaves_an_earlier_whole_state a_crash_at_any_step_of_an_install
+FEW_CASES = 4
+
+# All crates but the chaos harness, with the features of the whole workspace.
+WITHOUT_CHAOS = --workspace --exclude quorate-jepsen --features quorate-features/shared
 
 # The tests that need SpiceDB's case files.
 CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
@@ -122,15 +133,16 @@ build: packages
 	$(RELEASE)
 	$(SLOW)
 
-## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
+## test: formatting, lints, unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
 	@.ci/parts test-format test-python test-build test-clockless beside test-units test-features test-api \
 		test-conformance test-clients
 
 ## test-slow: clusters under faults, edges and connectors, the simulation, the model test, filters, the console, dependencies,
-## a migration from SpiceDB, the files of deploy/, the site, distant nodes, and a short chaos run
+## a migration from SpiceDB, the files of deploy/, the site, distant nodes, the expensive unit tests, and a short chaos run
 test-slow: packages-test
-	@.ci/parts test-build-all test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy docs then \
+	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
+		test-deny beside test-migrate test-deploy docs then \
 		test-model beside test-regions then test-connectors test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
@@ -186,7 +198,7 @@ test-lint: test-format test-python test-build-all
 
 ## test-build: compile and lint what `make test` runs
 test-build: packages-test
-	$(CARGO_TEST) --workspace --lib --test tidy --test features --test api --no-run
+	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib --test tidy --test api --no-run
 	$(BINARIES)
 	$(SLOW)
 
@@ -197,15 +209,21 @@ test-build-all: packages-test
 	$(BINARIES)
 	$(SLOW)
 
-## test-clockless: the unit tests of evaluation, storage and the checkers of chaos
+## test-clockless: the unit tests of evaluation and storage, with few cases of the expensive ones
 test-clockless: packages-test
-	$(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib
+	$(CLOCKLESS_TESTS) -- $(addprefix --skip ,$(RANDOM_TESTS) $(EXHAUSTIVE_TESTS))
+	PROPTEST_CASES=$(FEW_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
+
+## test-expensive: those expensive tests in full, and the unit tests of the chaos harness
+test-expensive: packages-test
+	$(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(EXHAUSTIVE_TESTS)
+	$(call unit,jepsen)
 
 ## test-units: the unit tests of all other crates, and `tidy`
 test-units: packages-test
 	tests/third-party/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared --lib --test tidy
+		$(CARGO_TEST) $(WITHOUT_CHAOS) $(addprefix --exclude ,$(CLOCKLESS)) --lib --test tidy
 
 ## test-features: check that releases have no test code, and that all test builds use the same Cargo features
 test-features: packages-test
@@ -218,7 +236,7 @@ test-api: packages-test
 ## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; ignored if that is not set
 test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
-	$(CARGO_TEST) --lib --test api -- --ignored $(CONFORMANCE_TESTS)
+	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib --test api -- --ignored $(CONFORMANCE_TESTS)
 else
 	@echo "ignored: the tests with SpiceDB's case files; CONTRIBUTING.md says how to get these"
 endif
@@ -433,6 +451,7 @@ doc: packages
 unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
+test-expensive: export TEST_TIME_LIMIT ?= 1800
 test-console: export TEST_TIME_LIMIT ?= 600
 
 packages:
