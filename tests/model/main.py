@@ -9,7 +9,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness import end_on_signals
@@ -22,6 +22,9 @@ PROGRESS_SECONDS = 30
 SEEDS_PER_MUTANT = 30
 # Steps that once failed.
 REGRESSIONS = Path(__file__).parent / "regressions"
+# For each mutant, the few steps that catch it, and the seed for these: a seed also decides how SCIM names people.
+CATCHING_STEPS = Path(__file__).parent / "mutants"
+CATCHING_SEED = 1
 
 # At least one for each rule, with the ways in which it may show.
 MUTANTS = {
@@ -102,9 +105,13 @@ class Runner:
         print(*(json.dumps(step) for step in steps), sep="\n")
 
 
+def read_steps(file: Path) -> list[Step]:
+    return [json.loads(line) for line in file.read_text().splitlines()]
+
+
 def regressions_pass(runner: Runner, seed: int) -> bool:
     for file in sorted(REGRESSIONS.iterdir()):
-        if failure := runner.run(seed, [json.loads(line) for line in file.read_text().splitlines()]):
+        if failure := runner.run(seed, read_steps(file)):
             print(f"step {len(failure.steps)}: {failure.violation}\n{failure.logs}\n{file.name} ... FAILED")
             return False
         print(f"{file.name} ... ok", flush=True)
@@ -130,17 +137,30 @@ def search(runner: Runner, options: argparse.Namespace) -> bool:
     return True
 
 
-def catches(runner: Runner, mutant: str, options: argparse.Namespace) -> bool:
-    runner.environment = {"QUORATE_MUTANT": mutant}
+def judge(mutant: str, failure: Failure, origin: str) -> bool:
+    is_caught = failure.violation.kind in MUTANTS[mutant]
+    verdict = "caught" if is_caught else "ANOTHER FAULT"
+    print(f"{mutant}: {verdict} by {origin}, at {json.dumps(failure.steps[-1:])}: {failure.violation}", flush=True)
+    return is_caught
+
+
+def catches(healthy: Runner, mutant: str, options: argparse.Namespace) -> bool:
+    """Tries the mutant's kept steps, and then random sequences."""
+    runner = replace(healthy, environment={"QUORATE_MUTANT": mutant})
+    file = CATCHING_STEPS / f"{mutant}.jsonl"
+    if file.exists() and (failure := runner.run(CATCHING_SEED, read_steps(file))):
+        if control := healthy.run(CATCHING_SEED, failure.steps):
+            print(f"{mutant}: its kept steps FAIL WITHOUT THE MUTANT: {control.violation}", flush=True)
+            return False
+        return judge(mutant, failure, "its kept steps")
+    print(f"{mutant}: no steps in {file} catch it", flush=True)
     started = time.monotonic()
     seeds = range(options.seed, options.seed + SEEDS_PER_MUTANT)
     for seed in seeds:
         print(f"{mutant}: trying seed {seed} of {seeds[0]} to {seeds[-1]}, after {time.monotonic() - started:.0f} s", flush=True)
         if failure := runner.run(seed, generate(seed, options.steps)):
-            is_caught = failure.violation.kind in MUTANTS[mutant]
-            verdict = "caught" if is_caught else "ANOTHER FAULT"
-            print(f"{mutant}: {verdict} by seed {seed}, at {json.dumps(failure.steps[-1:])}: {failure.violation}", flush=True)
-            return is_caught
+            runner.report(seed, failure)
+            return judge(mutant, failure, f"seed {seed}")
     print(f"{mutant}: NOT CAUGHT", flush=True)
     return False
 

@@ -15,8 +15,8 @@ FOREVER = math.inf
 # Amounts and years on each side of each limit in `QUALIFIERS`.
 CIRCUMSTANCES = [(amount, year) for amount in [50, AMOUNT, 5000] for year in [0, 2850, 2950]]
 
-Question = tuple[str, str, str]  # document, permission, person
-QUESTIONS: list[Question] = [(d, permission, p) for d in DOCUMENTS for permission in PERMISSIONS for p in [*PEOPLE, STRANGER]]
+Query = tuple[str, str, str]  # document, permission, person
+QUERIES: list[Query] = [(d, permission, p) for d in DOCUMENTS for permission in PERMISSIONS for p in [*PEOPLE, STRANGER]]
 
 
 def unqualified(relationship: str) -> str:
@@ -48,17 +48,17 @@ def holds_under(stored: set[str], amount: int, year: int) -> frozenset[str]:
     return frozenset(plain for plain, qualifier in qualifiers if not qualifier or QUALIFIERS[qualifier](amount, year))
 
 
-def allowed_by(stored: set[str], variant: str, amount: int = AMOUNT, year: int = 0) -> frozenset[Question]:
+def allowed_by(stored: set[str], variant: str, amount: int = AMOUNT, year: int = 0) -> frozenset[Query]:
     return allowed_by_plain(holds_under(stored, amount, year), variant)
 
 
 @functools.lru_cache(maxsize=4096)
-def allowed_by_plain(stored: frozenset[str], variant: str) -> frozenset[Question]:
-    return frozenset(question for question in QUESTIONS if allows(stored, variant, question))
+def allowed_by_plain(stored: frozenset[str], variant: str) -> frozenset[Query]:
+    return frozenset(query for query in QUERIES if allows(stored, variant, query))
 
 
-def allows(stored: frozenset[str], variant: str, question: Question) -> bool:
-    document, permission, person = question
+def allows(stored: frozenset[str], variant: str, query: Query) -> bool:
+    document, permission, person = query
     names = [f"user:{person}"] + ([] if variant == "private" else ["user:*"])
 
     def subjects(relation: str) -> list[str]:
@@ -228,6 +228,6 @@ class Model:
             stored |= {f"role:{role}#holder@user:{subject}" for role in account.roles}
         return stored
 
-    def allowed(self, variant: str | None = None) -> set[Question]:
+    def allowed(self, variant: str | None = None) -> set[Query]:
         suspended = {person for person, _ in self.suspension_ends()}
-        return {question for question in allowed_by(self.relationships(), variant or self.variant) if question[2] not in suspended}
+        return {query for query in allowed_by(self.relationships(), variant or self.variant) if query[2] not in suspended}

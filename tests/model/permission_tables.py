@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from model import slot, unqualified
-from questions import EVERYBODY, FULL, check_item, compare, relationship_message, stored_relationships
+from queries import EVERYBODY, FULL, check_item, compare, relationship_message, stored_relationships
 from schema import DOCUMENTS, TABLE_VIEWS, UNFOLLOWABLE_VIEW, table_schema_text
 from servers import Cluster, Postgres, Violation, eventually
 

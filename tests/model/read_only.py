@@ -3,7 +3,7 @@ migration's writes. After `store promote`, the store must accept ordinary writes
 """
 
 from model import Model
-from questions import compare_state
+from queries import compare_state
 from schema import STRANGER, schema_text
 from servers import Cluster, Violation
 

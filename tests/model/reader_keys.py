@@ -6,7 +6,7 @@ import http.client
 import json
 from contextlib import closing
 
-from questions import check_item
+from queries import check_item
 from servers import TIMEOUT_SECONDS, Cluster, Violation, eventually
 
 

@@ -11,7 +11,7 @@ ROLES = ["admin", "clerk"]
 REGIONS = ["eu", "uk", "us"]
 PERMISSIONS = ["view", "edit"]
 
-AMOUNT = 500  # the context of all questions
+AMOUNT = 500  # the context of all queries
 CONTEXT = {"amount": AMOUNT}
 # What can follow a grant or a ban of one person, and for which amounts and years it then holds.
 QUALIFIERS: dict[str, Callable[[int, int], bool]] = {

@@ -9,17 +9,17 @@ import time
 from collections.abc import Callable
 
 from harness import KEY
-from model import QUESTIONS, Model, Question
-from questions import bulk_check, compare, compare_second_store, evaluation
+from model import QUERIES, Model, Query
+from queries import bulk_check, compare, compare_second_store, evaluation
 from servers import Cluster, Json, Postgres, Violation, eventually, request
 
 LIMIT_SECONDS = 5
 
 
-def evaluations(port: int, questions: list[Question]) -> list[Json]:
-    body = {"evaluations": [evaluation(*question) for question in questions]}
+def evaluations(port: int, queries: list[Query]) -> list[Json]:
+    body = {"evaluations": [evaluation(*query) for query in queries]}
     status, [answer] = request(port, "POST", "/access/v1/evaluations", body, {"Authorization": f"Bearer {KEY}"})
-    return answer["evaluations"] if status == 200 else [{"decision": False, "context": answer}] * len(questions)
+    return answer["evaluations"] if status == 200 else [{"decision": False, "context": answer}] * len(queries)
 
 
 def is_refused(answer: Json) -> bool:
@@ -40,18 +40,18 @@ def fall_silent(cluster: Cluster, postgres: Postgres, model: Model, change_row: 
         eventually("the limit has passed", lambda: time.time() > end)
         for place, port in places.items():
             # `view` reads relations of the source on the document; `edit` reads only an attribute of the subject.
-            answered = [it for it, answer in zip(QUESTIONS, evaluations(port, QUESTIONS), strict=True) if not is_refused(answer)]
+            answered = [it for it, answer in zip(QUERIES, evaluations(port, QUERIES), strict=True) if not is_refused(answer)]
             if answered:
                 raise Violation(f"the {place} answers from a silent source", str(answered))
-            if any(map(is_refused, evaluations(port, [(document, "viewer", person) for document, _, person in QUESTIONS]))):
+            if any(map(is_refused, evaluations(port, [(document, "viewer", person) for document, _, person in QUERIES]))):
                 raise Violation("a silent source stops other queries", place)
         compare_second_store(cluster, model)
     finally:
         os.kill(process, signal.SIGCONT)
 
     def has_caught_up() -> bool:
-        answers = evaluations(cluster.edge_port, QUESTIONS)
-        decided = {it: answer["decision"] for it, answer in zip(QUESTIONS, answers, strict=True) if "context" not in answer}
+        answers = evaluations(cluster.edge_port, QUERIES)
+        decided = {it: answer["decision"] for it, answer in zip(QUERIES, answers, strict=True) if "context" not in answer}
         compare("the edge after a silence", {it for it in decided if decided[it]}, model.allowed() & decided.keys())
         return not any(map(is_refused, answers)) and bulk_check(cluster)[0] is not None
 

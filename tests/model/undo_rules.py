@@ -5,7 +5,7 @@ no expected result, because the rules allow several.
 import re
 from dataclasses import dataclass
 
-from model import CIRCUMSTANCES, Model, Question, Write, allowed_by, holds_under, slot
+from model import CIRCUMSTANCES, Model, Query, Write, allowed_by, holds_under, slot
 from servers import Violation
 
 
@@ -59,10 +59,10 @@ class Undo:
         self.current = self.model.relationships()
         self.variants = self.model.variants()
 
-    def allowed(self, stored: set[str]) -> set[tuple[str, int, int, Question]]:
+    def allowed(self, stored: set[str]) -> set[tuple[str, int, int, Query]]:
         """By any version that a request can name, with any context, at any time to come."""
         cases = [(variant, *circumstances) for variant in self.variants for circumstances in CIRCUMSTANCES]
-        return {(*case, question) for case in cases for question in allowed_by(stored, *case)}
+        return {(*case, query) for case in cases for query in allowed_by(stored, *case)}
 
     def signs(self, place: str) -> set[int]:
         """1 for a grant and -1 for a ban, even if nobody uses it yet; none where only the answers tell."""
@@ -77,7 +77,7 @@ class Undo:
             return (1 in signs and widens(old, new)) or (-1 in signs and widens(new, old))
         return bool(self.allowed(replaced(beside, place, new)) - self.allowed(replaced(beside, place, old)))
 
-    def by_later_schemas(self, stored: set[str]) -> set[tuple[str, int, int, Question]]:
+    def by_later_schemas(self, stored: set[str]) -> set[tuple[str, int, int, Query]]:
         """Whom versions from after the write let in, and who got in neither before the write nor before the undo."""
         admitted = self.allowed(stored) - self.allowed(self.current)
         later = (case for case in admitted if case[0] not in self.write.variants)

@@ -12,10 +12,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from harness import KEY
-from model import FOREVER, QUESTIONS, Account, Model, Question, Row, matches, slot, unqualified
+from model import FOREVER, QUERIES, Account, Model, Query, Row, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
-from questions import (
+from queries import (
     Lists,
     bulk_check,
     compare,
@@ -63,7 +63,7 @@ class Moment:
     """A time between two steps. `allowed` is `None` once a restore has lost that time."""
 
     time: str
-    allowed: set[Question] | None
+    allowed: set[Query] | None
     may_be_lost: bool = False
 
 
@@ -80,7 +80,7 @@ class World:
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
         self.tables = PermissionTables(cluster, postgres)
-        self.focus = QUESTIONS[0]
+        self.focus = QUERIES[0]
         self.moves = 0
 
     def start(self) -> None:
@@ -109,9 +109,9 @@ class World:
         cluster = self.cluster
         cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp")
         cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
-        questions = [f"--question=document#{permission}" for permission in PERMISSIONS]
+        queries = [f"--question=document#{permission}" for permission in PERMISSIONS]
         listen = f"--listen=127.0.0.1:{cluster.edge_port}"
-        cluster.run_beside("edge", "edge", "run", *questions, listen, "--rules=rules.toml", "--folder=edge")
+        cluster.run_beside("edge", "edge", "run", *queries, listen, "--rules=rules.toml", "--folder=edge")
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
         eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.wait_for_rows()
@@ -121,7 +121,7 @@ class World:
         # By the step alone, so that a shorter sequence asks the same.
         choice = zlib.crc32(json.dumps(step).encode())
         before = self.model.allowed()
-        self.focus = QUESTIONS[choice % len(QUESTIONS)]
+        self.focus = QUERIES[choice % len(QUERIES)]
         getattr(self, step[0])(*step[1:])
         self.focus = min(before ^ self.model.allowed(), default=self.focus)
         zookie = compare_state(self.cluster, self.model)

@@ -7,7 +7,7 @@ from contextlib import closing
 from datetime import datetime
 
 from harness import KEY
-from model import FOREVER, QUESTIONS, Model, Question, unqualified
+from model import FOREVER, QUERIES, Model, Query, unqualified
 from schema import CONTEXT, DOCUMENTS, PEOPLE, STRANGER
 from servers import Cluster, Json, Violation, request
 
@@ -58,16 +58,16 @@ def stored_relationships(cluster: Cluster) -> set[str]:
     return {text(message) for batch in batches for message in batch["relationships"]}
 
 
-def bulk_check(cluster: Cluster, at: str | None = None, version: str | None = None) -> tuple[set[Question] | None, Json]:
+def bulk_check(cluster: Cluster, at: str | None = None, version: str | None = None) -> tuple[set[Query] | None, Json]:
     """What is allowed, now or at a time, and the whole answer; `None` if the call is refused."""
-    items = [check_item(*question) for question in QUESTIONS]
+    items = [check_item(*query) for query in QUERIES]
     body = {"items": items} if at else {"items": items, "consistency": FULL}
     headers = {"quorate-at": at, "quorate-past": "true"} if at else {"quorate-schema-version": version} if version else {}
     status, [answer] = cluster.try_call("/v1/permissions/checkbulk", body, headers)
     if status != 200 or any("item" not in pair for pair in answer["pairs"]):
         return None, answer
-    decisions = zip(QUESTIONS, answer["pairs"], strict=True)
-    return {question for question, pair in decisions if pair["item"]["permissionship"] == "PERMISSIONSHIP_HAS_PERMISSION"}, answer
+    decisions = zip(QUERIES, answer["pairs"], strict=True)
+    return {query for query, pair in decisions if pair["item"]["permissionship"] == "PERMISSIONSHIP_HAS_PERMISSION"}, answer
 
 
 def compare_state(cluster: Cluster, model: Model) -> str:
@@ -115,16 +115,16 @@ def evaluation(document: str, permission: str, person: str) -> Json:
     return {"resource": resource, "action": {"name": permission}, "subject": {"type": "user", "id": person}, "context": CONTEXT}
 
 
-def compare_evaluations(place: str, port: int, headers: dict[str, str], expected: set[Question]) -> None:
-    body = {"evaluations": [evaluation(*question) for question in QUESTIONS]}
-    answers = zip(QUESTIONS, ask_authzen(place, port, headers, "evaluations", body)["evaluations"], strict=True)
-    compare(f"AuthZEN at the {place}", {question for question, answer in answers if answer["decision"]}, expected)
+def compare_evaluations(place: str, port: int, headers: dict[str, str], expected: set[Query]) -> None:
+    body = {"evaluations": [evaluation(*query) for query in QUERIES]}
+    answers = zip(QUERIES, ask_authzen(place, port, headers, "evaluations", body)["evaluations"], strict=True)
+    compare(f"AuthZEN at the {place}", {query for query, answer in answers if answer["decision"]}, expected)
 
 
 class Lists:
     """The lists about one document and one person: `focus`."""
 
-    def __init__(self, cluster: Cluster, model: Model, focus: Question) -> None:
+    def __init__(self, cluster: Cluster, model: Model, focus: Query) -> None:
         self.cluster = cluster
         self.allowed = model.allowed()
         self.stored = model.relationships()
@@ -140,9 +140,9 @@ class Lists:
             documents.add(page[0]["resourceObjectId"])
             body["optionalCursor"] = page[0]["afterResultCursor"]
         compare("resources at the node", documents, self.documents)
-        question = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user", "context": CONTEXT}
+        query = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user", "context": CONTEXT}
         people: set[str] = set()
-        paged: Json = {**question, "permission": self.permission, "consistency": FULL, "optionalConcreteLimit": 2}
+        paged: Json = {**query, "permission": self.permission, "consistency": FULL, "optionalConcreteLimit": 2}
         while page := self.cluster.call("/v1/permissions/subjects", paged):
             for found in page:
                 name = found["subject"]["subjectObjectId"]
@@ -153,9 +153,9 @@ class Lists:
 
     def compare_filter(self) -> None:
         """The documents are the rows of a real table, with their attributes as columns."""
-        question = {"resourceObjectType": "document", "permission": self.permission, "context": CONTEXT}
+        query = {"resourceObjectType": "document", "permission": self.permission, "context": CONTEXT}
         subject = {"object": reference(f"user:{self.person}")}
-        body = {**question, "subject": subject, "columns": ["level", "region"], "format": "FILTER_FORMAT_SQLITE"}
+        body = {**query, "subject": subject, "columns": ["level", "region"], "format": "FILTER_FORMAT_SQLITE"}
         sql = self.cluster.call("/quorate/v1/permissions/filter", {**body, "consistency": FULL})[0]["sql"]
         values = {relation: value.partition(":")[2] for relation, _, value in (it.partition("@") for it in self.stored)}
         rows = [(it, values.get(f"document:{it}#level"), values.get(f"document:{it}#region")) for it in DOCUMENTS]
