@@ -143,7 +143,7 @@ test: packages-test
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		test-deny beside test-migrate test-deploy docs then \
-		test-model beside test-regions then test-connectors test-filters chaos
+		test-model beside test-regions then test-connectors test-move test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
@@ -273,6 +273,11 @@ test-console: packages-test
 test-migrate: packages-test
 	$(BINARIES)
 	SEED="$(SEED)" SPICEDB="$(SPICEDB)" $(LIMITED) tests/migrate/run $(PROGRAM)
+
+## test-move: stores that move between two clusters behind nginx; ARGS="--help" lists the options
+test-move: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-deploy: certificates, configurations, manifests and runbooks, checked against the binary and each other
 test-deploy: packages-test

@@ -310,6 +310,10 @@ pub enum AdminRequest {
         #[serde(deserialize_with = "Option::deserialize")]
         only_writer: Option<String>,
     },
+    StoreState {
+        store: String,
+        store_state: String,
+    },
     ForgetBackup {
         place: String,
     },

@@ -12,7 +12,7 @@ use quorate_core::model::{
     SuspensionHistory, SuspensionScope, TimestampMs,
 };
 use quorate_raft::{AppliedMark, BackupState, RestorePoint};
-use quorate_state_machine::{DeletedStore, FeatureLevel, Shadow};
+use quorate_state_machine::{DeletedStore, FeatureLevel, Shadow, StoreState, StoreStatus};
 use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog, StoreError};
 
 use crate::{Requirement, ViewSource, require_complete, revision_at};
@@ -42,6 +42,9 @@ impl BackupViews {
         let found = if called.is_default() { Some(StoreRecord::of_default()) } else { self.find_store(called)? };
         let unknown = || Error::new(ErrorCode::UnknownStore, format!("it has no store {called} at that time"));
         let store = found.filter(|store| !store.is_incomplete()).ok_or_else(unknown)?;
+        if StoreStatus::read(&*self.state.store, store.id)?.state == StoreState::Receiving {
+            return Err(unknown());
+        }
         let at = match point {
             RestorePoint::Latest => self.deleted(store.id).map_or(self.state.applied.revision, |gone| before(gone.at)),
             RestorePoint::Index(index) => index.min(self.state.applied.revision),

@@ -26,6 +26,19 @@ pub struct Call {
     pub version: Option<SchemaVersionId>,
     /// What it says about the past.
     pub past: Past,
+    pub store_use: StoreUse,
+}
+
+/// What a call needs of its store, which determines whether a store that is moving or sealed serves the call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum StoreUse {
+    /// Evaluated permissions, or a stream from which others evaluate them.
+    #[default]
+    Decisions,
+    /// Relationships and schemas.
+    Data,
+    /// Settings and history.
+    Administration,
 }
 
 /// What a call says about the past. The default says nothing.

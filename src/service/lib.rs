@@ -55,7 +55,7 @@ mod watch;
 
 pub use backend::{QueryState, ServiceLimits, WriteReceipt, with_author};
 pub use backup::{BackupRequest, BackupStream, ContinuousBackup};
-pub use call::{Call, Past};
+pub use call::{Call, Past, StoreUse};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{ClusterAdmin, JoinAs, NodeGauges, NodePosition};
 pub use counters::{Count, CounterService};
@@ -87,7 +87,8 @@ pub use quorate_raft::{
     LogRead, MemberChange, MemberChangeResult, MemberReport, TimeRepairPlan,
 };
 pub use quorate_state_machine::{
-    BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize,
+    BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize, StoreState,
+    StoreStatus,
 };
 pub use quorate_storage::store::Footprint;
 pub use schema::{ComputableQuery, ReflectionAnswer, SchemaAnswer, SchemaService, WriteSchema};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
+use quorate_consistency::{Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
 use quorate_state_machine::{
     AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, OpenfgaChange, Refusal, StoreAlteration,
@@ -18,8 +18,8 @@ use quorate_state_machine::{
 pub use records::{StoreReader, StoreRecords};
 pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
 
-use crate::Call;
-use crate::backend::{Backend, proposal_result};
+use crate::backend::{Backend, proposal_result, require_state};
+use crate::{Call, StoreUse};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedStore {
@@ -237,9 +237,12 @@ impl StoreService {
     }
 }
 
-/// The last message of a stream whose store was deleted.
-pub(crate) fn deleted() -> Error {
-    Error::new(ErrorCode::UnknownStore, "the store was deleted with all its data")
+/// Ends a stream whose store was deleted or sealed.
+pub(crate) fn require_live(views: &dyn ViewSource, store: StoreId) -> Result<(), Error> {
+    if !views.directory().has_store(store)? {
+        return Err(Error::new(ErrorCode::UnknownStore, "the store was deleted with all its data"));
+    }
+    require_state(views, store, StoreUse::Decisions)
 }
 
 #[cfg(test)]

@@ -329,6 +329,7 @@ pub fn call() -> Call {
         at_least: Default::default(),
         version: None,
         past: Past::default(),
+        store_use: Default::default(),
     }
 }
 

@@ -29,7 +29,7 @@ use crate::answer_bytes::StreamItem;
 use crate::backend::Backend;
 use crate::consistency::lost;
 use crate::evaluation_pool::EvaluationPool;
-use crate::stores::deleted;
+use crate::stores::require_live;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 use crate::tuples::validation;
 
@@ -346,13 +346,10 @@ impl Watcher {
     }
 
     fn events_of(&self, at: Revision, change: &ChangeRecord) -> Vec<Result<WatchEvent, Error>> {
-        if change.schema_changed {
-            match self.views.directory().has_store(self.store) {
-                Ok(true) => {}
-                // The last message about a store that was deleted.
-                Ok(false) => return vec![Err(deleted())],
-                Err(error) => return vec![Err(error.into())],
-            }
+        if change.schema_changed
+            && let Err(error) = require_live(&*self.views, self.store)
+        {
+            return vec![Err(error)];
         }
         let (mut events, zookie) = (Vec::new(), self.zookie(at));
         let updates = self.wanted_updates(change);

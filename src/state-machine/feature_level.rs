@@ -98,9 +98,11 @@ impl FeatureLevel {
     pub const MAX_SILENCE: Self = Self(13);
     /// A store can be read-only for everybody but a migration.
     pub const READ_ONLY_STORES: Self = Self(13);
+    /// A store can be paused and sealed, for a move to another cluster.
+    pub const STORE_STATES: Self = Self(14);
 
     /// The highest level that this binary implements.
-    pub const NEWEST: Self = Self(13);
+    pub const NEWEST: Self = Self(14);
 
     pub fn new(number: u32) -> Self {
         Self(number)

@@ -20,8 +20,8 @@ mod trail;
 pub use apply::{
     BackupRecord, BackupTable, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, HolderRecord, HolderTable,
     IntentSearch, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable,
-    SilenceTable, SourceTable, StoreSize, UndoIntent, last_noted, log_time, read_backups, read_full_backups, recall,
-    stored_revision, timed_since,
+    SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, last_noted, log_time, read_backups,
+    read_full_backups, recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};

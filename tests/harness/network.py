@@ -76,6 +76,7 @@ def call(
     key: str | None = None,
     tls: ssl.SSLContext | None = None,
     host: str = "127.0.0.1",
+    metadata: dict[str, str] | None = None,
 ) -> tuple[int | None, Any]:
     """The status and the JSON of one request, on a connection of its own. The status is None if there is no response."""
     if tls:
@@ -84,7 +85,7 @@ def call(
         server = http.client.HTTPConnection(host, port, timeout)
     headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {key}"} if key else {})
     with suppress(OSError, http.client.HTTPException, ValueError), closing(server):
-        server.request(method, path, None if body is None else json.dumps(body), headers)
+        server.request(method, path, None if body is None else json.dumps(body), headers | (metadata or {}))
         response = server.getresponse()
         text = response.read()
         return response.status, json.loads(text) if text.strip().startswith(b"{") else {}

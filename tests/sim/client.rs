@@ -89,6 +89,7 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
         at_least: Default::default(),
         version: None,
         past: Default::default(),
+        store_use: Default::default(),
     }
 }
 

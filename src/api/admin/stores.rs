@@ -7,7 +7,8 @@ use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
-    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, Services, StalenessBound, StoreList,
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, Services, StalenessBound, StoreList, StoreState,
+    StoreStatus,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
@@ -15,14 +16,20 @@ use tonic::{Request, Response, Status};
 
 use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
 use crate::call_info::CallInfo;
-use crate::headers::idempotency_key;
+use crate::headers::{awaits, idempotency_key};
 use crate::store_selector::StoreSelector;
 use crate::to_status;
 
 /// The longest display name of a restored store.
 const DISPLAY_NAME_BYTES: usize = 256;
-/// The longest name of a migration's key.
+/// The longest name of a migration's key, and of a move's peer.
 const WRITER_BYTES: usize = 512;
+const STATES: [(wire::StoreState, StoreState); 4] = [
+    (wire::StoreState::Open, StoreState::Open),
+    (wire::StoreState::Receiving, StoreState::Receiving),
+    (wire::StoreState::Paused, StoreState::Paused),
+    (wire::StoreState::Sealed, StoreState::Sealed),
+];
 
 pub(crate) struct Stores {
     services: Arc<Services>,
@@ -36,7 +43,11 @@ impl Stores {
     fn with_size(&self, store: StoreRecord) -> Result<wire::Store, Error> {
         let size = self.services.stores.size(store.id)?;
         let origin_id = self.services.stores.origin(store.id)?.map(|origin| origin.to_string()).unwrap_or_default();
+        let status = self.services.stores.status(store.id)?;
         Ok(wire::Store {
+            state: STATES.iter().find(|(_, state)| *state == status.state).map_or(0, |(sent, _)| *sent as i32),
+            state_version: status.version.index(),
+            move_peer: status.peer,
             relationships: size.relationships(),
             relationship_limit: size.limit,
             origin_id,
@@ -189,6 +200,29 @@ impl StoreService for Stores {
         let store = wire::Store { only_writer, ..self.with_size(store).map_err(to_status)? };
         Ok(Response::new(wire::SetStoreReadOnlyResponse { store: Some(store) }))
     }
+
+    async fn set_store_state(
+        &self,
+        request: Request<wire::SetStoreStateRequest>,
+    ) -> Result<Response<wire::SetStoreStateResponse>, Status> {
+        let (mut call, awaits) = (cluster_call(&self.services, &request), awaits(request.metadata())?);
+        let wire::SetStoreStateRequest { store, state, move_peer, expected_version } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        let known = STATES.into_iter().find(|(sent, _)| *sent as i32 == state);
+        let Some((_, new)) = known.filter(|_| move_peer.len() <= WRITER_BYTES) else {
+            let message = format!("`state` must be set, and `move_peer` has at most {WRITER_BYTES} bytes");
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
+        };
+        note_what(|| AdminRequest::StoreState { store: called.to_string(), store_state: new.name().to_owned() });
+        let status = StoreStatus { state: new, peer: move_peer.clone(), version: Revision::new(expected_version) };
+        let (store, zookie) = self.services.stores.set_status(call, &called, status).await.map_err(to_status)?;
+        call.store = store.id;
+        // This node may not have applied the change yet.
+        let state_version = zookie.revision.index();
+        let store = Some(wire::Store { state, state_version, move_peer, ..self.with_size(store).map_err(to_status)? });
+        let response = Response::new(wire::SetStoreStateResponse { store, zookie: zookie.encode() });
+        awaits.answer(&self.services, call, zookie, response).await
+    }
 }
 
 fn to_name(text: &str) -> Result<StoreName, Error> {
@@ -233,11 +267,8 @@ fn from_store(StoreRecord { id: _, ulid, name, label, language, created_at }: St
         name: name.to_string(),
         language: language.name().to_owned(),
         created_at: created_at.index(),
-        relationships: None,
-        relationship_limit: None,
         display_name: label,
-        origin_id: String::new(),
-        only_writer: None,
+        ..wire::Store::default()
     }
 }
 

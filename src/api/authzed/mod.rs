@@ -77,6 +77,7 @@ pub(super) fn fresh_call<'s, T>(
 pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call {
     let metadata = request.metadata();
     let (deadline, stream_deadline) = deadlines(metadata, services.request_timeout());
+    let method = request.extensions().get::<CallInfo>().and_then(|called| called.method);
     Call {
         store: StoreId::DEFAULT,
         language: Language::Spicedb,
@@ -87,6 +88,7 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
         at_least: Revision::ZERO,
         version: None,
         past: request.extensions().get().copied().unwrap_or_default(),
+        store_use: method.map(|method| method.store_use()).unwrap_or_default(),
     }
 }
 
@@ -110,6 +112,7 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
         at_least,
         version: None,
         past: Past::default(),
+        store_use: Default::default(),
     };
     let call = StoreSelector::from_request(metadata, extensions).reach(services, call).await?;
     Ok(Call { deadline: end, ..call })

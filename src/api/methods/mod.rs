@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use foldhash::HashMap;
 use http::Request;
 use quorate_runtime::security::Scope;
+use quorate_service::StoreUse;
 use table::{ADMINISTRATION, Extent, Row, TABLE, TypeRule};
 pub(crate) use table::{CallKind, Property};
 
@@ -131,6 +132,13 @@ impl Method {
     /// Whether the call evaluates permissions, or gives others what they need for that.
     pub(crate) fn decides(&self) -> bool {
         self.checks.is_some() || matches!(self.kind, CallKind::Evaluated | CallKind::Watch | CallKind::Follow)
+    }
+
+    pub(crate) fn store_use(&self) -> StoreUse {
+        if !self.is_of_one_store() || self.has(Property::AnyState) {
+            return StoreUse::Administration;
+        }
+        if self.decides() { StoreUse::Decisions } else { StoreUse::Data }
     }
 
     /// Whether a request may be about the past: if it can name an exact zookie, or reads the schema.

@@ -10,8 +10,8 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId,
-    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks,
+    NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -79,6 +79,8 @@ pub(crate) enum Property {
     AlsoWrites,
     /// The call tells what `quorate-await` tells about a write, so any key that can await a write may make it.
     AnyWriter,
+    /// The call is about settings or history, so it may read a sealed store.
+    AnyState,
     /// The audit log counts the call as a change, but the call writes nothing to the Raft log.
     Unlogged,
     /// The call shows all relationships, their changes or their past, so the audit log has a line for each one.
@@ -153,7 +155,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
         ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
         ("ReadAssertions", Read, Store, AllTypes, &[]),
-        ("GetStore", Read, Store, NoObjects, &[NoSchema]),
+        ("GetStore", Read, Store, NoObjects, &[NoSchema, AnyState]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
         ("Write", Write, Store, Obeys, &[Await, Idempotency, WriteTimes, Short]),
         ("WriteAuthorizationModel", Schema, Store, AllTypes, &[Await, Idempotency, NewId]),
@@ -164,7 +166,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("quorate.v1.ConsistencyService", &[
         ("ContentChangeCheck", Read, Store, Obeys, &[OneCheck, Version]),
-        ("GetFloors", Read, Store, NoObjects, &[]),
+        ("GetFloors", Read, Store, NoObjects, &[AnyState]),
         ("SetFloors", Admin, Store, AllTypes, &[Await]),
     ]),
     ("quorate.v1.FilterService", &[
@@ -175,20 +177,20 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("DeleteObject", Write, Store, AllTypes, &[Await, Idempotency]),
     ]),
     ("quorate.v1.HistoryService", &[
-        ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled]),
-        ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled]),
+        ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
+        ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
         ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await, Repeatable]),
         ("ReadTrail", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
     ]),
     ("quorate.v1.SchemaPlanService", &[
         ("PlanSchema", Schema, Store, AllTypes, &[ReadOnly]),
-        ("ValidateFiles", Read, Store, NoObjects, &[NoSchema]),
+        ("ValidateFiles", Read, Store, NoObjects, &[NoSchema, AnyState]),
     ]),
     ("quorate.v1.SchemaVersionService", &[
-        ("ListSchemaVersions", Read, Store, NoObjects, &[]),
-        ("ReadSchemaVersion", Read, Store, NoObjects, &[]),
+        ("ListSchemaVersions", Read, Store, NoObjects, &[AnyState]),
+        ("ReadSchemaVersion", Read, Store, NoObjects, &[AnyState]),
         ("DiffSchemaVersions", Read, Store, NoObjects, &[]),
-        ("GetRollout", Read, Store, NoObjects, &[]),
+        ("GetRollout", Read, Store, NoObjects, &[AnyState]),
         ("ReplaceSchema", Schema, Store, AllTypes, &[Await, Idempotency]),
         ("KeepSchema", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
         ("ReleaseSchema", Schema, Store, AllTypes, &[Await]),
@@ -209,19 +211,19 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         // These two by the limits of enforcement points, which have the types of the binding.
         ("Follow", Edge, Store, Obeys, &[Kind(Follow), Unsampled]),
         ("DigestScope", Edge, Store, Obeys, &[]),
-        ("ListPoints", Read, Store, NoObjects, &[]),
+        ("ListPoints", Read, Store, NoObjects, &[AnyState]),
         ("WaitEnforced", Read, Store, NoObjects, &[AnyWriter]),
-        ("RemovePoint", Admin, Store, AllTypes, &[DecidesNothing]),
+        ("RemovePoint", Admin, Store, AllTypes, &[DecidesNothing, AnyState]),
         ("SetPointMode", Admin, Store, Obeys, &[Await]),
     ]),
     ("quorate.v1.SuspensionService", &[
         // The types are those of the subjects.
-        ("Suspend", Suspend, Store, Obeys, &[Await, Repeatable]),
-        ("Resume", Suspend, Store, Obeys, &[Await]),
-        ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly]),
+        ("Suspend", Suspend, Store, Obeys, &[Await, Repeatable, AnyState]),
+        ("Resume", Suspend, Store, Obeys, &[Await, AnyState]),
+        ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly, AnyState]),
     ]),
     ("quorate.v1.StoreService", &[
-        ("GetStore", Read, Store, NoObjects, &[NoSchema]),
+        ("GetStore", Read, Store, NoObjects, &[NoSchema, AnyState]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, Repeatable]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
@@ -229,6 +231,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("CompleteStore", Admin, Cluster, AllTypes, &[]),
         ("SetStoreLimit", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("SetStoreReadOnly", Admin, Cluster, AllTypes, &[DecidesNothing]),
+        ("SetStoreState", Admin, Cluster, AllTypes, &[Await]),
     ]),
     ("quorate.v1.BackupService", &[
         ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),
@@ -261,10 +264,10 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("Report", Admin, Cluster, AllTypes, &[ReadOnly]),
     ]),
     ("quorate.v1.ConnectorService", &[
-        ("ListSources", Read, Store, Obeys, &[]),
+        ("ListSources", Read, Store, Obeys, &[AnyState]),
         ("WaitForSource", Read, Store, NoObjects, &[]),
         ("RegisterSource", Schema, Store, Obeys, &[DecidesNothing]),
-        ("RemoveSource", Schema, Store, Obeys, &[]),
+        ("RemoveSource", Schema, Store, Obeys, &[AnyState]),
         ("SetMaxSilence", Admin, Store, Obeys, &[]),
         ("OpenSource", Connect, Store, Obeys, &[DecidesNothing]),
         ("ReleaseSource", Connect, Store, Obeys, &[DecidesNothing]),

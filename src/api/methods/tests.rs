@@ -62,6 +62,7 @@ fn every_served_call_has_one_row_in_the_table() {
             "/CompleteStore",
             "/SetStoreLimit",
             "/SetStoreReadOnly",
+            "/SetStoreState",
             "KeyService/",
             "/ReadTrail",
         ];

@@ -46,6 +46,12 @@ pub async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<Exit, Fa
     exit_status(&found, connection, &args.zookie)
 }
 
+/// Waits for a write, and fails unless it is enforced. Returns the names of the edges that no write waits for.
+pub async fn require_enforced(connection: &ConnectionArgs, zookie: &str) -> Result<Vec<String>, Failure> {
+    let found = wait(connection, zookie).await?;
+    exit_status(&found, connection, zookie).map(|_| found.unawaited)
+}
+
 /// The message after every point has applied the write.
 fn enforced(found: &WaitEnforcedResponse) -> String {
     const ENFORCED: &str = "this change is enforced on all nodes and edges";

@@ -45,8 +45,13 @@ impl From<CallError> for Failure {
             }
             // The message says what to do, and waiting does not help.
             Fault::Refusal if error.detail("limit_of").as_deref() == Some("relationships") => failure,
-            // Another node would refuse too: the message names the silent source.
-            Fault::Refusal if error.code() == Code::Unavailable && error.detail("source").is_some() => failure,
+            // Another node would refuse too: the message names the silent source, or the store's move.
+            Fault::Refusal
+                if error.code() == Code::Unavailable
+                    && error.detail("source").or(error.detail("store_state")).is_some() =>
+            {
+                failure
+            }
             // No zookie or backup has a time that a restore lost.
             Fault::Refusal if error.detail("unknown_after").is_some() => failure,
             Fault::Refusal => match hint(error.code(), reason.as_deref()) {

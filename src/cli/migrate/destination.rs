@@ -16,7 +16,7 @@ use quorate_wire::authzed::v1::{
 };
 use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
 
-use super::retry_budget::RetryBudget;
+use super::retry_budget::{RetryBudget, retry};
 use super::source::Source;
 
 /// The time limit for a call.
@@ -64,18 +64,15 @@ impl Destination {
     pub(super) async fn plan(&self, schema: &str) -> Result<PlanSchemaResponse, Failure> {
         // Check the schema here first: this needs no cluster.
         spicedb::parse(schema).map_err(|error| not_usable(&error.to_string()))?;
-        let mut budget = RetryBudget::new(self.retry_timeout);
-        let plan = loop {
-            let call = self.cluster.read(async |node| {
-                node.schema_plans().plan_schema(PlanSchemaRequest { schema: schema.to_owned() }).await
-            });
-            match call.await {
-                Ok(plan) => break plan,
-                Err(error) if error.reason().is_some_and(|reason| reason.starts_with("SCHEMA_")) => {
-                    return Err(not_usable(error.message()));
-                }
-                Err(error) => budget.wait(error).await?,
+        let request = PlanSchemaRequest { schema: schema.to_owned() };
+        let call = retry(&self.cluster, self.retry_timeout, async |node| {
+            node.schema_plans().plan_schema(request.clone()).await
+        });
+        let plan = match call.await {
+            Err(error) if error.reason().is_some_and(|reason| reason.starts_with("SCHEMA_")) => {
+                return Err(not_usable(error.message()));
             }
+            plan => plan?,
         };
         let Some(obstacle) = plan.obstacles.first() else { return Ok(plan) };
         let examples = obstacle.examples.first().map(|example| format!(", for example {example}")).unwrap_or_default();

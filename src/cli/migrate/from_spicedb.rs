@@ -22,7 +22,7 @@ use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, SourceArgs, SourceStoreArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
-use super::{initial_copy, order};
+use super::{initial_copy, left_behind, order};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -41,6 +41,15 @@ pub(super) struct FromSpicedbArgs {
     source: SourceArgs,
     #[command(flatten)]
     store: SourceStoreArgs,
+    #[command(flatten)]
+    copy: ReplicationArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ReplicationArgs {
+    /// The address of the source, for messages.
+    #[arg(skip)]
+    from: String,
     /// Keep following changes of the source until Ctrl-C
     #[arg(long)]
     follow: bool,
@@ -63,16 +72,43 @@ pub(super) struct FromSpicedbArgs {
     restrictions: RestrictionArgs,
 }
 
+impl ReplicationArgs {
+    /// For a move, which owns its target: without a state file, the copy begins again.
+    pub(super) fn of_move(from: String, state: PathBuf, patience: Duration) -> Self {
+        let (replace, schema_changes, restrictions) = (!state.exists(), SchemaChanges::Apply, Default::default());
+        Self { from, follow: false, state, schema_changes, replace, keep: false, patience, restrictions }
+    }
+}
+
 pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> Result<Exit, Failure> {
     let source = args.source.open(&args.store)?;
+    let args = ReplicationArgs { from: args.source.from, ..args.copy };
     let destination = Destination::open(connection, args.patience)?;
-    let (mut file, found) = StateFile::open(&args.state)?;
     let mut interrupt = Interrupt::listen()?;
+    let (saved, copied, followed) = replicate(&source, &destination, &args, &mut interrupt).await?;
+    print(&saved, copied.as_ref(), &followed, connection.json)?;
+    if Zookie::decode(&saved.start).is_ok() {
+        left_behind::report(&source.connection(), &destination.reader().connection()).await;
+    }
+    if followed.caught_up || args.follow {
+        return Ok(Exit::Done);
+    }
+    Err(Failure::with_exit(interrupt.exit(), "stopped before it had caught up").hint("repeat the command to continue"))
+}
+
+/// Copies what the state file does not include yet, and follows the source.
+pub(super) async fn replicate(
+    source: &Source,
+    destination: &Destination,
+    args: &ReplicationArgs,
+    interrupt: &mut Interrupt,
+) -> Result<(MigrationProgress, Option<CopyResult>, ReplicationResult), Failure> {
+    let (mut file, found) = StateFile::open(&args.state)?;
     let prepared = async {
-        let head = newest(&source, &args).await?;
+        let head = newest(source, args).await?;
         match found {
-            Some(saved) => resume(saved, &destination, &head, &args).await,
-            None => begin(&source, &destination, &head, &args).await,
+            Some(saved) => resume(saved, destination, &head, args).await,
+            None => begin(source, destination, &head, args).await,
         }
     };
     let mut saved = tokio::select! {
@@ -82,7 +118,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
     };
     file.save(&saved)?;
     // They come first, so that no relationship ever counts here without them.
-    let mut restrictions = restriction_copy(&source, &destination, &saved.start, &args);
+    let mut restrictions = restriction_copy(source, destination, &saved.start, args);
     if let Some(restrictions) = &mut restrictions {
         tokio::select! {
             biased;
@@ -94,30 +130,25 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
     if saved.through.is_none() {
         let types = types_of(&saved.schema)?;
         copied = Some(
-            initial_copy::copy(&source, &destination, &types, args.patience, &mut saved, &mut file, &mut interrupt)
-                .await?,
+            initial_copy::copy(source, destination, &types, args.patience, &mut saved, &mut file, interrupt).await?,
         );
         note(format_args!("copied {} relationships; following the changes since", saved.copied));
     }
     let schema = saved.schema.clone();
     let follow = SourceReplication {
-        source: &source,
-        destination: &destination,
+        source,
+        destination,
         saved: &mut saved,
         file: &mut file,
-        interrupt: &mut interrupt,
+        interrupt,
         restrictions,
-        attributes: SingleAttributes::new(&schema, &source, args.patience)?,
+        attributes: SingleAttributes::new(&schema, source, args.patience)?,
         schema_changes: args.schema_changes,
         retry_timeout: args.patience,
         until: if args.follow { StopCondition::Interrupted } else { StopCondition::CaughtUp },
     };
     let followed = follow.run(&schema).await?;
-    print(&saved, copied.as_ref(), &followed, connection.json)?;
-    if followed.caught_up || args.follow {
-        return Ok(Exit::Done);
-    }
-    Err(Failure::with_exit(interrupt.exit(), "stopped before it had caught up").hint("repeat the command to continue"))
+    Ok((saved, copied, followed))
 }
 
 /// `None` unless `token` shows that the source is a Quorate, since no other has restrictions.
@@ -125,22 +156,22 @@ fn restriction_copy(
     source: &Source,
     destination: &Destination,
     token: &str,
-    args: &FromSpicedbArgs,
+    args: &ReplicationArgs,
 ) -> Option<RestrictionCopy> {
     Zookie::decode(token).ok()?;
     let target = Some(destination.reader().connection());
     Some(RestrictionCopy::new(source.connection(), target, Language::Spicedb, args.patience, args.restrictions))
 }
 
-async fn newest(source: &Source, args: &FromSpicedbArgs) -> Result<Head, Failure> {
+async fn newest(source: &Source, args: &ReplicationArgs) -> Result<Head, Failure> {
     let mut budget = RetryBudget::new(args.patience);
     loop {
         match source.head().await {
             Ok(Some(head)) => return Ok(head),
-            Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.source.from))),
+            Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.from))),
             // Before the migration starts, an unreachable source is more likely a wrong address than a restart.
-            Err(error) if error.reached_no_server() => return Err(problem(&args.source.from, error)),
-            Err(error) => budget.wait(error).await.map_err(|error| problem(&args.source.from, error))?,
+            Err(error) if error.reached_no_server() => return Err(problem(&args.from, error)),
+            Err(error) => budget.wait(error).await.map_err(|error| problem(&args.from, error))?,
         }
     }
 }
@@ -150,14 +181,14 @@ async fn begin(
     source: &Source,
     destination: &Destination,
     head: &Head,
-    args: &FromSpicedbArgs,
+    args: &ReplicationArgs,
 ) -> Result<MigrationProgress, Failure> {
     let of_source = types_of(&head.schema)?;
     // With --replace, the only copy of the relationships would be deleted first.
     if let Some(own) = destination.reader().head().await?
         && order::are_of_one_store(&own.token, &head.token)
     {
-        return Err(Failure::usage(format!("{} is the cluster that this would write to", args.source.from))
+        return Err(Failure::usage(format!("{} is the cluster that this would write to", args.from))
             .hint("nothing was changed; --from names the source, and --endpoint the cluster for the copy"));
     }
     if let Some(mut restrictions) = restriction_copy(source, destination, &head.token, args) {
@@ -173,7 +204,7 @@ async fn begin(
     if held.is_some() && args.replace {
         // What takes the place of the deleted relationships must be readable: a key may only show the schema.
         for object_type in &of_source {
-            source.probe(&head.token, object_type).await.map_err(|error| problem(&args.source.from, error))?;
+            source.probe(&head.token, object_type).await.map_err(|error| problem(&args.from, error))?;
         }
         let deleted = destination.clear(&types).await?;
         note(format_args!("deleted {deleted} relationships from the cluster"));
@@ -183,7 +214,7 @@ async fn begin(
     if !plan.changes.is_empty() {
         destination.write_schema(&head.schema).await?;
     }
-    Ok(MigrationProgress::new(&args.source.from, &lineage, &head.schema, &head.token))
+    Ok(MigrationProgress::new(&args.from, &lineage, &head.schema, &head.token))
 }
 
 /// Resumes a migration if its state file belongs to this source and destination.
@@ -191,7 +222,7 @@ async fn resume(
     mut saved: MigrationProgress,
     destination: &Destination,
     head: &Head,
-    args: &FromSpicedbArgs,
+    args: &ReplicationArgs,
 ) -> Result<MigrationProgress, Failure> {
     let state = args.state.display();
     if args.replace || args.keep {
@@ -211,12 +242,9 @@ async fn resume(
         ))
         .hint("choose that cluster with --endpoint, or another file with --state"));
     }
-    if saved.source != args.source.from {
-        note(format_args!(
-            "the source was {} before; {} is assumed to be the same SpiceDB",
-            saved.source, args.source.from
-        ));
-        saved.source.clone_from(&args.source.from);
+    if saved.source != args.from {
+        note(format_args!("the source was {} before; {} is assumed to be the same SpiceDB", saved.source, args.from));
+        saved.source.clone_from(&args.from);
     }
     // During the copy, the schema must be that of the copied state; a later one is written afterwards.
     if has_changed && saved.through.is_some() {

@@ -50,7 +50,7 @@ pub(super) async fn copy(
     let attributes = SingleAttributes::new(&saved.schema, source, retry_timeout)?;
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
-    let bar = progress(None);
+    let bar = progress(source.size);
     while !(ended && on_their_way.is_empty()) {
         tokio::select! {
             biased;
@@ -78,6 +78,7 @@ pub(super) async fn copy(
                 copied.retries += retries;
                 file.note(saved)?;
                 let rate = copied.relationships as f64 / started.elapsed().as_secs_f64().max(0.001);
+                bar.set_position(saved.copied);
                 bar.set_message(format!("{} relationships copied, {rate:.0}/s", saved.copied));
             }
             page = pages.recv(), if !ended && on_their_way.len() < IN_FLIGHT => match page {

@@ -1,5 +1,5 @@
 //! `quorate migrate`: from SpiceDB or OpenFGA to Quorate while both are in use, back to OpenFGA, and to and from
-//! backups of SpiceDB; and a comparison of both sides.
+//! backups of SpiceDB; and a comparison of both sides. `quorate store move` is built from the same parts.
 //!
 //! The command is a client of both sides, and uses the protocol of the source (the system that is copied), so either
 //! side can also be another Quorate. Then `restrictions` also copies suspensions (blocked subjects) and floors (minimum
@@ -12,6 +12,7 @@ mod destination;
 mod from_backup;
 mod from_spicedb;
 mod initial_copy;
+mod left_behind;
 mod openfga;
 mod order;
 mod replication;
@@ -20,7 +21,9 @@ mod retry_budget;
 mod single_attributes;
 mod source;
 mod state_file;
+mod store_move;
 mod store_restore;
+mod store_state;
 mod suspensions;
 mod to_backup;
 mod updates;
@@ -31,7 +34,9 @@ use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::NOTHING_WRITTEN;
+pub use store_move::MoveArgs;
 pub use store_restore::{StoreWriter, copy_restrictions};
+pub use store_state::{SealArgs, UnsealArgs, state_name};
 
 /// The arguments of `quorate migrate`.
 #[derive(Debug, clap::Args)]

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_cli_common::call_error::{CallError, CallKind};
-use quorate_cli_common::connection::{Connection, NodeClient};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
 use quorate_cli_data::floor::{self, FloorsByType};
@@ -24,10 +24,10 @@ use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::{
     Floor, GetFloorsRequest, GetFloorsResponse, GetRolloutRequest, ListSuspensionsRequest, SetFloorsRequest, Suspension,
 };
-use tonic::{Code, Response, Status};
+use tonic::Code;
 
 use super::order::covers;
-use super::retry_budget::RetryBudget;
+use super::retry_budget::retry;
 use super::suspensions::{self, SuspensionDifferences};
 
 /// The shortest time between two comparisons while a source is followed, and as a multiple of the time that one takes.
@@ -146,7 +146,9 @@ impl RestrictionCopy {
     pub(super) async fn refuse_rollouts(&mut self) -> Result<(), Failure> {
         for (name, side) in [("source", Some(self.source.clone())), ("target", self.target.clone())] {
             let Some(side) = side else { continue };
-            let answer = self.ask(&side, async |node| node.schema_versions().get_rollout(GetRolloutRequest {}).await);
+            let answer = retry(&side, self.retry_timeout, async |node| {
+                node.schema_versions().get_rollout(GetRolloutRequest {}).await
+            });
             let rollout = match answer.await {
                 Ok(answer) => Ok(answer.rollout),
                 Err(error) if error.code() == Code::Unimplemented => Ok(None),
@@ -268,7 +270,8 @@ impl RestrictionCopy {
         let SuspensionDifferences { shortened, ended, .. } = suspension_differences(wanted, &held, self.marks_copies)?;
         self.suspend(target, &shortened).await?;
         for request in suspensions::resume_requests(&ended) {
-            let resumed = self.ask(target, async |node| node.suspensions().resume(request.clone()).await).await;
+            let resumed =
+                retry(target, self.retry_timeout, async |node| node.suspensions().resume(request.clone()).await).await;
             resumed.map_err(|error| Failure::from(error).at("ending suspensions that the source has ended"))?;
         }
         Ok(())
@@ -276,7 +279,8 @@ impl RestrictionCopy {
 
     async fn suspend(&self, target: &Connection, copies: &[Suspension]) -> Result<(), Failure> {
         for request in suspensions::suspend_requests(copies) {
-            let sent = self.ask(target, async |node| node.suspensions().suspend(request.clone()).await).await;
+            let sent =
+                retry(target, self.retry_timeout, async |node| node.suspensions().suspend(request.clone()).await).await;
             let is_over = request.until.is_some_and(|until| until.seconds <= jiff::Timestamp::now().as_second());
             if let Err(error) = sent
                 && !(is_over && error.code() == Code::InvalidArgument)
@@ -330,14 +334,17 @@ impl RestrictionCopy {
     }
 
     async fn floors(&self, side: &Connection) -> Result<GetFloorsResponse, CallError> {
-        self.ask(side, async |node| node.consistency().get_floors(GetFloorsRequest {}).await).await
+        retry(side, self.retry_timeout, async |node| node.consistency().get_floors(GetFloorsRequest {}).await).await
     }
 
     async fn suspensions(&self, side: &Connection) -> Result<Option<Vec<Suspension>>, CallError> {
         let mut request = ListSuspensionsRequest::default();
         let mut all = Vec::new();
         loop {
-            let page = self.ask(side, async |node| node.suspensions().list_suspensions(request.clone()).await).await;
+            let page = retry(side, self.retry_timeout, async |node| {
+                node.suspensions().list_suspensions(request.clone()).await
+            })
+            .await;
             let page = match page {
                 Err(error) if error.code() == Code::Unimplemented => return Ok(Some(all)),
                 Err(error) if error.code() == Code::PermissionDenied => return Ok(None),
@@ -348,21 +355,6 @@ impl RestrictionCopy {
                 return Ok(Some(all));
             }
             request.page_token = page.next_page_token;
-        }
-    }
-
-    /// Makes a call that can be repeated, whatever its outcome was.
-    async fn ask<T, F, Answer>(&self, side: &Connection, call: F) -> Result<T, CallError>
-    where
-        F: Fn(NodeClient) -> Answer,
-        Answer: Future<Output = Result<Response<T>, Status>>,
-    {
-        let mut budget = RetryBudget::new(self.retry_timeout);
-        loop {
-            match side.call(CallKind::Read, &call).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => budget.wait(error).await?,
-            }
         }
     }
 }

@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, NodeClient};
 use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::model::Backoff;
+use tonic::{Response, Status};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
@@ -41,6 +43,21 @@ impl RetryBudget {
         self.retries += 1;
         tokio::time::sleep(self.backoff.next_pause()).await;
         Ok(())
+    }
+}
+
+/// Makes a call that can be repeated, whatever its outcome was, and retries it for up to `limit`.
+pub(super) async fn retry<T, F, Answer>(side: &Connection, limit: Duration, call: F) -> Result<T, CallError>
+where
+    F: Fn(NodeClient) -> Answer,
+    Answer: Future<Output = Result<Response<T>, Status>>,
+{
+    let mut budget = RetryBudget::new(limit);
+    loop {
+        match side.read(&call).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => budget.wait(error).await?,
+        }
     }
 }
 

@@ -11,11 +11,11 @@ use tonic::Code;
 
 use crate::destination::marked_as_move;
 use crate::restrictions::{RestrictionArgs, RestrictionCopy};
-use crate::retry_budget::RetryBudget;
+use crate::retry_budget::retry;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call is repeated while the cluster does not answer.
-const PATIENCE: Duration = Duration::from_secs(300);
+pub(super) const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Writes records into an incomplete store: one that is being restored, and answers no check yet.
 pub struct StoreWriter {
@@ -30,23 +30,23 @@ impl StoreWriter {
 
     pub async fn write(&self, records: Vec<u8>) -> Result<(), Failure> {
         let request = FillStoreRequest { store: self.store.clone(), records };
-        let mut budget = RetryBudget::new(PATIENCE);
-        // The call can be repeated like a read.
-        while let Err(error) = self.cluster.read(async |node| node.stores().fill_store(request.clone()).await).await {
-            if error.code() == Code::Unimplemented {
-                return Err(Failure::new("nothing was restored: the node is older than this command")
-                    .hint("name an upgraded node with --endpoint, or use the `quorate` binary of the node"));
+        match retry(&self.cluster, PATIENCE, async |node| node.stores().fill_store(request.clone()).await).await {
+            Err(error) if error.code() == Code::Unimplemented => {
+                Err(Failure::new("nothing was restored: the node is older than this command")
+                    .hint("name an upgraded node with --endpoint, or use the `quorate` binary of the node"))
             }
-            budget.wait(error).await?;
+            filled => Ok(filled.map(drop)?),
         }
-        Ok(())
     }
+}
+
+pub(super) fn language_of(store: &Store) -> Language {
+    if store.language == Language::Openfga.name() { Language::Openfga } else { Language::Spicedb }
 }
 
 /// Gives `copy` the suspensions and floors of another store that it lacks.
 pub async fn copy_restrictions(from: &ConnectionArgs, to: &ConnectionArgs, copy: &Store) -> Result<(), Failure> {
     let (source, target) = (from.open(CALL_TIMEOUT)?, to.open(CALL_TIMEOUT)?);
-    let language = if copy.language == Language::Openfga.name() { Language::Openfga } else { Language::Spicedb };
-    let copying = RestrictionCopy::new(source, Some(target), language, PATIENCE, RestrictionArgs::default());
+    let copying = RestrictionCopy::new(source, Some(target), language_of(copy), PATIENCE, RestrictionArgs::default());
     copying.without_marks().copy().await.map(drop)
 }

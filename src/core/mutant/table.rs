@@ -217,6 +217,8 @@ mutants! {
         MoveWithoutSuspensions,
         /// A move to another cluster goes on during the rollout of a schema.
         MoveIgnoresRollout,
+        /// A move opens its target without sealing its source.
+        MoveSkipsSeal,
         /// A read-only store lets everybody delete objects.
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.

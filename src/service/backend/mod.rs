@@ -12,6 +12,7 @@ mod past;
 mod query_state;
 mod read_context;
 mod stability;
+mod store_state;
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -28,6 +29,7 @@ use quorate_runtime::telemetry::METRICS;
 use quorate_state_machine::{Applied, CommandBody, FeatureLevel};
 pub(crate) use read_context::{ReadContext, SchemaChoice};
 pub(crate) use stability::{PendingCheck, ReadPath, unknown_outcome};
+pub(crate) use store_state::{STORE_STATE, require_state};
 use tokio_util::sync::CancellationToken;
 
 use crate::Call;
@@ -164,14 +166,17 @@ impl Backend {
         Err(Error::new(ErrorCode::WrongState, message))
     }
 
-    /// Refuses a store that no longer exists.
-    pub(crate) fn require_store(&self, store: StoreId) -> Result<(), Error> {
-        let is_there = store == StoreId::DEFAULT || self.views()?.directory().has_store(store)?;
-        if is_there { Ok(()) } else { Err(deleted_meanwhile()) }
+    /// Refuses a store that no longer exists, or that does not serve the call in its state. An audit of the past lets nobody in.
+    pub(crate) fn require_store(&self, call: Call) -> Result<(), Error> {
+        let views = self.views()?;
+        if call.store != StoreId::DEFAULT && !views.directory().has_store(call.store)? {
+            return Err(deleted_meanwhile());
+        }
+        if call.past.is_declared { Ok(()) } else { require_state(&**views, call.store, call.store_use) }
     }
 }
 
-/// The error for a command of any kind that was refused because its store is, or was, the target of a migration.
+/// The error for a command of any kind that was refused because its store takes part in a migration, or did.
 fn read_only_error(applied: &Applied) -> Option<Error> {
     let (state, message) = match applied.outcome.refusal()? {
         quorate_state_machine::Refusal::StoreReadOnly { writer } => (
@@ -186,9 +191,10 @@ fn read_only_error(applied: &Applied) -> Option<Error> {
             "the store was promoted, so its migration must stop; to migrate into the store again, run `quorate store read-only`"
                 .to_owned(),
         ),
+        quorate_state_machine::Refusal::StoreNotOpen(state) => return Some(store_state::not_open(*state)),
         _ => return None,
     };
-    Some(Error::new(ErrorCode::WrongState, format!("nothing was written: {message}")).with("store_state", state))
+    Some(Error::new(ErrorCode::WrongState, format!("nothing was written: {message}")).with(STORE_STATE, state))
 }
 
 /// The error for a store that was deleted after a request had found it. If this node lagged, another store may have had

@@ -60,6 +60,7 @@ impl Backend {
         let is_of_present = !call.past.is_declared;
         if is_of_present {
             views.view(call.store, Requirement::MinimizeLatency, call.deadline).await?;
+            self.require_store(call)?;
         }
         let history = views.suspensions();
         if at < history.complete_from {

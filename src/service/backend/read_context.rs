@@ -332,8 +332,8 @@ impl Backend {
         view: Arc<dyn ReadView>,
         raised: Option<RaisedFloor>,
     ) -> Result<ReadContext, Error> {
-        // A node that returns a view knows every deletion of a store up to it, and no deletion is undone.
-        self.require_store(call.store)?;
+        // A node that returns a view knows every deletion and every seal of a store up to it.
+        self.require_store(call)?;
         let zookie = self.zookie(call.store, view.revision())?;
         let time_bounds = call.past.at.map_or(self.views()?.time_bounds(), TimeBounds::from);
         let releases = view.metadata().releases()?;

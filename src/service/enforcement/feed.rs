@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered};
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use parking_lot::Mutex;
 use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
 use quorate_core::enforcement::DeliveryState;
@@ -40,8 +40,8 @@ use super::messages::{Follow, FollowedSchema, FollowedSilences, PointEvent, Poin
 use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
 use super::session::{PointSession, stopping};
 use crate::Call;
-use crate::backend::{Backend, ReadContext};
-use crate::stores::deleted;
+use crate::backend::{Backend, ReadContext, STORE_STATE};
+use crate::stores::require_live;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 
 /// Messages that wait for the reader.
@@ -74,7 +74,7 @@ impl EnforcementService {
         follow: Follow,
         messages: BoxStream<'static, Result<PointMessage, Error>>,
     ) -> BoxFuture<'_, Result<PointStream, Error>> {
-        Box::pin(async move {
+        let following = async move {
             follow.bounds.check(&follow.questions)?;
             let held = self.held(call, &follow).await?;
             let questions = follow.questions.clone();
@@ -145,7 +145,8 @@ impl EnforcementService {
                 }
             }));
             Ok(events)
-        })
+        };
+        Box::pin(following.map_err(as_rejection))
     }
 
     /// Finds out whether the point can continue from the state that it has.
@@ -175,6 +176,12 @@ impl EnforcementService {
             Err(error) => Err(error),
         }
     }
+}
+
+/// To a point, a sealed store is gone. The point would take `Unavailable` for an outage, and might go on answering.
+fn as_rejection(error: Error) -> Error {
+    let is_of_state = error.details.iter().any(|(name, _)| *name == STORE_STATE);
+    if is_of_state { Error { code: ErrorCode::UnknownStore, ..error } } else { error }
 }
 
 type Events = StreamSender<PointEvent>;
@@ -428,10 +435,12 @@ impl PointFeed {
     /// Sends the schema that the entry at `index` wrote. If that needs more relations, sends all relationships again,
     /// of a state at `index` or later, which is then reached. Returns whether it did.
     async fn follow_schema(&mut self, events: &Events, index: Revision) -> Result<bool, StreamError> {
-        if !self.views.directory().has_store(self.call.store).map_err(|error| Some(error.into()))? {
-            // Edges of earlier builds take the error alone for an outage, and may go on without a lease.
-            events.reserve().await?.send(PointEvent::Fenced { reason: deleted().message, discard: true });
-            return Err(Some(deleted()));
+        if let Err(error) = require_live(&*self.views, self.call.store).map_err(as_rejection) {
+            if error.code == ErrorCode::UnknownStore {
+                // Edges of earlier builds take the error alone for an outage, and may go on without a lease.
+                events.reserve().await?.send(PointEvent::Fenced { reason: error.message.clone(), discard: true });
+            }
+            return Err(Some(error));
         }
         let (_, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
         if now.relations.is_subset(&self.held) {

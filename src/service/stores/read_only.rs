@@ -1,14 +1,36 @@
 //! Makes a store read-only for all API keys but that of the migration that fills it, and *promotes* it (makes it
-//! writable again). The state machine enforces both.
+//! writable again). Also pauses and seals a store. The state machine enforces all of these for writes.
 
 use futures::future::BoxFuture;
+use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, StoreRef};
-use quorate_state_machine::{FeatureLevel, MigrationTarget, StoreAlteration};
+use quorate_state_machine::{FeatureLevel, MigrationTarget, StoreAlteration, StoreStatus};
 
 use super::StoreService;
 use crate::Call;
 
 impl StoreService {
+    /// The status of `store`, as far as this node has applied.
+    pub fn status(&self, store: StoreId) -> Result<StoreStatus, Error> {
+        let Ok(views) = self.backend.views() else { return Ok(StoreStatus::default()) };
+        Ok(StoreStatus::read(views.key_values(), store)?)
+    }
+
+    /// Replaces the state and the peer of a store, if its status still has the version in `status`.
+    pub async fn set_status(
+        &self,
+        call: Call,
+        called: &StoreRef,
+        status: StoreStatus,
+    ) -> Result<(StoreRecord, Zookie), Error> {
+        const CHANGED: &str = "the state of the store has changed meanwhile; is another `quorate store move` running?";
+        self.backend
+            .require_level(call.deadline, FeatureLevel::STORE_STATES, "moving or sealing a store needs")
+            .await?;
+        let (store, zookie, refusal) = Box::pin(self.alter(call, called, StoreAlteration::SetState(status))).await?;
+        if refusal.is_some() { Err(Error::new(ErrorCode::WrongState, CHANGED)) } else { Ok((store, zookie)) }
+    }
+
     /// The name of the API key whose migration alone may write to `store`, as far as this node has applied.
     pub fn only_writer(&self, store: StoreId) -> Result<Option<String>, Error> {
         let Ok(views) = self.backend.views() else { return Ok(None) };

@@ -221,6 +221,9 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
                 (Store, json!({ "action": "read_only", "writer": writer }))
             }
             quorate_state_machine::StoreAlteration::Promote => (Store, json!({ "action": "promote" })),
+            quorate_state_machine::StoreAlteration::SetState(status) => {
+                (Store, json!({ "action": "set_state", "state": status.state.name(), "move_peer": status.peer }))
+            }
             quorate_state_machine::StoreAlteration::Count { .. } => return None,
         },
         CommandBody::ChangeBackups(quorate_state_machine::ChangeBackups::Forget { place: location }) => {

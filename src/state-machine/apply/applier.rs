@@ -368,7 +368,7 @@ impl<S: StateStore> Applier<S> {
         }
         // An authored change comes here again without its wrapper.
         if let Some(id) = body.store().filter(|_| body.author().is_none())
-            && let Some(refusal) = read_only_stores::refuse(batch, context, id, read_only_stores::stays_possible(body))?
+            && let Some(refusal) = read_only_stores::refuse(batch, context, id, body)?
         {
             return Ok(Outcome::Refused(refusal));
         }

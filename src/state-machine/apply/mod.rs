@@ -28,6 +28,7 @@ mod schema_versions;
 mod shadows;
 mod sources;
 mod store_sizes;
+mod store_states;
 mod stores;
 mod suspensions;
 #[cfg(test)]
@@ -53,4 +54,5 @@ pub use restored_stores::{DeletedCopy, RestoredStore};
 pub use shadows::{RunningShadows, Shadow, ShadowTable};
 pub use sources::{SilenceTable, SourceTable};
 pub use store_sizes::StoreSize;
+pub use store_states::{StoreState, StoreStatus};
 pub use suspensions::read as read_suspensions;

@@ -11,6 +11,7 @@ use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
+use super::store_states::{self, StoreState, StoreStatus};
 use crate::{CommandBody, FeatureLevel, Outcome, Refusal, codec};
 
 const KEY: u8 = b'M';
@@ -51,7 +52,7 @@ pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Ou
 }
 
 /// Whether a read-only store takes `change` from everybody: restrictions, administration, and the cluster's own work.
-pub(super) fn stays_possible(change: &CommandBody) -> bool {
+fn stays_possible(change: &CommandBody) -> bool {
     if Mutant::ReadOnlyDeletesObjects.is_on() && matches!(change, CommandBody::DeleteObject(_)) {
         return true;
     }
@@ -66,27 +67,32 @@ pub(super) fn stays_possible(change: &CommandBody) -> bool {
     )
 }
 
-/// Refuses a change of `store` that its author may not make. `stays_possible` exempts the change while the store is read-only.
+/// Refuses a change of `store` that its author may not make, or that the store's state forbids.
 pub(super) fn refuse<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
     store: StoreId,
-    stays_possible: bool,
+    change: &CommandBody,
 ) -> Result<Option<Refusal>, StoreError> {
     if context.level < FeatureLevel::READ_ONLY_STORES {
         return Ok(None);
     }
-    let Some(MigrationTarget { writer, is_promoted }) = MigrationTarget::decode(batch.cached_value(store, KEY)?)?
-    else {
-        return Ok(None);
-    };
-    let is_migration = context.author.is_some_and(|author| author.operation == Author::MOVE && author.key == writer);
+    let target = MigrationTarget::decode(batch.cached_value(store, KEY)?)?;
+    let migration = context.author.filter(|author| author.operation == Author::MOVE);
+    let is_migration = migration.zip(target.as_ref()).is_some_and(|(author, target)| author.key == target.writer);
+    match StoreStatus::decode(batch.cached_value(store, store_states::KEY)?)?.state {
+        StoreState::Open => {}
+        StoreState::Receiving | StoreState::Sealed if matches!(change, CommandBody::DeleteStore(_)) => return Ok(None),
+        StoreState::Receiving | StoreState::Paused if is_migration => {}
+        state => return Ok((!store_states::stays_possible(state, change)).then_some(Refusal::StoreNotOpen(state))),
+    }
+    let Some(MigrationTarget { writer, is_promoted }) = target else { return Ok(None) };
     if Mutant::PromotedTakesMigration.is_on() && is_promoted {
         return Ok(None);
     }
     Ok(if is_promoted {
         is_migration.then_some(Refusal::StorePromoted)
     } else {
-        (!is_migration && !stays_possible).then_some(Refusal::StoreReadOnly { writer })
+        (!is_migration && !stays_possible(change)).then_some(Refusal::StoreReadOnly { writer })
     })
 }

@@ -26,7 +26,7 @@ fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StoreError> {
     codec::decode(record).map_err(|error| StoreError::Corrupt { location: "restored stores", what: error.to_string() })
 }
 
-/// A store that was filled from a backup. Its states before `completed_at` are partial.
+/// A store that was filled from a backup, or by a move. Its states before `completed_at` are partial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredStore {
     /// The store that this is a copy of, directly or through other copies.
@@ -39,9 +39,6 @@ pub struct RestoredStore {
 impl RestoredStore {
     /// The record of `store`; `None` if the store was not restored, or at an earlier feature level.
     pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Option<Self>, StoreError> {
-        if store == StoreId::DEFAULT {
-            return Ok(None);
-        }
         state.stored_value(store, RESTORED)?.as_deref().map(decode).transpose()
     }
 

@@ -15,7 +15,7 @@ use super::enforcement_points::{self, PointTable};
 use super::floors::{self, FloorTable};
 use super::shadows::{self, ShadowTable};
 use super::sources::{self, SourceTable};
-use super::{DeletedCopy, DeletedStore, RestoredStore, read_only_stores, store_sizes, suspensions};
+use super::{DeletedCopy, DeletedStore, RestoredStore, read_only_stores, store_sizes, store_states, suspensions};
 use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec};
 
 /// Counts of the stores other than the default one.
@@ -99,6 +99,10 @@ pub(super) fn alter<S: StateStore>(
         })?,
         StoreAlteration::MakeReadOnly { writer } => read_only_stores::make_read_only(batch, *store, writer)?,
         StoreAlteration::Promote => return read_only_stores::promote(batch, *store),
+        StoreAlteration::SetState(status) => {
+            let ulid = state.store(*store)?.unwrap_or_else(StoreRecord::of_default).ulid;
+            return store_states::set(batch, context, (*store, ulid), status);
+        }
     }
     Ok(Outcome::Done)
 }
@@ -122,7 +126,7 @@ pub(super) fn delete<S: StateStore>(
     let Some(gone) = store.find_store(&StoreRef::Ulid(delete.ulid))? else {
         return Ok(Outcome::Refused(Refusal::UnknownStore));
     };
-    if let Some(refusal) = read_only_stores::refuse(batch, context, gone.id, false)? {
+    if let Some(refusal) = read_only_stores::refuse(batch, context, gone.id, &delete.into())? {
         return Ok(Outcome::Refused(refusal));
     }
     batch.delete_store(context.at, &gone)?;

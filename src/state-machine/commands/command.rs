@@ -616,4 +616,6 @@ pub enum Refusal {
     },
     /// The store was promoted, so its migration may not write any more.
     StorePromoted,
+    /// The store takes no writes in this state.
+    StoreNotOpen(crate::StoreState),
 }

@@ -4,7 +4,7 @@
 use quorate_core::model::{StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};
 
-use crate::FeatureLevel;
+use crate::{FeatureLevel, StoreStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterStore {
@@ -40,6 +40,8 @@ pub enum StoreAlteration {
     },
     /// Ends `MakeReadOnly`, and refuses the writes of that migration.
     Promote,
+    /// Replaces the state and the peer, if the store's status still has this version.
+    SetState(StoreStatus),
 }
 
 impl StoreAlteration {
@@ -49,6 +51,7 @@ impl StoreAlteration {
             Self::Complete { .. } | Self::SetLimit { .. } | Self::Count { .. } => FeatureLevel::STORE_SIZES,
             Self::CompleteCopy { .. } => FeatureLevel::STORE_COPIES,
             Self::MakeReadOnly { .. } | Self::Promote => FeatureLevel::READ_ONLY_STORES,
+            Self::SetState(_) => FeatureLevel::STORE_STATES,
         }
     }
 }

@@ -8,11 +8,12 @@ use clap::Subcommand;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, confirm, print_answer, print_line, table};
+use quorate_cli_migrate::{MoveArgs, SealArgs, UnsealArgs, state_name};
 use quorate_core::model::{StoreName, StoreRef};
 use quorate_wire::openfga::v1 as openfga;
 use quorate_wire::quorate::v1::{
     CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, SetStoreLimitRequest,
-    SetStoreReadOnlyRequest, Store,
+    SetStoreReadOnlyRequest, Store, StoreState,
 };
 use serde_json::{Value, json};
 
@@ -56,6 +57,12 @@ enum StoreCommand {
         #[arg(value_name = "STORE")]
         which: StoreRef,
     },
+    /// Move a store to another cluster, while it is in use
+    Move(MoveArgs),
+    /// Make a store refuse all queries and writes
+    Seal(SealArgs),
+    /// Let a sealed or paused store serve queries and writes again
+    Unseal(UnsealArgs),
     /// Delete a store with all its data
     Delete(DeleteArgs),
     /// Bring a store back from a backup, as it was at some time
@@ -70,6 +77,9 @@ pub(super) async fn run(args: StoreArgs) -> Result<Exit, Failure> {
         StoreCommand::Limit(new) => limit(&args.connection, new).await,
         StoreCommand::ReadOnly { which, writer } => set_read_only(&args.connection, &which, true, writer).await,
         StoreCommand::Promote { which } => set_read_only(&args.connection, &which, false, None).await,
+        StoreCommand::Move(command) => Box::pin(command.run(&args.connection)).await,
+        StoreCommand::Seal(command) => command.run(&args.connection).await,
+        StoreCommand::Unseal(command) => command.run(&args.connection).await,
         StoreCommand::Restore(old) => restore::run(&args.connection.without_store(), old).await,
         StoreCommand::Delete(old) => delete(&args.connection, old).await,
     }
@@ -174,7 +184,9 @@ async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     output.line(format_args!("language  {}", store.language))?;
     output.line(format_args!("index     {}", store.created_at))?;
     output.line(format_args!("size      {} relationships", size_text(&store)))?;
-    if let Some(writer) = &store.only_writer {
+    if store.state() > StoreState::Open {
+        output.line(format_args!("state     {}", state_name(&store)))?;
+    } else if let Some(writer) = &store.only_writer {
         output.line(format_args!("writes    read-only, except for a migration with the key {writer}"))?;
     }
     output.flush()?;
@@ -316,6 +328,9 @@ fn to_json_with(store: &Store, display_name: Option<&String>) -> Value {
         (json!(store.relationships), json!(store.relationship_limit));
     if let Some(writer) = &store.only_writer {
         document["only_writer"] = json!(writer);
+    }
+    if store.state_version > 0 {
+        document["state"] = json!(state_name(store));
     }
     if let Some(name) = display_name {
         document["display_name"] = json!(name);

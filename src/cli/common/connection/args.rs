@@ -115,6 +115,11 @@ impl ConnectionArgs {
         Self { endpoint: vec![endpoint], key: Some(key), trust: TlsArgs::default(), ..self.clone() }
     }
 
+    /// Returns the same flags for another cluster, which may have its own key.
+    pub fn at_cluster(&self, endpoint: Vec<String>, key: Option<String>) -> Self {
+        Self { endpoint, key: key.or_else(|| self.key.clone()), ..self.clone() }
+    }
+
     /// The time limit of the whole command.
     pub fn timeout_or(&self, default: Duration) -> Duration {
         self.timeout.unwrap_or(default)

@@ -27,6 +27,7 @@ use super::source::SourceArgs;
 mod client;
 mod id_map;
 mod store_copy;
+pub(super) mod store_move;
 
 const MOD_EXAMPLES: &str = "\
 Examples:
@@ -143,6 +144,7 @@ async fn migrate(
         if let Some(wanted) = wanted {
             one.restrictions.relax(&wanted).await?;
         }
+        crate::left_behind::report(&source.in_store(&one.moved.id), &destination.in_store(&one.copied.id)).await;
         moving.push(one);
     }
     Ok((moving, left_over))

@@ -43,12 +43,14 @@ pub(super) struct Head {
 pub(super) struct Source {
     calls: Arc<Connection>,
     streams: Arc<Connection>,
+    /// The number of relationships, for progress bars, if it is known.
+    pub(super) size: Option<u64>,
 }
 
 impl Source {
     /// Creates a source from a connection for calls with one answer, and one for streams.
     pub(super) fn from_connections(calls: Arc<Connection>, streams: Arc<Connection>) -> Self {
-        Self { calls, streams }
+        Self { calls, streams, size: None }
     }
 
     /// The connection, for the calls that only Quorate has.

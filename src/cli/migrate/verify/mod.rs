@@ -90,6 +90,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
     if has_quorate {
         // One may have begun meanwhile.
         copy.refuse_rollouts().await?;
+        crate::left_behind::report(&source.connection(), &sides.here.connection()).await;
     }
     report(connection.json, same_schema, &there, &here, &differences, &answers, &restrictions)?;
     if same_schema && differences.is_empty() && answers.differ.is_empty() && restrictions.is_empty() {
@@ -139,6 +140,25 @@ async fn read(
     }
     bar.finish_and_clear();
     Ok(fingerprint)
+}
+
+/// Whether two stores of Quorate have the same relationships, each at exactly its token.
+pub(super) async fn are_equal(sides: [(&Source, &str); 2], retry_timeout: Duration) -> Result<bool, Failure> {
+    // Each side omits what has expired by its own clock, so relationships that are about to expire are not compared.
+    let soon = jiff::Timestamp::now().as_second() + 3600;
+    let bar = &progress(sides[0].0.size.map(|size| 2 * size)).with_message("comparing");
+    let [there, here] = sides.map(|(side, token)| async move {
+        let (mut pages, mut fingerprint) = (prefetch(side.export(token, &[], None), retry_timeout), Fingerprint::new());
+        while let Some(page) = pages.recv().await.transpose()? {
+            let lasting =
+                page.relationships.iter().filter(|it| it.optional_expires_at.is_none_or(|at| at.seconds > soon));
+            lasting.for_each(|relationship| _ = fingerprint.add(relationship));
+            bar.inc(page.relationships.len() as u64);
+        }
+        Ok::<_, Failure>(fingerprint)
+    });
+    let (there, here) = tokio::try_join!(there, here)?;
+    Ok(there.differing(&here).is_empty())
 }
 
 /// Whether two schemas differ only in their layout.

@@ -36,6 +36,7 @@ pub(super) async fn write(
         at_least: Default::default(),
         version: None,
         past: Past::default(),
+        store_use: Default::default(),
     };
     for StoreData { openfga_store, spicedb_store, schema, tuples } in data {
         let mut store = (StoreId::DEFAULT, Language::Spicedb);

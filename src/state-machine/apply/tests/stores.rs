@@ -5,7 +5,7 @@ use quorate_core::model::{Author, Language, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::StoreCatalog;
 
 use super::*;
-use crate::{AlterStore, AuthoredChange, CreateStore, DeleteStore, StoreAlteration};
+use crate::{AlterStore, AuthoredChange, CreateStore, DeleteStore, StoreAlteration, StoreState, StoreStatus};
 
 fn ulid(number: u8) -> StoreUlid {
     StoreUlid::new(TimestampMs(1), number.into())
@@ -85,10 +85,6 @@ fn a_repetition_is_not_answered_for_a_store_that_is_gone() {
 fn a_read_only_store_takes_only_the_writes_of_its_migration_and_a_promoted_one_all_others() {
     let alter = |store, change| CommandBody::from(AlterStore { store, change });
     let read_only = |store| alter(store, StoreAlteration::MakeReadOnly { writer: "copier".to_owned() });
-    let by = |key: &str, operation, change| {
-        let author = Author { key: key.to_owned(), reason: String::new(), operation };
-        CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
-    };
     let grant = || write(5, vec![], vec![(UpdateKind::Touch, key(1, 1))]);
     let refused = || Outcome::Refused(Refusal::StoreReadOnly { writer: "copier".to_owned() });
     let cases = [
@@ -113,6 +109,15 @@ fn a_read_only_store_takes_only_the_writes_of_its_migration_and_a_promoted_one_a
         (remove(1), refused()),
         (grant(), Outcome::Done),
     ];
+    assert_outcomes(cases.into());
+}
+
+fn by(key: &str, operation: u64, change: CommandBody) -> CommandBody {
+    let author = Author { key: key.to_owned(), reason: String::new(), operation };
+    CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
+}
+
+fn assert_outcomes(cases: Vec<(CommandBody, Outcome)>) {
     let (bodies, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
     let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
     // The helper `outcomes` requires equal contents in the in-memory storage and in RocksDB, but only RocksDB keeps the
@@ -131,4 +136,45 @@ fn read_only_stores_keep_their_bytes() {
     assert_eq!(encode(&StoreAlteration::MakeReadOnly { writer: writer() }), b"\x02\x04\0\0\0\x01\0\0\0\0\0\0\0m");
     assert_eq!(encode(&StoreAlteration::Promote), b"\x02\x05\0\0\0");
     assert_eq!(encode(&crate::MigrationTarget { writer: writer(), is_promoted: true }), b"\x02\x01\0\0\0\0\0\0\0m\x01");
+}
+
+fn set_state(state: StoreState, version: u64) -> StoreAlteration {
+    StoreAlteration::SetState(StoreStatus { state, peer: "p".to_owned(), version: Revision::new(version) })
+}
+
+#[test]
+fn a_moving_store_takes_no_write_of_a_client_and_no_delayed_step() {
+    use StoreState::{Open, Paused, Receiving, Sealed};
+
+    let set = |state, version| by("mover", 0, AlterStore { store: STORE, change: set_state(state, version) }.into());
+    let grant = || write(2, vec![], vec![(UpdateKind::Touch, key(1, 1))]);
+    let refused = |state| Outcome::Refused(Refusal::StoreNotOpen(state));
+    assert_outcomes(vec![
+        (raise(13, &[]), Outcome::Done),
+        (schema(None, vec![]), Outcome::Done),
+        (set(Sealed, 0), Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::new(13) })),
+        (raise(14, &[]), Outcome::Done),
+        // A store of an earlier level is open.
+        (grant(), Outcome::Done),
+        (set(Paused, 0), Outcome::Done),
+        (by("mover", Author::MOVE, grant()), refused(Paused)),
+        (set(Receiving, 6), Outcome::Done),
+        (by("mover", Author::MOVE, grant()), Outcome::Done),
+        (by("app", Author::MOVE, grant()), refused(Receiving)),
+        (set(Receiving, 6), Outcome::Done),
+        (set(Paused, 8), Outcome::Refused(Refusal::ValidationOutdated)),
+        (set(Paused, 11), Outcome::Done),
+        (by("mover", 0, floor(STORE, 0, "payment")), refused(Paused)),
+        (set(Sealed, 13), Outcome::Done),
+        (by("mover", Author::MOVE, grant()), refused(Sealed)),
+        (set(Open, 15), Outcome::Done),
+        (by("mover", Author::MOVE, grant()), Outcome::Refused(Refusal::StorePromoted)),
+        (grant(), Outcome::Done),
+    ]);
+}
+
+#[test]
+fn the_states_of_stores_keep_their_bytes() {
+    let bytes = b"\x02\x06\0\0\0\x03\0\0\0\x01\0\0\0\0\0\0\0p\x07\0\0\0\0\0\0\0";
+    assert_eq!(crate::codec::encode(&set_state(StoreState::Sealed, 7)), bytes);
 }

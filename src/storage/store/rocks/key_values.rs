@@ -26,8 +26,8 @@ const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
 const FAMILY: Family = Family::Requests;
 /// The length of a key on disk whose value may be cached.
 const CACHED_KEY_BYTES: usize = KEY_PREFIX.len() + size_of::<StoreId>() + 1;
-/// The most values in the cache: two for each store that a cluster may have.
-const MAX_CACHED: usize = 2 * quorate_core::model::limits::STORES as usize;
+/// The most values in the cache: three for each store that a cluster may have.
+const MAX_CACHED: usize = 3 * quorate_core::model::limits::STORES as usize;
 
 /// The values of [`KeyValues::cached_value`](crate::store::KeyValues::cached_value), by their keys on disk. A snapshot that is
 /// installed is another database, with a cache of its own.

@@ -1,0 +1,292 @@
+//! `quorate store move`: moves a store to another cluster, while it is in use.
+//!
+//! | source | target | step |
+//! |---|---|---|
+//! | open | receiving | copy, compare, follow |
+//! | paused | receiving | drain |
+//! | paused | paused | switch the route; both sides give the same answers |
+//! | sealed | paused | wait for the source's nodes and edges |
+//! | sealed | open | done |
+//!
+//! Invariant: neither side answers once the other has accepted a client's write. The clusters hold these states, and change them
+//! by compare-and-set. So a repeated command finds its step, and a delayed call of a killed command has no effect.
+
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, parse_endpoint};
+use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::output::{confirm, note};
+use quorate_core::model::{Language, StoreName, StoreRef};
+use quorate_core::mutant::Mutant;
+use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
+use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
+
+use crate::destination::Destination;
+use crate::from_spicedb::{ReplicationArgs, replicate};
+use crate::restrictions::RestrictionCopy;
+use crate::retry_budget::retry;
+use crate::store_restore::{PATIENCE, language_of};
+use crate::store_state::{StoreHandle, latest_zookie, state_name};
+use crate::{left_behind, openfga, order, verify};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate store move acme --to https://two.internal:50051 --switch ./route-acme-to-two
+  quorate store move acme --to https://two.internal:50051 --abandon
+
+Name the clusters themselves, not their proxy. The keys need the scopes read, write, schema, suspend, audit and admin. After \
+any interruption, repeat the command. docs/operate/scaling-out.md describes a whole move.";
+const REPEAT: &str = "repeat the command to continue, or add --abandon";
+/// The source takes writes again if its last changes are not copied in this time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The arguments of `quorate store move`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct MoveArgs {
+    /// Name or id of the store
+    #[arg(value_name = "STORE")]
+    which: StoreRef,
+    /// Nodes of the target cluster, as in --endpoint; the flags for TLS apply to both clusters
+    #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_endpoint)]
+    to: Vec<String>,
+    /// API key for the target [default: --key]
+    #[arg(long, env = "QUORATE_TO_KEY", hide_env_values = true, value_name = "KEY")]
+    to_key: Option<String>,
+    /// Shell command that routes clients to the target [default: stop there, with writes paused]
+    #[arg(long, value_name = "COMMAND")]
+    switch: Option<String>,
+    /// Finish the move: you have switched the route
+    #[arg(long)]
+    switched: bool,
+    /// Open the source again, and delete the copy; switch the route back first
+    #[arg(long)]
+    abandon: bool,
+    /// Start without asking
+    #[arg(long)]
+    yes: bool,
+}
+
+impl MoveArgs {
+    pub async fn run(self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
+        let source = StoreHandle::open(connection, &self.which.to_string()).await?;
+        let target = self.target(&connection.at_cluster(self.to.clone(), self.to_key.clone()), &source).await?;
+        let (mut moving, mut interrupt) = (StoreMove { source, target }, Interrupt::listen()?);
+        let outcome = interrupt.unless_interrupted(moving.run(&self)).await;
+        match outcome.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "the move was stopped").hint(REPEAT)))
+        {
+            Ok(outcome) => moving.source.print(outcome),
+            Err(failure) if moving.source.store.state() == Open || moving.target.store.state() == Open => Err(failure),
+            Err(failure) => Err(failure.and("the store takes no writes now").hint(REPEAT)),
+        }
+    }
+
+    /// Finds the copy of this move, or creates it once the user agrees.
+    async fn target(&self, cluster: &ConnectionArgs, source: &StoreHandle) -> Result<StoreHandle, Failure> {
+        let Store { id, name, language, only_writer, .. } = &source.store;
+        let is_openfga = language == Language::Openfga.name();
+        let find = async |called: &str| match StoreHandle::open(cluster, called).await {
+            Err(failure) if failure.reason() == Some("UNKNOWN_STORE") => Ok(None),
+            found => found.map(Some).map_err(|failure| failure.at("the target")),
+        };
+        if only_writer.is_some() {
+            return Err(
+                Failure::new(format!("store {name} is a read-only copy here")).hint("--endpoint names the source")
+            );
+        }
+        let found = match find(id).await?.or(find(name).await?) {
+            Some(target) if target.store.move_peer == source.identity => return Ok(target),
+            found => found,
+        };
+        if self.abandon || source.store.state() != Open {
+            let state = state_name(&source.store);
+            return Err(Failure::new(format!("store {name} is {state}, and has no move to that cluster under way")));
+        }
+        if let Some(StoreHandle { store, identity, flags, .. }) = &found {
+            let is_unused = store.relationships == Some(0) && store.state_version == 0 && *identity != source.identity;
+            let is_unused = is_unused && Destination::open(flags, PATIENCE)?.reader().head().await?.is_none();
+            if !is_unused || store.language != *language || (is_openfga && store.id != *id) {
+                return Err(Failure::new(format!(
+                    "the target already has a store {name}, which is {}",
+                    state_name(store)
+                ))
+                .hint("check --to and --endpoint; if that store is an old, sealed copy, delete it"));
+            }
+        }
+        left_behind::list(&source.calls).await?.iter().for_each(|line| note(format_args!("stays behind: {line}")));
+        if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
+            return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
+        }
+        if found.is_none() && is_openfga {
+            openfga::store_move::create(cluster, &source.store).await?;
+        } else if found.is_none() {
+            let request = wire::CreateStoreRequest { name: name.clone(), ..Default::default() };
+            cluster
+                .open(DEFAULT_TIMEOUT)?
+                .write(async |node| node.stores().create_store(request.clone()).await)
+                .await?;
+        }
+        let mut target = StoreHandle::open(cluster, if is_openfga { id } else { name }).await?;
+        target.set(Receiving, &source.identity).await?;
+        Ok(target)
+    }
+}
+
+struct StoreMove {
+    source: StoreHandle,
+    target: StoreHandle,
+}
+
+impl StoreMove {
+    /// Continues from the step that the states show. Returns the outcome, for people.
+    async fn run(&mut self, args: &MoveArgs) -> Result<&'static str, Failure> {
+        let mut paused_at = None;
+        let is_ours = self.source.store.move_peer == self.target.identity;
+        match (self.source.store.state(), self.target.store.state()) {
+            (Sealed, Open) if is_ours && !args.abandon => return Ok("has moved"),
+            (Paused | Sealed, Paused) if is_ours && !args.abandon => {}
+            (source, Receiving | Paused) if is_ours || source == Open => {
+                self.target.enforce(Receiving, &self.source.identity).await?;
+                self.source.enforce(Open, "").await?;
+                if args.abandon {
+                    return self.delete_copy().await.map(|()| "stays here, and is open");
+                }
+                paused_at = Some(self.copy_and_pause().await?);
+            }
+            _ => {
+                let (source, target) = (state_name(&self.source.store), state_name(&self.target.store));
+                return Err(Failure::new(format!("the move is over: the source is {source}, and the target {target}"))
+                    .hint("before a new move, unseal the current copy if it is sealed, and delete the outdated one"));
+            }
+        }
+        self.target.enforce(Paused, &self.source.identity).await?;
+        if self.source.store.state() == Paused && !args.switched {
+            let Some(command) = &args.switch else {
+                return Ok("is copied, and its writes are paused; switch the route, and repeat with --switched");
+            };
+            note("switching the route");
+            let mut shell = tokio::process::Command::new("sh");
+            let status = shell.args(["-c", command]).stdout(io::stderr()).kill_on_drop(true).status().await;
+            let status =
+                status.map_err(|error| Failure::new(format!("cannot run the command of --switch: {error}")))?;
+            if !status.success() {
+                return Err(Failure::new(format!("the command of --switch failed ({status})")));
+            }
+        }
+        note("sealing the source");
+        self.source.enforce(if Mutant::MoveSkipsSeal.is_on() { Paused } else { Sealed }, &self.target.identity).await?;
+        note("opening the target");
+        // No pause stops a suspension in all stores.
+        self.copy_settings().await?;
+        self.target.enforce(Open, &self.source.identity).await?;
+        paused_at.inspect(|at| note(format_args!("writes were paused for {:.1?}", at.elapsed())));
+        let _ = std::fs::remove_file(self.state_file()); // There may be none.
+        Ok("has moved")
+    }
+
+    /// Makes the target equal to the source, which is paused afterwards. Returns when the pause began.
+    async fn copy_and_pause(&mut self) -> Result<Instant, Failure> {
+        note("copying the store");
+        // A store may be above its limit.
+        self.set_limit(None).await?;
+        let rest = if language_of(&self.source.store) == Language::Openfga {
+            openfga::store_move::copy(&self.source.flags, &self.target.flags, &self.source.store).await?.boxed_local()
+        } else {
+            self.copy_relationships().await.map_err(|failure| failure.hint(REPEAT))?
+        };
+        note("pausing writes");
+        // Of two concurrent commands, only one gets past this.
+        self.target.set(Receiving, &self.source.identity).await?;
+        let paused_at = Instant::now();
+        self.source.set(Paused, &self.target.identity).await?;
+        note("copying the last changes");
+        let drain = async {
+            rest.await?;
+            self.copy_settings().await
+        };
+        let late = |_| Err(Failure::new("the last changes were not copied in time").hint(REPEAT));
+        let drained = tokio::time::timeout(DRAIN_TIMEOUT, drain).await.unwrap_or_else(late);
+        if drained.is_err() {
+            self.source.set(Open, "").await?;
+        }
+        drained.map(|()| paused_at)
+    }
+
+    /// Like [`openfga::store_move::copy`], for a store with a schema of SpiceDB.
+    async fn copy_relationships(&self) -> Result<LocalBoxFuture<'static, Result<(), Failure>>, Failure> {
+        let reader = |flags: &ConnectionArgs| {
+            let mut reader = Destination::open(flags, PATIENCE)?.reader().clone();
+            reader.size = self.source.store.relationships;
+            Ok::<_, Failure>(reader)
+        };
+        let (source, target) = (reader(&self.source.flags)?, Destination::open(&self.target.flags, PATIENCE)?);
+        let (from, state) = (self.source.flags.endpoint_names().join(","), self.state_file());
+        let args = move || ReplicationArgs::of_move(from.clone(), state.clone(), PATIENCE);
+        let mut interrupt = Interrupt::listen()?;
+        let through = replicate(&source, &target, &args(), &mut interrupt).await?.0.through.unwrap_or_default();
+        note("comparing both sides");
+        // Under a floor, only an audit can read an exact state.
+        let [there, here] =
+            [&self.source, &self.target].map(|it| reader(&it.flags.with_metadata("quorate-past", "true")));
+        let copied = latest_zookie(&self.target.calls).await?;
+        if !verify::are_equal([(&there?, &through), (&here?, &copied)], PATIENCE).await? {
+            return Err(Failure::new("the copy differs from the source, so abandon the move"));
+        }
+        replicate(&source, &target, &args(), &mut interrupt).await?;
+        Ok(Box::pin(async move {
+            let last = latest_zookie(&source.connection()).await?;
+            let through = replicate(&source, &target, &args(), &mut interrupt).await?.0.through.unwrap_or_default();
+            let is_drained = order::covers(&through, &last) == Some(true);
+            is_drained.then_some(()).ok_or_else(|| Failure::new("the last changes were not copied").hint(REPEAT))
+        }))
+    }
+
+    /// Copies suspensions, floors, enforcement modes and the limit. The target must have all relationships.
+    async fn copy_settings(&self) -> Result<(), Failure> {
+        let (source, target) = (&self.source.calls, &self.target.calls);
+        let language = language_of(&self.source.store);
+        let mut copy =
+            RestrictionCopy::new(source.clone(), Some(target.clone()), language, PATIENCE, Default::default());
+        if let Some(wanted) = copy.tighten().await? {
+            copy.relax(&wanted).await?;
+        }
+        let list = |side| retry(side, PATIENCE, async |node| node.edges().list_points(ListPointsRequest {}).await);
+        let (wanted, held) = (list(source).await?.modes, list(target).await?.modes);
+        let removed =
+            held.iter().filter(|it| !wanted.contains(it)).map(|it| TypeMode { mode: 0, share: 0, ..it.clone() });
+        for TypeMode { resource_type, mode, share } in
+            removed.chain(wanted.iter().filter(|it| !held.contains(it)).cloned())
+        {
+            let request = wire::SetPointModeRequest { resource_type, mode, share };
+            retry(target, PATIENCE, async |node| node.edges().set_point_mode(request.clone()).await).await?;
+        }
+        let now = retry(source, PATIENCE, async |node| node.stores().get_store(wire::GetStoreRequest {}).await).await?;
+        self.set_limit(now.store.and_then(|store| store.relationship_limit)).await
+    }
+
+    async fn set_limit(&self, relationships: Option<u64>) -> Result<(), Failure> {
+        let request = wire::SetStoreLimitRequest { store: self.target.store.id.clone(), relationships };
+        retry(&self.target.calls, PATIENCE, async |node| node.stores().set_store_limit(request.clone()).await).await?;
+        Ok(())
+    }
+
+    async fn delete_copy(&self) -> Result<(), Failure> {
+        let _ = std::fs::remove_file(self.state_file()); // There may be none.
+        if self.target.store.name == StoreName::DEFAULT {
+            note("the target's default store cannot be deleted; it keeps the copy, and answers no checks");
+            return Ok(());
+        }
+        let request = wire::DeleteStoreRequest { store: self.target.store.id.clone() };
+        Ok(self.target.calls.write(async |node| node.stores().delete_store(request.clone()).await).await.map(drop)?)
+    }
+
+    /// Records the progress of the copy.
+    fn state_file(&self) -> PathBuf {
+        format!("quorate-move-{}.json", self.target.identity).into()
+    }
+}

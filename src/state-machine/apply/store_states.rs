@@ -1,0 +1,96 @@
+//! The states that a store passes through when it moves to another cluster: the source is paused, and then sealed; the target
+//! is receiving, paused, and then open. The status is a record in the store's key-value table, under the key `Z`.
+
+use quorate_core::model::{Revision, StoreId, StoreUlid};
+use quorate_storage::store::{KeyValues, StateBatch, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::command_context::CommandContext;
+use super::{RestoredStore, read_only_stores};
+use crate::{CommandBody, Outcome, PointChange, Refusal, SourceChange, SuspensionChange, codec};
+
+pub(super) const KEY: u8 = b'Z';
+
+/// The calls that a store serves. Variants are appended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum StoreState {
+    #[default]
+    Open,
+    /// An incomplete copy: it can be read, but decides nothing. Only its migration writes.
+    Receiving,
+    /// Answers queries. Only its migration writes, if it has one.
+    Paused,
+    /// Refuses queries and writes.
+    Sealed,
+}
+
+impl StoreState {
+    /// Whether the store answers checks, and feeds watches and edges.
+    pub fn decides(self) -> bool {
+        matches!(self, Self::Open | Self::Paused)
+    }
+
+    pub fn name(self) -> &'static str {
+        ["open", "receiving", "paused", "sealed"][self as usize]
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StoreStatus {
+    pub state: StoreState,
+    /// The store on the other side of the move. The cluster does not interpret this text.
+    pub peer: String,
+    /// The entry that wrote the status.
+    pub version: Revision,
+}
+
+impl StoreStatus {
+    pub(super) fn decode(record: Option<Vec<u8>>) -> Result<Self, StoreError> {
+        let status = record.as_deref().map_or_else(|| Ok(Self::default()), codec::decode);
+        status.map_err(|error| StoreError::Corrupt { location: "states of stores", what: error.to_string() })
+    }
+
+    /// The status as of the applied revision, from memory.
+    pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Self, StoreError> {
+        Self::decode(state.cached_value(store, KEY)?)
+    }
+}
+
+/// A repetition succeeds too. It gets a new version, so that no delayed command can take effect afterwards.
+pub(super) fn set<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    (store, origin): (StoreId, StoreUlid),
+    new: &StoreStatus,
+) -> Result<Outcome, StoreError> {
+    let old = StoreStatus::decode(batch.cached_value(store, KEY)?)?;
+    if old.version != new.version && (old.state, &old.peer) != (new.state, &new.peer) {
+        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+    }
+    if new.state == StoreState::Receiving {
+        read_only_stores::make_read_only(batch, store, context.author.map_or("", |author| &author.key))?;
+    } else if new.state == StoreState::Open && !old.peer.is_empty() {
+        read_only_stores::promote(batch, store)?;
+    }
+    if old.state == StoreState::Receiving && new.state != old.state {
+        RestoredStore { origin, completed_at: context.at, time: context.now }.write(batch, store)?;
+    }
+    if old.state.decides() && !new.state.decides() {
+        // Watches and the feeds of edges check their store at such a record, and no edge is confirmed past it.
+        batch.put_change(store, context.at, &context.schema_change(String::new()))?;
+    }
+    batch.put_value(store, &[KEY], Some(&codec::encode(&StoreStatus { version: context.at, ..new.clone() })))?;
+    Ok(Outcome::Done)
+}
+
+/// Whether a store takes `change` although it is not open. A suspension is refused: the other side of the move would not enforce it.
+pub(super) fn stays_possible(state: StoreState, change: &CommandBody) -> bool {
+    match change {
+        CommandBody::ChangePoints(points) => !matches!(points.change, PointChange::SetMode { .. }),
+        CommandBody::ChangeSuspensions(suspensions) => matches!(suspensions.change, SuspensionChange::Expire { .. }),
+        CommandBody::ChangeSource(source) if state == StoreState::Sealed => {
+            matches!(source.change, SourceChange::Remove { .. } | SourceChange::RemoveStep { .. })
+        }
+        _ => matches!(change, CommandBody::AlterStore(_) | CommandBody::RemoveExpired(_)),
+    }
+}

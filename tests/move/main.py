@@ -1,0 +1,207 @@
+"""Moves and seals stores while they are in use."""
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+
+from deployment import Deployment, Store
+from harness import Cluster, end_on_signals, wait_for
+from workload import Workload
+
+SIZE = 2000
+STEPS = ["copying the store", "comparing", "pausing writes", "copying the last", "switching", "sealing", "opening"]
+
+
+def move(store: Store, kill_at: str = "", hooks: dict[str, Callable[[], object]] | None = None, mutant: str = "") -> int:
+    """Runs the command, and calls each hook when its step begins. The route is switched here, while `--switch` waits."""
+    words = [*store.words(store.one, store.move("--yes")), "--switch", "read switched"]
+    environment = store.deployment.environment | ({"QUORATE_MUTANT": mutant} if mutant else {})
+    pipe = subprocess.PIPE
+    with subprocess.Popen(words, env=environment, cwd=store.one.folder, stdin=pipe, stderr=pipe, text=True) as command:
+        assert command.stdin and command.stderr
+        for line in command.stderr:
+            print(f"  {line}", end="", flush=True)
+            if kill_at and line.startswith(kill_at):
+                command.kill()
+                break
+            for step, hook in (hooks or {}).items():
+                if line.startswith(step):
+                    command.send_signal(signal.SIGSTOP)
+                    try:
+                        hook()
+                    finally:
+                        command.send_signal(signal.SIGCONT)
+            if line.startswith("switching"):
+                store.route(store.two)
+                os.write(command.stdin.fileno(), b"\n")
+    return command.returncode
+
+
+def restart_leader(cluster: Cluster) -> None:
+    number, _ = wait_for("a leader", cluster.leader)
+    cluster.kill(number)
+    cluster.start(number)
+
+
+def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language: str) -> None:
+    store = Store(deployment, language, language, SIZE)
+    run = partial(store.run, store.one)
+    for line in "subject suspend user:early --reason test", "floor set vault=fully-consistent", "edge mode vault shadow":
+        run(line)
+    run(f"store limit {store.name} 77")
+    store.refuses(store.one, store.move(), "stays behind: the history")
+    store.refuses(store.one, f"store move {store.name} --yes --to 127.0.0.1:{store.one.clients[0]}", "already has a store")
+    copied_at: list[str] = []
+    hooks: dict[str, Callable[[], object]] = {
+        "pausing": lambda: copied_at.append((datetime.now(UTC) - timedelta(seconds=0.1)).isoformat()),
+        "copying the store": lambda: run("subject suspend user:during --reason test"),
+        "switching": lambda: run("subject suspend user:late --reason test --all-stores"),
+    }
+    with Workload(store, {}) as workload:
+        workload.await_progress()
+        assert move(store, hooks=hooks) == 0
+        workload.await_progress()
+    workload.verify()
+    assert workload.write_errors <= {503}, workload.write_errors
+    assert "proxy" not in workload.failed
+    decisions = [store.check(deployment.http, "shared", user) for user in ["ann", "early", "during", "late"]]
+    assert decisions == [True, False, False, False], decisions
+    assert store.show(store.two)["relationship_limit"] == 77
+    assert "vault" in store.run(None, "floor list") and "shadow" in store.run(None, "edge status")
+    store.refuses(store.one, store.move("--abandon"), "the move is over")
+    store.refuses(store.one, f"store unseal {store.name}", "--force")
+    run("subject resume user:late --all-stores")
+    store.refuses(store.two, f"permission check doc:0 viewer user:ann --at {copied_at[0]}", "moved here")
+    run(f"store delete {store.name}")
+    store.run(store.two, f"store move {store.name} --yes --switched --to 127.0.0.1:{store.one.clients[0]}")
+    assert [store.check(cluster.gateways[0], 0, "bob") for cluster in [store.one, store.two]] == [True, None]
+
+
+def a_move_is_switched_by_hand_or_abandoned(deployment: Deployment) -> None:
+    store = Store(deployment, "manual", "spicedb", SIZE)
+    with Workload(store, {}) as workload:
+        store.refuses(store.one, store.move("--yes --switch false"), "takes no writes")
+        for cluster in store.one, store.two:
+            assert store.check(cluster.gateways[0], "shared") and store.hand_over(cluster.gateways[0], SIZE - 1) == 503
+            store.refuses(cluster, "subject suspend user:ann --reason test", "paused")
+        store.refuses(store.two, f"store move manual --abandon --to 127.0.0.1:{store.one.clients[0]}", "read-only copy")
+        store.run(store.one, "store seal manual")
+        store.run(store.one, store.move("--abandon"))
+        store.refuses(store.two, "store show", "no store")
+        workload.await_progress()
+        assert "--switched" in store.run(store.one, store.move("--yes"))
+        store.route(store.two)
+        store.run(store.one, store.move("--switched"))
+        workload.await_progress()
+    workload.verify()
+
+
+def a_sealed_store_refuses_until_it_is_unsealed(deployment: Deployment) -> None:
+    store = Store(deployment, "default", "spicedb", 1)
+    edge = store.start_edge(store.one, "lenient", "--max-staleness 1h")
+    zookie = {"token": json.loads(store.run(store.one, "relationship touch doc:1#viewer@user:ann --json"))["zookie"]}
+    deployment.processes["lenient"].send_signal(signal.SIGSTOP)
+    assert json.loads(store.run(store.one, "store seal default --json"))["unawaited"] == ["lenient"]
+    deployment.processes["lenient"].send_signal(signal.SIGCONT)
+    wait_for("the edge stops answering", lambda: store.check(edge, 0) is None)
+    resource = {"resource": {"objectType": "doc", "objectId": "0"}, "permission": "viewer"}
+    subject = {"subject": {"object": {"objectType": "user", "objectId": "ann"}}, "permission": "viewer"}
+    queries: dict[str, dict[str, object]] = {
+        "permissions/check": {**resource, **subject},
+        "permissions/expand": {**resource},
+        "permissions/resources": {**subject, "resourceObjectType": "doc"},
+        "permissions/subjects": {**resource, "subjectObjectType": "user"},
+        "relationships/read": {"relationshipFilter": {"resourceType": "doc"}},
+    }
+    for port in store.one.gateways:
+        assert store.hand_over(port, 0) == 503
+        for mode in {"minimizeLatency": True}, {"fullyConsistent": True}, {"atLeastAsFresh": zookie}, {"atExactSnapshot": zookie}:
+            for path, query in queries.items():
+                status, answer = store.post(port, f"/v1/{path}", query | {"consistency": mode})
+                assert status == 503 and "has moved" in str(answer), (path, mode, answer)
+    audit = queries["permissions/check"] | {"consistency": {"atExactSnapshot": zookie}}
+    assert store.post(store.one.gateways[0], "/v1/permissions/check", audit, {"quorate-past": "true"})[0] == 200
+    assert "doc:1#viewer" in store.run(store.one, "relationship log")
+    assert Store(deployment, "neighbour", "openfga", 1).check(store.one.gateways[0], 0)
+    store.run(store.one, "store unseal default")
+    wait_for("the edge answers again", lambda: store.check(edge, 0))
+    assert store.hand_over(store.one.gateways[0], 0) == 200
+    deployment.stop("lenient")
+
+
+def a_move_without_the_seal_is_caught(deployment: Deployment) -> None:
+    store = Store(deployment, "mutant", "spicedb", SIZE)
+    with Workload(store, {"edge": store.start_edge(None, "edge")}) as workload:
+        assert move(store, mutant="move-skips-seal") == 0
+        wait_for("the old copy and its edge allow", lambda: workload.stale == {"old address", "edge"})
+    deployment.stop("edge")
+
+
+def the_command_and_leaders_are_killed(deployment: Deployment) -> None:
+    store = Store(deployment, "killed", "spicedb", SIZE)
+    edge = store.start_edge(None, "edge")
+    deployment.spawn("watch", store.words(None, "watch"))
+    with Workload(store, {"edge": edge}) as workload:
+        deployment.await_output("watch", "user:bob")
+        for step in STEPS:
+            victim = {"switching": store.two, "opening": store.one}.get(step)
+            hooks: dict[str, Callable[[], object]] = {}
+            if victim:
+                hooks[STEPS[STEPS.index(step) - 1]] = partial(restart_leader, victim)
+            wait_for(f"the move reaches {step}", partial(lambda *arguments: move(*arguments) <= 0, store, step, hooks), 120)
+        wait_for("the move ends", lambda: move(store) == 0)
+        wait_for("the edge follows the target", lambda: store.check(edge, "shared"))
+        workload.await_progress()
+    workload.verify()
+    assert deployment.processes["watch"].wait(60) != 0
+    assert [store.check(port, "shared") for port in store.one.gateways] == [None] * 3
+
+
+def measure(deployment: Deployment, size: int) -> None:
+    store = Store(deployment, "large", "spicedb", size)
+    with Workload(store, {}) as workload:
+        began = time.monotonic()
+        assert move(store) == 0
+        workload.await_progress()
+    print(f"the move took {time.monotonic() - began:.0f} s, and the longest write {workload.longest_write:.2f} s")
+    workload.verify()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in "binary", "nginx", "folder":
+        parser.add_argument(name)
+    parser.add_argument("--only", default="", help="a part of the names of the tests to run")
+    parser.add_argument("--measure", type=int, metavar="SIZE", help="only time the move of so many relationships")
+    options = parser.parse_args()
+    tests: dict[str, Callable[[Deployment], None]] = {
+        "spicedb": partial(checks_keep_working_and_restrictions_arrive, language="spicedb"),
+        "openfga": partial(checks_keep_working_and_restrictions_arrive, language="openfga"),
+        "manual": a_move_is_switched_by_hand_or_abandoned,
+        "seal": a_sealed_store_refuses_until_it_is_unsealed,
+        "mutant": a_move_without_the_seal_is_caught,
+        "kills": the_command_and_leaders_are_killed,
+    }
+    tests = {"measure": partial(measure, size=options.measure)} if options.measure else tests
+    tests = {name: test for name, test in tests.items() if options.only in name}
+    assert tests, "no test has such a name"
+    end_on_signals()
+    folder = Path(options.folder)
+    with Cluster(folder, options.binary, name="one") as one, Cluster(folder, options.binary, name="two") as two:
+        one.form()
+        two.form()
+        with Deployment(one, two, options.nginx) as deployment:
+            for name, test in tests.items():
+                test(deployment)
+                print(f"test move::{name} ... ok", flush=True)
+    print(f"{len(tests)} passed, 0 failed")
+
+
+main()
