@@ -88,7 +88,7 @@ fn lookups(criterion: &mut Criterion, world: &World) {
             let bounds = LookupBudget::default();
             let begun = TimestampMs(1);
             let mut lookup =
-                ResourceLookup::new(&world.plan, query, circumstances, begun, 0, bounds).expect("a valid question");
+                ResourceLookup::new(&world.plan, query, circumstances, begun, 0, bounds).expect("a valid query");
             let mut found = 0;
             while let Some(batch) = lookup
                 .next_batch(&world.plan, &*world.view.tuples(), &BatchContext::default(), usize::MAX)
@@ -109,7 +109,7 @@ fn lookups(criterion: &mut Criterion, world: &World) {
             };
             let circumstances = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
             let bounds = LookupBudget::default();
-            let mut lookup = SubjectLookup::new(&world.plan, query, circumstances, bounds).expect("a valid question");
+            let mut lookup = SubjectLookup::new(&world.plan, query, circumstances, bounds).expect("a valid query");
             let mut found = 0;
             while let Some(batch) =
                 lookup.next_batch(&world.plan, &*world.view.tuples(), &BatchContext::default()).expect("it ends")

@@ -260,7 +260,7 @@ fn resources(plan: &Plan, view: &dyn TupleReader) -> u64 {
     let check_context = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
     let begun = TimestampMs(1);
     let mut lookup =
-        ResourceLookup::new(plan, query, check_context, begun, 0, LookupBudget::default()).expect("a valid question");
+        ResourceLookup::new(plan, query, check_context, begun, 0, LookupBudget::default()).expect("a valid query");
     let mut found = 0;
     while let Some(batch) = lookup.next_batch(plan, view, &BatchContext::default(), usize::MAX).expect("it ends") {
         found += batch.len() as u64;
@@ -281,7 +281,7 @@ fn subjects(plan: &Plan, view: &dyn TupleReader) -> u64 {
         CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new()),
         LookupBudget::default(),
     )
-    .expect("a valid question");
+    .expect("a valid query");
     let mut found = 0;
     while let Some(batch) = lookup.next_batch(plan, view, &BatchContext::default()).expect("it ends") {
         found += batch.len() as u64;

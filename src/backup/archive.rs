@@ -44,7 +44,7 @@ const MAX_OBJECT_BYTES: u64 = 64 << 20;
 const CONCURRENT_BACKUPS: usize = 8;
 /// A request is sent again if it has no answer after this long, and a second more for each megabyte.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// What the list of a day's log counts as, for its deadline.
+/// The assumed size of a listing of one day's log, from which the listing's deadline follows.
 const LIST_BYTES: u64 = 4_000_000;
 
 /// Whether a file system or a tool has put this name into a directory that is otherwise empty.
@@ -180,7 +180,7 @@ impl Archive {
     }
 
     async fn top_level(&self) -> Result<ListResult, BackupError> {
-        self.insist(0, || self.store.list_with_delimiter(None)).await.map_err(self.failed("list", ""))
+        self.hedged_request(0, || self.store.list_with_delimiter(None)).await.map_err(self.failed("list", ""))
     }
 
     /// The prefixes that are named like backups, in order of lineage and index.
@@ -276,7 +276,7 @@ impl Archive {
 
     pub(crate) async fn objects(&self, name: &str) -> Result<Vec<ObjectMeta>, BackupError> {
         let prefix = name.into();
-        self.insist(LIST_BYTES, || self.store.list(Some(&prefix)).try_collect())
+        self.hedged_request(LIST_BYTES, || self.store.list(Some(&prefix)).try_collect())
             .await
             .map_err(self.failed("list", name))
     }
@@ -289,7 +289,7 @@ impl Archive {
             let size = found.meta.size;
             Ok::<_, object_store::Error>(if size > MAX_OBJECT_BYTES { Err(size) } else { Ok(found.bytes().await?) })
         };
-        match self.insist(bytes, read).await {
+        match self.hedged_request(bytes, read).await {
             Ok(Ok(content)) => Ok(Some(content.into())),
             Ok(Err(size)) => Err(self.damaged(path, &format!("it has {size} bytes"))),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -299,7 +299,7 @@ impl Archive {
 
     pub(crate) async fn put(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
         let (location, size, payload) = (path.into(), bytes.len() as u64, PutPayload::from(bytes));
-        self.insist(size, || self.store.put(&location, payload.clone()))
+        self.hedged_request(size, || self.store.put(&location, payload.clone()))
             .await
             .map(drop)
             .map_err(self.failed("write", path))
@@ -307,7 +307,7 @@ impl Archive {
 
     /// Sends a request that may be repeated and carries about so many bytes, and returns the first answer. One that misses its
     /// deadline is sent again, on another connection. The first one stays open meanwhile, since it may only be slow.
-    pub(crate) async fn insist<F: Future>(&self, bytes: u64, request: impl Fn() -> F) -> F::Output {
+    pub(crate) async fn hedged_request<F: Future>(&self, bytes: u64, request: impl Fn() -> F) -> F::Output {
         if matches!(self.address, Address::Directory(_)) {
             return request().await;
         }

@@ -98,7 +98,7 @@ impl Archive {
     ) -> Result<(), BackupError> {
         let object = manifest.object(&file.name);
         let path = object.as_str().into();
-        let found = match self.insist(0, || self.store.get(&path)).await {
+        let found = match self.hedged_request(0, || self.store.get(&path)).await {
             Err(object_store::Error::NotFound { .. }) => return Err(self.damaged(&object, "it is missing")),
             found => found.map_err(self.failed("read", &object))?,
         };

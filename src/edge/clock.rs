@@ -47,7 +47,9 @@ fn ahead_of_test() -> Option<u64> {
 /// The time of day, with and without a jump that is distrusted, as on a node. `cluster_time` is that of the edge's state, and
 /// shows whether a jump ahead is a correction.
 pub(crate) fn time_bounds(cluster_time: TimestampMs) -> TimeBounds {
-    with_guard(|guard, reading| TimeBounds::between(guard.observe_beside(reading, cluster_time), reading.wall))
+    with_guard(|guard, reading| {
+        TimeBounds::between(guard.observe_with_cluster_time(reading, cluster_time), reading.wall)
+    })
 }
 
 /// The jump that is distrusted, negative for one back; 0 for none.
@@ -75,7 +77,7 @@ pub(crate) fn hear_cluster_clock(clock_ms: u64) {
     });
 }
 
-/// The time that goes with a lease for another edge: the cluster's, whatever the clock of this machine shows; 0 for none.
+/// The cluster's current time, whatever this machine's clock shows; 0 if unknown. A relay sends this time with each lease.
 pub(crate) fn cluster_clock_ms() -> u64 {
     let heard = CLUSTER_CLOCK.load();
     heard.as_ref().map_or(0, |heard| heard.wall.0.saturating_add(millis(now().saturating_sub(heard.elapsed))))

@@ -115,7 +115,7 @@ fn meetings(claim: &Implication) -> Vec<(&Rewrite, Vec<&Rewrite>)> {
     found
 }
 
-/// Whether each of the operands, which are within `question`, is for some type of subject, and none is for all of them.
+/// Whether each of the operands, which are within `query`, is for some type of subject, and none is for all of them.
 fn are_apart(
     prover: &mut Prover<'_>,
     query: &Query,
@@ -148,7 +148,7 @@ fn formula(
     prover.system.import(&prover.translation, translated, meter)
 }
 
-/// Whether it is proved that no object has `part`, which is within the premise of `question`.
+/// Whether it is proved that no object has `part`, which is within the premise of `query`.
 fn is_empty(
     prover: &mut Prover<'_>,
     mut query: Query,

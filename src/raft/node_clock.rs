@@ -284,7 +284,7 @@ impl ClockMonitor {
     fn follow_correction(&self) {
         let clock = &self.clock;
         let log_time = self.tables.applied.borrow().cluster_time;
-        let trusted = clock.with_guard(|guard, reading| guard.observe_beside(reading, log_time));
+        let trusted = clock.with_guard(|guard, reading| guard.observe_with_cluster_time(reading, log_time));
         let Some(jump) = clock.jump() else { return };
         let mut others: Vec<NodeId> =
             self.leader.voters().into_iter().flatten().filter(|id| *id != self.peers.node_id()).collect();

@@ -45,7 +45,7 @@ impl PlaygroundService {
         Self { backend: Arc::clone(backend), permit: Arc::clone(&self.permit) }
     }
 
-    /// Validates the first of `files`, and answers `questions` about it. Each problem and warning names one of the files.
+    /// Validates the first of `files`, and answers `queries` about it. Each problem and warning names one of the files.
     pub fn validate_files(
         &self,
         call: Call,

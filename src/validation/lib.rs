@@ -115,7 +115,7 @@ pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Repor
     validate_and_answer(environment, path, text, &Queries::default())
 }
 
-/// The same, with the answers to `questions`.
+/// The same, with the answers to `queries`.
 pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, queries: &Queries) -> Report {
     let mut report = Report::default();
     let Evaluated { loaded, claims, tuples, counts } =

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use super::convert::{invalid, to_request_context, to_tuple};
 use super::error_codes::{RequestKind, refuse};
 use super::names;
-use super::request_context::{named_model, reach, with_model, with_state};
+use super::request_context::{named_model, resolve_store, with_model, with_state};
 
 const NAME: &str = "openfga.v1.AuthorizationModel";
 const MODEL_BYTES: usize = 256 << 10;
@@ -86,7 +86,7 @@ pub(super) async fn write(
     services: &Arc<Services>,
     request: Request<WriteAssertionsRequest>,
 ) -> Result<Response<WriteAssertionsResponse>, Status> {
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let model = named_model(&message.authorization_model_id)?;
     let assertions = Assertions { assertions: message.assertions };
     if assertions.assertions.iter().map(Assertion::encoded_len).sum::<usize>() > ASSERTIONS_BYTES {
@@ -112,7 +112,7 @@ pub(super) async fn read_assertions(
     services: &Arc<Services>,
     request: Request<ReadAssertionsRequest>,
 ) -> Result<Response<ReadAssertionsResponse>, Status> {
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let model = named_model(&message.authorization_model_id)?;
     let bytes = services.openfga.read_assertions(call, model).await.map_err(|it| RequestKind::Query.refuse(it))?;
     let kept = Assertions::decode(bytes.as_slice()).map_err(|error| {

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::convert::{from_tree, from_user, invalid, to_contextual, to_contextual_list, to_query, to_request_context};
 use super::error_codes::{RequestKind, from_error, refuse};
-use super::request_context::{consistency, model, model_response, reach};
+use super::request_context::{consistency, model, model_response, resolve_store};
 use super::{ErrorNumber, names, number_of};
 use crate::audit::summary;
 use crate::key_binding::binding;
@@ -38,8 +38,8 @@ fn refuse_list(problem: OpenfgaError) -> Status {
     RequestKind::List.refuse(problem)
 }
 
-/// The terms of a query whose contextual tuples are in a message of their own.
-fn terms(
+/// The options of a query whose contextual tuples are in a message of their own.
+fn query_options(
     consistency: Consistency,
     model_id: &str,
     tuples: Option<ContextualTupleKeys>,
@@ -59,15 +59,15 @@ pub(super) async fn check(
 ) -> Result<Response<CheckResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let CheckRequestTupleKey { user, relation, object } = message.tuple_key.unwrap_or_default();
     let query = to_query(&object, &relation, &user)?;
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
-    let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
+    let options = query_options(consistency, &message.authorization_model_id, tuples, context)?;
     note_what(|| RequestSummary::check(query.to_string()));
     binding.require(&query.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga.check(call, terms, query).await.map_err(refuse_query)?;
+    let answer = services.openfga.check(call, options, query).await.map_err(refuse_query)?;
     Ok(model_response(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn batch_check(
 ) -> Result<Response<BatchCheckResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
     validate_batch(&checks, services.openfga.limits.max_checks_per_batch_check)?;
     let model = model(&authorization_model_id)?;
@@ -87,7 +87,7 @@ pub(super) async fn batch_check(
     for item in checks {
         let id = item.correlation_id.clone();
         // An error in one query does not affect the others.
-        match to_asked(item) {
+        match to_check_query(item) {
             Ok(query) => {
                 ids.push(id);
                 queries.push(query);
@@ -129,7 +129,7 @@ fn validate_batch(checks: &[BatchCheckItem], max_checks: usize) -> Result<(), St
 }
 
 /// Converts one item of a batch check to a query.
-fn to_asked(item: BatchCheckItem) -> Result<CheckQuery, Status> {
+fn to_check_query(item: BatchCheckItem) -> Result<CheckQuery, Status> {
     let CheckRequestTupleKey { user, relation, object } = item.tuple_key.unwrap_or_default();
     Ok(CheckQuery {
         key: to_query(&object, &relation, &user)?,
@@ -165,7 +165,7 @@ pub(super) async fn expand(
 ) -> Result<Response<ExpandResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let key = message.tuple_key.unwrap_or_default();
     if key.object.is_empty() || key.relation.is_empty() {
         const MISSING: &str = "Invalid input. Make sure you provide an object and a relation";
@@ -175,11 +175,11 @@ pub(super) async fn expand(
     let relation = names::relation(&key.relation).map_err(|error| invalid(error.to_string()))?;
     let model_id = &message.authorization_model_id;
     let tuples = message.contextual_tuples;
-    let terms = terms(consistency, model_id, tuples, None)?;
+    let options = query_options(consistency, model_id, tuples, None)?;
     note_what(|| summary::expand(&object, &relation));
     // The tree has one level: it shows relationships of this object alone.
     binding.require(&object.object_type).map_err(from_error)?;
-    let answer = services.openfga.expand(call, terms, object, relation).await;
+    let answer = services.openfga.expand(call, options, object, relation).await;
     let answer = answer.map_err(|problem| RequestKind::Tree.refuse(problem))?;
     Ok(model_response(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
 }
@@ -194,27 +194,27 @@ async fn find_objects(
     consistency: Consistency,
     message: StreamedListObjectsRequest,
 ) -> Result<(ObjectStream, TypeName), Status> {
-    let of = |error: quorate_core::model::NameError| invalid(error.to_string());
+    let invalid_name = |error: quorate_core::model::NameError| invalid(error.to_string());
     let subject = names::user(&message.user).map_err(|error| invalid(format!("invalid 'user' value: {error}")))?;
     let query = ResourceQuery {
-        resource_type: TypeName::kept(&message.r#type).map_err(of)?,
-        permission: RelationName::kept(&message.relation).map_err(of)?,
+        resource_type: TypeName::kept(&message.r#type).map_err(invalid_name)?,
+        permission: RelationName::kept(&message.relation).map_err(invalid_name)?,
         subject,
     };
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
-    let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
+    let options = query_options(consistency, &message.authorization_model_id, tuples, context)?;
     note_what(|| summary::resources(&query));
     binding.require(&query.resource_type).map_err(from_error)?;
     let object_type = query.resource_type.clone();
-    let found = services.openfga.list_objects(call, terms, query).await.map_err(refuse_list)?;
+    let found = services.openfga.list_objects(call, options, query).await.map_err(refuse_list)?;
     Ok((found, object_type))
 }
 
-fn objects(found: StreamReceiver<Vec<ObjectId>>, of: TypeName) -> impl Stream<Item = Result<String, Status>> {
+fn objects(found: StreamReceiver<Vec<ObjectId>>, object_type: TypeName) -> impl Stream<Item = Result<String, Status>> {
     found.flat_map(move |batch| {
         stream::iter(match batch {
-            Ok(ids) => ids.into_iter().map(|id| Ok([of.as_str(), ":", id.as_str()].concat())).collect(),
+            Ok(ids) => ids.into_iter().map(|id| Ok([object_type.as_str(), ":", id.as_str()].concat())).collect(),
             Err(error) => vec![Err(refuse_list(error.into()))],
         })
     })
@@ -227,7 +227,7 @@ pub(super) async fn list_objects(
 ) -> Result<Response<ListObjectsResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let message = StreamedListObjectsRequest {
         store_id: message.store_id,
         authorization_model_id: message.authorization_model_id,
@@ -238,11 +238,11 @@ pub(super) async fn list_objects(
         context: message.context,
         consistency: message.consistency,
     };
-    let (ModelAnswer { value, model, zookie }, of) =
+    let (ModelAnswer { value, model, zookie }, object_type) =
         find_objects(services, call, &binding, consistency, message).await?;
     let mut all = Vec::new();
     let mut bytes = 0;
-    let mut found = std::pin::pin!(objects(value, of));
+    let mut found = std::pin::pin!(objects(value, object_type));
     while let Some(object) = found.try_next().await? {
         bytes += object.len();
         if bytes > LIST_BYTES {
@@ -259,10 +259,10 @@ pub(super) async fn stream_objects(
 ) -> Result<Response<BoxStream<'static, Result<StreamedListObjectsResponse, Status>>>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
-    let (found, of) = find_objects(services, call, &binding, consistency, message).await?;
+    let (call, message) = resolve_store(services, request).await?;
+    let (found, object_type) = find_objects(services, call, &binding, consistency, message).await?;
     Ok(model_response(found, |found| {
-        objects(found, of).map_ok(|object| StreamedListObjectsResponse { object }).boxed()
+        objects(found, object_type).map_ok(|object| StreamedListObjectsResponse { object }).boxed()
     }))
 }
 
@@ -272,19 +272,19 @@ pub(super) async fn list_users(
 ) -> Result<Response<ListUsersResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
-    let of = |error: quorate_core::model::NameError| invalid(error.to_string());
+    let (call, message) = resolve_store(services, request).await?;
+    let invalid_name = |error: quorate_core::model::NameError| invalid(error.to_string());
     let object = message.object.unwrap_or_default();
     let filter = message.user_filters.into_iter().next();
     let filter = filter.unwrap_or_default();
     let relation = Some(filter.relation).filter(|relation| !relation.is_empty());
     let query = SubjectQuery {
-        resource: ObjectRef::kept(&object.r#type, &object.id).map_err(of)?,
-        permission: RelationName::kept(&message.relation).map_err(of)?,
-        subject_type: TypeName::kept(&filter.r#type).map_err(of)?,
-        subject_relation: relation.map(|relation| RelationName::kept(&relation)).transpose().map_err(of)?,
+        resource: ObjectRef::kept(&object.r#type, &object.id).map_err(invalid_name)?,
+        permission: RelationName::kept(&message.relation).map_err(invalid_name)?,
+        subject_type: TypeName::kept(&filter.r#type).map_err(invalid_name)?,
+        subject_relation: relation.map(|relation| RelationName::kept(&relation)).transpose().map_err(invalid_name)?,
     };
-    let terms = QueryOptions {
+    let options = QueryOptions {
         model: model(&message.authorization_model_id)?,
         consistency,
         contextual: to_contextual_list(message.contextual_tuples)?,
@@ -292,6 +292,6 @@ pub(super) async fn list_users(
     };
     note_what(|| summary::subjects(&query));
     binding.require(&query.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga.list_users(call, terms, query).await.map_err(refuse_list)?;
+    let answer = services.openfga.list_users(call, options, query).await.map_err(refuse_list)?;
     Ok(model_response(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
 }

@@ -91,7 +91,7 @@ impl StoreHeader {
 
 /// Validates the message of `request`, and returns it with its call in the store that it names, if the key may access
 /// that store.
-pub(super) async fn reach<M: Validate + StoreScoped>(
+pub(super) async fn resolve_store<M: Validate + StoreScoped>(
     services: &Arc<Services>,
     request: Request<M>,
 ) -> Result<(Call, M), Status> {

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::convert::from_time;
 use super::error_codes::{RequestKind, from_error};
-use super::request_context::{named_model, new_id, reach, store_ulid, with_model, with_state};
+use super::request_context::{named_model, new_id, resolve_store, store_ulid, with_model, with_state};
 use super::validation::Validate as _;
 use super::{convert, models};
 use crate::audit::summary;
@@ -49,7 +49,7 @@ pub(super) async fn get(
     services: &Arc<Services>,
     request: Request<GetStoreRequest>,
 ) -> Result<Response<GetStoreResponse>, Status> {
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     services.await_zookies(call).await.map_err(from_error)?;
     let found = services.openfga.find_store(store_ulid(&message)?, call.deadline).await;
     let StoreMessage { id, name, created_at, updated_at, deleted_at } =
@@ -99,7 +99,7 @@ pub(super) async fn write_model(
     let id = new_id(request.metadata(), ModelUlid::parse)?;
     let key = headers::idempotency_key(request.metadata())?;
     let awaits = headers::awaits(request.metadata())?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let text = models::to_text(message, services.openfga.limits.max_types_per_authorization_model)?;
     note_what(|| summary::schema(&text, key.as_ref()));
     let written = services.openfga.write_model_once(call, text, id, key).await;
@@ -114,7 +114,7 @@ pub(super) async fn read_model(
     services: &Arc<Services>,
     request: Request<ReadAuthorizationModelRequest>,
 ) -> Result<Response<ReadAuthorizationModelResponse>, Status> {
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let stored = services.openfga.read_model(call, named_model(&message.id)?).await;
     let model = models::from_stored(&stored.map_err(|problem| RequestKind::Query.refuse(problem))?)?;
     Ok(Response::new(ReadAuthorizationModelResponse { authorization_model: Some(model) }))
@@ -124,7 +124,7 @@ pub(super) async fn list_models(
     services: &Arc<Services>,
     request: Request<ReadAuthorizationModelsRequest>,
 ) -> Result<Response<ReadAuthorizationModelsResponse>, Status> {
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let page_size = convert::size(message.page_size);
     let after = convert::after(&message.continuation_token, ModelUlid::parse)?;
     let stored = services.openfga.list_models(call, after, page_size).await;

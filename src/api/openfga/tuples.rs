@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::convert::{from_change, from_time, from_tuple, invalid, to_filter, to_time, to_tuple};
 use super::error_codes::{RequestKind, from_error};
-use super::request_context::{consistency, model, reach, with_model, with_state};
+use super::request_context::{consistency, model, resolve_store, with_model, with_state};
 use super::{convert, names};
 use crate::audit::summary;
 use crate::headers;
@@ -35,7 +35,7 @@ pub(super) async fn write(
     let awaits = headers::awaits(request.metadata())?;
     let times = write_times(request.metadata())?;
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let deletes = message.deletes.as_ref().is_some_and(|deletes| !deletes.tuple_keys.is_empty());
     let write = Write { key, times, ..to_write(message)? };
     check_times(&write)?;
@@ -135,7 +135,7 @@ pub(super) async fn read(
 ) -> Result<Response<ReadResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let ReadRequest { store_id: _, tuple_key, page_size, continuation_token, consistency: _ } = message;
     let filter = to_filter(tuple_key)?;
     note_what(|| summary::read(&filter));
@@ -158,7 +158,7 @@ pub(super) async fn read_changes(
     request: Request<ReadChangesRequest>,
 ) -> Result<Response<ReadChangesResponse>, Status> {
     let binding = binding(&request)?;
-    let (call, message) = reach(services, request).await?;
+    let (call, message) = resolve_store(services, request).await?;
     let ReadChangesRequest { store_id: _, r#type, page_size, continuation_token, start_time } = message;
     let object_type = Some(r#type).filter(|name| !name.is_empty()).map(|name| TypeName::kept(&name)).transpose();
     let follow = ReadChanges {

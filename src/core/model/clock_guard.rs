@@ -121,7 +121,7 @@ impl ClockGuard {
     /// agrees with that time, or has left a time far before it, as after a start without a hardware clock.
     ///
     /// The cluster's time says nothing about a jump back: it stands still without writes, and the clock passes it again.
-    pub fn observe_beside(&mut self, reading: ClockReading, cluster_time: TimestampMs) -> TimestampMs {
+    pub fn observe_with_cluster_time(&mut self, reading: ClockReading, cluster_time: TimestampMs) -> TimestampMs {
         let time = self.observe(reading);
         let was_behind = time.0.saturating_add(2 * Self::TOLERANCE_MS) < cluster_time.0;
         if time < reading.wall && (was_behind || Self::agree(reading.wall, cluster_time)) {
@@ -192,7 +192,7 @@ mod tests {
             (100, 100, 5010),
         ] {
             let mut guard = ClockGuard::new(reading(0, 5000));
-            let time = guard.observe_beside(reading(10, wall), TimestampMs(cluster_time * 1000));
+            let time = guard.observe_with_cluster_time(reading(10, wall), TimestampMs(cluster_time * 1000));
             assert_eq!(time.0 / 1000, expected, "{wall} beside {cluster_time}");
         }
     }

@@ -149,7 +149,7 @@ pub const WRITE_REASON_BYTES: usize = 500;
 pub const SHADOWS: usize = 10;
 /// Suspensions in force, in all stores together. Nodes hold all of them in memory.
 pub const SUSPENSIONS: usize = 100_000;
-/// Suspensions that have ended, and are still known for questions about earlier states.
+/// Suspensions that have ended, and are still known for queries about earlier states.
 pub const ENDED_SUSPENSIONS: usize = 100_000;
 /// Subjects that one call suspends or resumes, and subjects in one page of the list.
 pub const SUSPENDED_PER_CALL: usize = 1000;

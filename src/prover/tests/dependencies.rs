@@ -25,7 +25,7 @@ pub(super) fn self_excluding(schema: &Schema, other: &Schema) -> BTreeSet<Member
             edges.insert((definition.name.clone(), name.clone()), reader.found);
         }
     }
-    let is_guilty = |start: &&MemberName| {
+    let excludes_itself = |start: &&MemberName| {
         let mut seen = BTreeSet::new();
         let mut open = vec![(*start, false)];
         while let Some((member, is_excluded)) = open.pop() {
@@ -34,7 +34,7 @@ pub(super) fn self_excluding(schema: &Schema, other: &Schema) -> BTreeSet<Member
         }
         seen.contains(&(*start, true))
     };
-    edges.keys().filter(is_guilty).cloned().collect()
+    edges.keys().filter(excludes_itself).cloned().collect()
 }
 
 /// The members that a rewrite names, each with whether it is on the right side of an exclusion.

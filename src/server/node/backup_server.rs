@@ -75,7 +75,7 @@ impl BackupServer {
         services.attach(Arc::new(views), Arc::new(NoLog), Arc::new(changes));
         services.set_ready(true);
 
-        let bound = bind((Ipv4Addr::LOCALHOST, 0).into(), "questions to the backup").await?;
+        let bound = bind((Ipv4Addr::LOCALHOST, 0).into(), "queries to the backup").await?;
         let address = bound.local_addr().map_err(|error| ServeError::Start(error.to_string()))?;
         let connections = ConnectionLimits { max_total: CONNECTIONS, max_per_address: None };
         let listeners = Listeners {

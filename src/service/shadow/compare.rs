@@ -75,26 +75,27 @@ fn compare(
     explained: usize,
     cancel_token: &CancelToken,
 ) -> Result<(Vec<(usize, Difference)>, usize), Error> {
-    let part = EvaluationContext(read_context);
+    let evaluation = EvaluationContext(read_context);
+    let read_context = &evaluation.0;
     let budget = Budget::on_behalf_of(cancel_token.clone());
-    let current = part.ready(SchemaChoice::Active)?;
+    let current = evaluation.ready(SchemaChoice::Active)?;
     let other = &other.beside(&current);
-    let answered = decide(&part, &current, items, &budget)?;
-    let tried = decide(&part, other, items, &budget)?;
+    let answers = decide(read_context, &current, items, &budget)?;
+    let other_answers = decide(read_context, other, items, &budget)?;
     let mut differences = Vec::new();
     let mut unanswered = 0;
-    for (at, (item, (answer, tried))) in items.iter().zip(answered.into_iter().zip(tried)).enumerate() {
-        let Some(would) = DecisionChange::between(answer.as_ref(), tried.as_ref()) else {
+    for (at, (item, (answer, other_answer))) in items.iter().zip(answers.into_iter().zip(other_answers)).enumerate() {
+        let Some(change) = DecisionChange::between(answer.as_ref(), other_answer.as_ref()) else {
             unanswered += usize::from(answer.is_err());
             continue;
         };
         let difference = if differences.len() < explained {
-            Difference::explain(&part.0, other, item.clone(), would, &budget)
+            Difference::explain(read_context, other, item.clone(), change, &budget)
         } else {
             let plain = |decision| ItemAnswer { decision, explained: None };
             let answered = answer.map(plain);
-            let tried = tried.map(plain);
-            Difference { would, item: item.clone(), answered, tried, zookie: part.0.zookie }
+            let tried = other_answer.map(plain);
+            Difference { would: change, item: item.clone(), answered, tried, zookie: read_context.zookie }
         };
         differences.push((at, difference));
     }
@@ -102,22 +103,16 @@ fn compare(
 }
 
 fn decide(
-    part: &EvaluationContext,
+    read_context: &ReadContext,
     ready: &ReadySchema,
     items: &[CheckItem],
     budget: &Budget,
 ) -> Result<Vec<Result<Decision, Error>>, Error> {
-    let outcomes =
-        engine::check_bulk(&ready.plan, &*part.0.view.tuples(), items, part.0.time_bounds, &part.0.suspended, budget)
-            .into_iter();
+    let ReadContext { view, time_bounds, suspended, .. } = read_context;
+    let outcomes = engine::check_bulk(&ready.plan, &*view.tuples(), items, *time_bounds, suspended, budget).into_iter();
     let answers: Vec<Result<Decision, Error>> = outcomes.map(|outcome| Ok(outcome?.decision)).collect();
     // Running out of time is no difference.
-    match answers
-        .iter()
-        .filter_map(|answer| answer.as_ref().err())
-        .find(|error| error.code == ErrorCode::DeadlineExceeded)
-    {
-        Some(late) => Err(late.clone()),
-        None => Ok(answers),
-    }
+    let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+    let timeout = errors.find(|error| error.code == ErrorCode::DeadlineExceeded).cloned();
+    timeout.map_or(Ok(answers), Err)
 }

@@ -151,7 +151,8 @@ impl TupleService {
         let request = WriteTuples { updates: pending.updates, ..WriteTuples::default() };
         match self.propose_write(self.step_of_import(call), request).await {
             Ok(receipt) => {
-                *if progress.skipped.is_some() { &mut progress.loaded_later } else { &mut progress.loaded } += count;
+                let loaded = if progress.skipped.is_some() { &mut progress.loaded_later } else { &mut progress.loaded };
+                *loaded += count;
                 progress.written = Some((progress.written.map_or(receipt.zookie, |(first, _)| first), receipt.zookie));
             }
             Err(error) if is_lack_of_space(&error) => _ = progress.skipped.get_or_insert(error),
@@ -166,7 +167,7 @@ impl TupleService {
     }
 }
 
-/// The error of an import that has come so far.
+/// Adds to `error` how much the import has stored.
 fn partial_import_error(mut error: Error, progress: &ImportProgress) -> Error {
     let ImportProgress { loaded, loaded_later, .. } = *progress;
     let existing = error.details.iter().find(|(name, _)| *name == "relationship").map(|(_, key)| key.clone());

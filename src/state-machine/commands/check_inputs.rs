@@ -22,7 +22,7 @@ impl CommandBody {
                 | Self::ChangeSource(_)
                 | Self::Modelled(OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. })
         );
-        // These come by themselves, or just when a member or an edge fails: checks must not stall then.
+        // The cluster proposes these itself, some just when a member or an edge fails: checks must not stall then.
         let is_upkeep = matches!(
             self.change(),
             Self::AdvanceWatermark { .. }

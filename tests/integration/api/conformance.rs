@@ -107,7 +107,7 @@ impl Site {
     }
 }
 
-/// What the ways to ask do not agree on, of more checks than were asserted; the single check has the word.
+/// Where other kinds of query disagree with single checks, also for checks that the case does not assert.
 async fn agree(asker: &Asker, case: &Case) -> Result<Vec<String>, String> {
     let assertions = asker.decided(case.combinations(MAX_COMBINATIONS)).await?;
     let mut wrong = Vec::new();

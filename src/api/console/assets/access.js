@@ -3,7 +3,7 @@
 
 import { code, count, fillWith, h, quiet } from "./dom.js";
 import { check, decisionOf } from "./explain.js";
-import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, questionForm, stateText, whenOf } from "./form.js";
+import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, queryForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { inPlain, objectLink, objectOf, subjectOf, typeOf } from "./names.js";
 import { nothing, paged } from "./pager.js";
@@ -16,20 +16,20 @@ const SHOWN_EXCEPTIONS = 100;
 const CONDITIONAL = "LOOKUP_PERMISSIONSHIP_CONDITIONAL_PERMISSION";
 
 /** The check of a row, in the state of its list. If that can no longer be read, as under a floor, in a newer one. */
-async function checkRow(question, zookie, signal) {
-  if (isPast(question)) return check(question, signal);
+async function checkRow(query, zookie, signal) {
+  if (isPast(query)) return check(query, signal);
   const exact = { consistency: { atExactSnapshot: zookie } };
-  return check(question, signal, exact).catch(() => check({ ...question, mode: "fresh", zookie: zookie.token }, signal));
+  return check(query, signal, exact).catch(() => check({ ...query, mode: "fresh", zookie: zookie.token }, signal));
 }
 
-async function way(question, zookie, name, signal) {
-  const isEverybody = question.subject.endsWith(":*");
+async function way(query, zookie, name, signal) {
+  const isEverybody = query.subject.endsWith(":*");
   // A wildcard cannot be checked. An id that no relationship names has just what everybody has.
-  const subject = isEverybody ? question.subject.replace(/\*$/, `anybody-${crypto.getRandomValues(new Uint32Array(2)).join("")}`) : question.subject;
-  const answer = await checkRow({ ...question, subject }, zookie, signal);
-  const when = whenOf(question);
+  const subject = isEverybody ? query.subject.replace(/\*$/, `anybody-${crypto.getRandomValues(new Uint32Array(2)).join("")}`) : query.subject;
+  const answer = await checkRow({ ...query, subject }, zookie, signal);
+  const when = whenOf(query);
   const explanation = explanationOf(answer);
-  const records = explanation && (await recordsOf(explanation, question, signal));
+  const records = explanation && (await recordsOf(explanation, query, signal));
   const isDenied = decisionOf(answer).tone === "bad";
   return [
     isDenied && h("p", { class: "notice warn" }, "No longer allowed, ", stateText(answer.checkedAt), "."),
@@ -38,7 +38,7 @@ async function way(question, zookie, name, signal) {
     h(
       "p",
       { class: "chips" },
-      !isEverybody && h("a", { class: "chip", href: linkTo("explain", question) }, "All reasons"),
+      !isEverybody && h("a", { class: "chip", href: linkTo("explain", query) }, "All reasons"),
       h("a", { class: "chip", href: linkTo("relationships", { object: name.split("#")[0], ...when }) }, "Its relationships"),
     ),
   ];
@@ -48,14 +48,14 @@ const condition = ({ permissionship, partialCaveatInfo }) =>
   permissionship === CONDITIONAL && h("span", { class: "tag open" }, `depends on ${(partialCaveatInfo?.missingRequiredContext ?? []).join(", ") || "the context"}`);
 
 /** One row. Its check is made when it is first opened, and again if that failed. */
-function row(name, question, zookie, signal, tags, more) {
+function row(name, query, zookie, signal, tags, more) {
   const body = h("div", { class: "way" }, quiet("p", "Looking for the path…"));
   let isKnown = false;
   const open = async ({ target }) => {
     if (!target.open || isKnown) return;
     isKnown = true;
     const failed = (error) => ((isKnown = false), errorNotice(error));
-    fillWith(body, more, await way(question, zookie, name, signal).catch(failed));
+    fillWith(body, more, await way(query, zookie, name, signal).catch(failed));
   };
   return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, code(name), inPlain(name), tags), body);
 }
@@ -78,8 +78,8 @@ async function subjects(values, { signal, types }) {
   const rows = found.slice(0, MAX_SUBJECTS).map(({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
     const subject = `${type}:${it.subjectObjectId}${relation && `#${relation}`}`;
     const everybody = it.subjectObjectId === "*" && h("span", { class: "tag open" }, excluded.length > 0 ? `everybody except ${count(excluded.length)}` : "everybody");
-    const question = { resource, permission, subject, context, ...when };
-    return row(subject, question, lookedUpAt, signal, [everybody, condition(it)], excluded.length > 0 && exceptions(type, excluded, when));
+    const query = { resource, permission, subject, context, ...when };
+    return row(subject, query, lookedUpAt, signal, [everybody, condition(it)], excluded.length > 0 && exceptions(type, excluded, when));
   });
   const isCut = found.length > MAX_SUBJECTS;
   const rest = isCut && quiet("span", "There are more: ", code("quorate permission lookup-subjects"), " lists all.");
@@ -139,5 +139,5 @@ export function accessPage(root, { values }) {
     h("p", { class: "lead" }, "Expand a row to see the relationships that grant the permission."),
     h("nav", { class: "tabs", "aria-label": "Lists" }, Object.entries(LISTS).map(tab)),
   );
-  return questionForm(root, { values, fixed: { list }, ...LISTS[list], hasContext: true, action: "List" });
+  return queryForm(root, { values, fixed: { list }, ...LISTS[list], hasContext: true, action: "List" });
 }

@@ -1,7 +1,7 @@
 // The page that makes a check and explains its result.
 
 import { code, h } from "./dom.js";
-import { askAt, contextOf, namesOf, questionForm, whenOf } from "./form.js";
+import { askAt, contextOf, namesOf, queryForm, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { objectOf, subjectOf, typeOf } from "./names.js";
 import { TYPED_PROOF, explanationOf, proofTree, suspension } from "./proof.js";
@@ -16,8 +16,8 @@ const ANSWERS = {
 
 /** Makes the check that the values of a form name, with its explanation; `more` are further members of the request. */
 export async function check(values, signal, more = {}) {
-  const question = { resource: objectOf(values.resource, "resource"), permission: values.permission, subject: subjectOf(values.subject) };
-  return askAt(values, "/v1/permissions/check", { ...question, withTracing: true, ...contextOf(values.context), ...more }, { signal, headers: TYPED_PROOF });
+  const query = { resource: objectOf(values.resource, "resource"), permission: values.permission, subject: subjectOf(values.subject) };
+  return askAt(values, "/v1/permissions/check", { ...query, withTracing: true, ...contextOf(values.context), ...more }, { signal, headers: TYPED_PROOF });
 }
 
 export const decisionOf = (answer) => ANSWERS[answer.permissionship] ?? { tone: "warn", word: "Unknown answer; treat it as denied" };
@@ -83,5 +83,5 @@ export function explainPage(root, { values }) {
     permission: { label: "Permission", placeholder: "view", suggest: (types, { resource }) => namesOf(types, typeOf(resource)) },
     subject: { label: "Subject", placeholder: "user:ada", suggest: objects },
   };
-  return questionForm(root, { values, fields, hasContext: true, action: "Explain", answer });
+  return queryForm(root, { values, fields, hasContext: true, action: "Explain", answer });
 }

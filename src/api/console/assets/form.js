@@ -10,7 +10,7 @@ import { indexOf } from "./zookie.js";
 const TYPING_PAUSE = 200;
 const TIME = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/i;
 
-/** The states that a question can be about. `needs` names the field that says which. */
+/** The states that a query can be about. `needs` names the field that says which. */
 const MODES = {
   minimize: { name: "Now", ask: () => ({ minimizeLatency: true }) },
   full: { name: "Now, fully consistent", ask: () => ({ fullyConsistent: true }) },
@@ -21,7 +21,7 @@ const MODES = {
 
 const modeOf = (values) => (Object.hasOwn(MODES, values.mode ?? "") ? values.mode : "minimize");
 
-/** The values that name the state, for links to questions about the same one. */
+/** The values that name the state, for links to queries about the same one. */
 export function whenOf(values) {
   const mode = modeOf(values);
   const { needs } = MODES[mode];
@@ -36,7 +36,7 @@ let mayAudit = true;
 export const forgetScopes = () => (mayAudit = true);
 
 /**
- * Asks about the state that `values` name. Gives the answer, or with `maxAnswers` so many answers of a stream. A question about
+ * Asks about the state that `values` name. Gives the answer, or with `maxAnswers` so many answers of a stream. A query about
  * the past says that it is one if the key has the scope for that: floors then leave it alone.
  */
 export async function askAt(values, path, body, { signal, maxAnswers, headers } = {}) {
@@ -124,7 +124,7 @@ function copyButton(keep) {
  * `values`, is asked at once if they are complete, and keeps what is typed in the address, beside the `fixed` values.
  * `answer(values, { signal, controls, types })` gives the elements of the answer.
  */
-export function questionForm(root, { values, fixed = {}, fields, hasContext, action, answer }) {
+export function queryForm(root, { values, fixed = {}, fields, hasContext, action, answer }) {
   const controls = Object.fromEntries(Object.entries(fields).map(([name, it]) => [name, line(name, it)]));
   const offers = Object.keys(fields).filter((name) => fields[name].suggest).map((name) => [name, h("datalist", { id: `offer-${name}` })]);
   controls.mode = h("select", { id: "ask-mode", name: "mode" }, Object.entries(MODES).map(([value, { name }]) => h("option", { value }, name)));
@@ -175,7 +175,7 @@ export function questionForm(root, { values, fixed = {}, fields, hasContext, act
     outcome.removeAttribute("aria-busy");
     fillWith(outcome, shown);
   };
-  // The first change after a question is a step in the browser's history: "back" returns to that question.
+  // The first change after a query is a step in the browser's history: "back" returns to that query.
   let [isAsked, pause] = [false, undefined];
   const keep = () => {
     clearTimeout(pause);

@@ -75,13 +75,13 @@ function added({ openfga, relationships: typed }, relationships, unaccepted) {
 export function withExample(draft, { resource, subject, relationships, unaccepted, allowed, denied }) {
   const taken = new Set(objectsIn([draft.relationships, draft.assertions, ...draft.files.map(({ text }) => text)].join("\n")));
   const linesAbout = (text, objects) => text.split("\n").filter((line) => objectsIn(line).some((it) => objects.includes(it))).map((line) => line.trim()).join("\n");
-  const question = denied[0] ?? allowed.at(-1);
+  const query = denied[0] ?? allowed.at(-1);
   // Each round that fails uses up a name of `taken`.
   for (let number = 1; ; number++) {
     const rename = (text) => renamed(text, number > 1 ? number : "");
     const objects = [`${resource}#_@${subject}`, ...relationships].map((it) => partsOf(rename(it))).flatMap((it) => objectsIn(`${it.resource} ${it.subject}`));
     const addTo = (typed) => (relationships.length > 0 ? added({ ...draft, relationships: typed }, relationships.map(rename), unaccepted.map(rename)) : typed);
-    const check = question ? rename(question) : draft.check;
+    const check = query ? rename(query) : draft.check;
     if (!objects.some((it) => taken.has(it))) return { ...draft, check, relationships: addTo(draft.relationships) };
     // It was loaded before, and is still as it was.
     if (relationships.length > 0 && linesAbout(draft.relationships, objects) === linesAbout(addTo(""), objects)) return { ...draft, check };

@@ -94,12 +94,12 @@ class Playground {
       h("option", { value: "openfga" }, "OpenFGA"),
     );
     this.earlier = h("dialog", { "aria-label": "Draft history" });
-    this.question = h("input", { id: "play-check", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
-    this.question.addEventListener("input", () => {
-      this.draft.check = this.question.value;
+    this.query = h("input", { id: "play-check", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
+    this.query.addEventListener("input", () => {
+      this.draft.check = this.query.value;
       this.changed(PAUSE);
     });
-    this.check = new Result("play-checked", "Explanation of the check", this.question);
+    this.check = new Result("play-checked", "Explanation of the check", this.query);
     this.comparison = new Result("play-compared", "Differences");
     this.invariants = h("div");
     this.said = h("p", { class: "said", role: "status" });
@@ -113,7 +113,7 @@ class Playground {
       this.compared = undefined;
       this.changed(0);
     };
-    const questions = h("div", { class: "panes questions" },
+    const queries = h("div", { class: "panes queries" },
       h("section", { class: "pane" }, h("header", {}, h("h2", {}, "Difference to the live schema"), button("play-compare", "Compare", compare)), this.comparison.element),
       h("section", { class: "pane" }, h("header", {}, h("label", { for: "play-check" }, "Check")), this.check.element),
       this.invariants,
@@ -136,7 +136,7 @@ class Playground {
       ),
       this.said,
       this.earlier,
-      h("div", {}, this.panes, this.verdict, this.files, questions),
+      h("div", {}, this.panes, this.verdict, this.files, queries),
       h("h2", {}, "Deploy to the cluster"),
       this.saving,
       h("pre", { class: "source commands", tabindex: 0, role: "region", "aria-label": "Commands" }, this.commands),
@@ -230,14 +230,14 @@ class Playground {
   };
 
   explain = (check) => {
-    this.question.value = this.draft.check = check;
+    this.query.value = this.draft.check = check;
     this.goToCheck();
     this.changed(0);
   };
 
   goToCheck() {
     this.check.element.scrollIntoView({ block: "nearest" });
-    this.question.focus();
+    this.query.focus();
   }
 
   add(files) {
@@ -300,7 +300,7 @@ class Playground {
     };
     this.panes.replaceChildren(...["schema", "relationships", "assertions"].map(part));
     this.invariants.replaceChildren(part("invariants"));
-    Object.assign(this.question, { value: draft.check, placeholder: CHECKS[openfga] });
+    Object.assign(this.query, { value: draft.check, placeholder: CHECKS[openfga] });
     this.files.replaceChildren(...files.map(file));
     this.showCommands();
   }

@@ -95,7 +95,7 @@ function branch(step, options, lastNote) {
   const [tone, glyph, words] = (isAgainst ? AGAINST_ACCESS : FOR_ACCESS)[came];
   const name = [
     h("span", { class: `glyph ${tone}`, role: "img", "aria-label": words }, glyph),
-    h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)),
+    h("code", { class: "query" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)),
     inPlain(objectText(proof.resource)),
     isExcluded(step) && h("span", { class: isAgainst && came === "yes" ? "tag no" : "tag" }, (isAgainst ? BAN : EXCEPTION)[came]),
   ];

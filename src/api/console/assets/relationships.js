@@ -1,13 +1,13 @@
 // The page of the stored relationships of an object or a person, in both directions. Every name in it leads to its own.
 
 import { code, h } from "./dom.js";
-import { askAt, errorNotice, peopleIn, questionForm, stateText, whenOf } from "./form.js";
+import { askAt, errorNotice, peopleIn, queryForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { objectLink, objectOf, objectText, qualifiers, subjectText } from "./names.js";
 import { nothing, paged } from "./pager.js";
 import { escaped, isValueType } from "./values.js";
 
-const SHOWN_QUESTIONS = 12;
+const SHOWN_QUERIES = 12;
 
 /** The columns of a table of relationships. */
 const COLUMNS = {
@@ -31,10 +31,10 @@ async function section(id, title, relationshipFilter, columns, values, signal) {
 }
 
 /** Links to the lists about an object: who has its permissions, and where it has any. */
-function questions(object, type, types, when) {
+function queries(object, type, types, when) {
   const people = peopleIn(types);
   const own = types.find((it) => it.name === type);
-  const names = (own?.permissions?.length ? own.permissions : (own?.relations ?? [])).slice(0, SHOWN_QUESTIONS);
+  const names = (own?.permissions?.length ? own.permissions : (own?.relations ?? [])).slice(0, SHOWN_QUERIES);
   const link = (text, values) => h("a", { class: "chip", href: linkTo("access", { ...values, ...when }) }, text);
   return h(
     "p",
@@ -64,12 +64,12 @@ async function answer(values, { signal, types }) {
   // A key may be allowed one of the lists only.
   if (second.reason && (first.reason || !own)) throw first.reason ?? second.reason;
   const lists = [first, second].map(({ value, reason }) => (reason ? errorNotice(reason) : value));
-  return [id && isObject && questions(object, type, types, whenOf(values)), h("div", { class: id ? "halves" : "" }, lists)];
+  return [id && isObject && queries(object, type, types, whenOf(values)), h("div", { class: id ? "halves" : "" }, lists)];
 }
 
 /** The page. */
 export function relationshipsPage(root, { values }) {
   root.append(h("h1", {}, "Relationships"), h("p", { class: "lead" }, "What is stored about an object or a person. Every name leads to its own relationships."));
   const object = { label: "Object, person or type", placeholder: "user:ada", isOptional: true, suggest: (types) => types.map((it) => `${it.name}:`) };
-  return questionForm(root, { values, fields: { object }, action: "Show", answer });
+  return queryForm(root, { values, fields: { object }, action: "Show", answer });
 }

@@ -17,7 +17,7 @@ use super::sets::Sets;
 use super::subject_evaluation::SubjectEvaluator;
 use super::table_plan::{Node, TableKind, TablePlan, TablePlans};
 
-/// The stack for the deepest question.
+/// The stack for the deepest query.
 const STACK_BYTES: usize = 16 << 20;
 /// The most parts that wait to be written.
 const MAX_QUEUED_BATCHES: usize = 4;

@@ -32,14 +32,14 @@ impl SubjectEvaluator<'_> {
         let TableKind::Each { subjects, .. } = &table_plan.kind else { return Ok(Vec::new()) };
         let mut rows = BTreeMap::new();
         for subject_type in subjects {
-            let question = SubjectQuery {
+            let query = SubjectQuery {
                 resource: object.clone(),
                 permission: table_plan.member.clone(),
                 subject_type: subject_type.clone(),
                 subject_relation: None,
             };
             let check_context = CheckContext::without_suspensions(self.now, CaveatContext::new());
-            let mut lookup = SubjectLookup::new(self.plan, question, check_context, LookupBudget::default())?;
+            let mut lookup = SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?;
             let turn = BatchContext { now: self.now.into(), ..BatchContext::default() };
             while let Some(found) = lookup.next_batch(self.plan, self.view, &turn)? {
                 for found in found {

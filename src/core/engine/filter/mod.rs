@@ -82,7 +82,7 @@ pub struct RowFilter {
     pub left_out: Option<BTreeSet<String>>,
 }
 
-/// The filter for `question`, as `view` shows the tuples.
+/// The filter for `query`, as `view` shows the tuples.
 pub fn filter(
     plan: &Plan,
     view: &dyn TupleReader,

@@ -1,5 +1,5 @@
 //! Compares the engine with the reference evaluator: random schemas, random tuples with cycles, caveats and
-//! expirations, and every possible question, in a random context.
+//! expirations, and every possible query, in a random context.
 //!
 //! If the reference has an answer, an answer of the engine must be the same, with the same missing parameters if it is
 //! conditional. The engine may refuse to answer only if an exclusion is in a cycle with its right side or the answer
@@ -272,8 +272,8 @@ fn compare_with_reference(
         }
         Err(_) => false,
     };
-    let question = format!("{}#{}@{} in {}", item.resource, item.permission, item.subject, item.context);
-    if fits { Ok(()) } else { Err(format!("{question}: engine {result:?}, reference {truth:?}")) }
+    let query = format!("{}#{}@{} in {}", item.resource, item.permission, item.subject, item.context);
+    if fits { Ok(()) } else { Err(format!("{query}: engine {result:?}, reference {truth:?}")) }
 }
 
 /// An explanation exists if an answer does, says the same, and never shows an allowed node to depend on itself.
@@ -352,7 +352,7 @@ fn grounded(proof: &Proof, subject: &SubjectRef, path: &mut Vec<(ObjectMember, b
     Ok(())
 }
 
-/// Every question under one context, with the reference for it.
+/// Every query under one context, with the reference for it.
 fn asked(
     schema: &QueriedSchema,
     tuples: &BTreeMap<TupleKey, RawQualifiers>,
@@ -393,7 +393,7 @@ pub(in crate::engine) fn compare(
         );
         verify_explanation(item, &result, &explained).map_err(|error| format!("{item:?}, explained: {error}"))?;
     }
-    // Both contexts in one request, with each question before and after the others.
+    // Both contexts in one request, with each query before and after the others.
     let of_both =
         items.into_iter().map(|item| (&reference, item)).chain(others.into_iter().map(|item| (&elsewhere, item)));
     let answered = of_both.map(|(reference, item)| {
@@ -636,9 +636,9 @@ pub(in crate::engine) fn holds((caveat, expires): &RawQualifiers, asked: &RawCon
 }
 
 // Models, as in OpenFGA: tuples that they do not accept are ignored, on either side of an exclusion; a cycle through
-// an exclusion denies instead of failing; and some relationships are sent with the question.
+// an exclusion denies instead of failing; and some relationships are sent with the query.
 
-/// Each relationship as stored, as sent with the question, or both, where the stored one has other qualifiers.
+/// Each relationship as stored, as sent with the query, or both, where the stored one has other qualifiers.
 fn overlaid(tuples: &BTreeMap<TupleKey, RawQualifiers>, from: &[u8]) -> Arc<dyn TupleReader> {
     let mut below = Vec::new();
     let mut above = Vec::new();

@@ -123,7 +123,7 @@ async fn a_model_replaces_only_the_version_that_its_writer_saw() {
 
 /// Below the feature level that remembers keys, a write with a key is accepted.
 #[tokio::test]
-async fn a_key_is_let_pass_where_no_node_may_keep_it() {
+async fn an_idempotency_key_is_ignored_below_its_feature_level() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::LANGUAGES);
     let store = services.openfga.create_store(call(), "acme".to_owned(), None).await.expect("new");
