@@ -1,6 +1,8 @@
 //! Deliberate bugs (`src/core/mutant/table.rs`): the simulation must find each, by an invariant that the bug breaks. A
 //! simulation that passes in spite of them proves nothing.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::process::ExitCode;
 
 use crate::local_reads::Scenario;
@@ -56,8 +58,28 @@ const MUTANTS_OF_LIVENESS: [&str; 3] = ["follows-unresponsive-leader", "home-ign
 const MUTANTS_OF_STABILITY: [&str; 3] = ["own-queue-counts", "restart-ends-leader-lease", "downtime-counts"];
 /// One of this many seeds, or a kept seed, must find a bug.
 const SEEDS: u64 = 200;
+/// The seed that last found each bug, in lines of the form `MUTANT, INVARIANT: SEED`.
+const CATCHING_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sim/mutant_seeds.txt");
+/// A search prints its progress after this many seeds.
+const PROGRESS_SEEDS: usize = 10;
 
-/// Runs seeds against each bug until it is found.
+fn read_catching_seeds() -> BTreeMap<String, u64> {
+    let text = fs::read_to_string(CATCHING_SEEDS).expect("the file of the mutants' seeds is readable");
+    let entries = text.lines().map(|line| line.split_once(": ").expect("each line has a bug and a seed"));
+    entries.map(|(bug, seed)| (bug.to_owned(), seed.parse().expect("a seed is a number"))).collect()
+}
+
+fn record_catching_seed(bug: String, seed: u64) {
+    let mut seeds = read_catching_seeds();
+    seeds.insert(bug, seed);
+    let lines: Vec<String> = seeds.iter().map(|(bug, seed)| format!("{bug}: {seed}\n")).collect();
+    match fs::write(CATCHING_SEEDS, lines.concat()) {
+        Ok(()) => println!("  recorded in {CATCHING_SEEDS}"),
+        Err(error) => println!("  not recorded in {CATCHING_SEEDS}: {error}"),
+    }
+}
+
+/// Runs seeds against each bug until it is found, beginning with the seed that found it last.
 pub fn parent() -> ExitCode {
     let mut processes = Processes::new();
     let mut all = true;
@@ -74,10 +96,24 @@ pub fn parent() -> ExitCode {
     for ((mutant, invariant), seeds) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");
-        let found = seeds.iter().copied().find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
+        let bug = format!("{mutant}, {invariant}");
+        let last = read_catching_seeds().get(&bug).copied();
+        let mut found = None;
+        for (tried, seed) in last.into_iter().chain(seeds.iter().copied()).enumerate() {
+            if processes.run(seed, 0, Tracing::Off).text.contains(&broken) {
+                found = Some(seed);
+                break;
+            }
+            if (tried + 1).is_multiple_of(PROGRESS_SEEDS) {
+                println!("{mutant}: {} seeds tried", tried + 1);
+            }
+        }
         match found {
             Some(seed) => println!("{mutant}: {broken}, seed {seed}"),
             None => println!("{mutant}: not found by {SEEDS} seeds"),
+        }
+        if let Some(seed) = found.filter(|_| found != last) {
+            record_catching_seed(bug, seed);
         }
         all &= found.is_some();
     }
