@@ -296,8 +296,17 @@ async fn start(arguments: Run) -> ExitCode {
         options.seconds,
         folder.display()
     );
-    match run(&options, interruption()).await {
-        Ok(record) => conclude(&folder, &record),
+    eprintln!("Ctrl-C ends the load and checks what has run; a second Ctrl-C aborts");
+    let Interrupts { first, second } = Interrupts::listen();
+    match run(&options, &first, second.clone()).await {
+        Ok(record) => {
+            // The checkers can take minutes. The cluster is removed by now, and `check` can read the record later.
+            tokio::spawn(async move {
+                second.cancelled().await;
+                std::process::exit(NO_RUN.into());
+            });
+            conclude(&folder, &record)
+        }
         Err(error @ RunError::Interrupted) => no_run(&error.to_string()),
         Err(error) => no_run(&format!("there was no run: {error}")),
     }
@@ -305,7 +314,7 @@ async fn start(arguments: Run) -> ExitCode {
 
 async fn hunt(arguments: Mutants) -> ExitCode {
     clean_up();
-    mutants::catch_all(arguments, interruption()).await.unwrap_or_else(|why| no_run(&why))
+    mutants::catch_all(arguments, Interrupts::listen().first).await.unwrap_or_else(|why| no_run(&why))
 }
 
 /// Removes what killed runs left behind.
@@ -315,22 +324,36 @@ fn clean_up() {
     }
 }
 
-/// Cancelled when this program is asked to end.
-fn interruption() -> CancellationToken {
-    let interrupted = CancellationToken::new();
-    tokio::spawn(interrupt(interrupted.clone()));
-    interrupted
+/// Each Ctrl-C cancels one token. SIGTERM cancels both.
+#[derive(Clone, Default)]
+struct Interrupts {
+    first: CancellationToken,
+    second: CancellationToken,
 }
 
-async fn interrupt(interrupted: CancellationToken) {
-    let (Ok(mut int), Ok(mut term)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) else {
-        return;
-    };
-    tokio::select! {
-        _ = int.recv() => {}
-        _ = term.recv() => {}
+impl Interrupts {
+    fn listen() -> Self {
+        let interrupts = Self::default();
+        tokio::spawn(interrupts.clone().cancel_on_signals());
+        interrupts
     }
-    interrupted.cancel();
+
+    async fn cancel_on_signals(self) {
+        let (Ok(mut int), Ok(mut term)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) else {
+            return;
+        };
+        let twice = async {
+            int.recv().await;
+            self.first.cancel();
+            int.recv().await;
+        };
+        tokio::select! {
+            () = twice => {}
+            _ = term.recv() => {}
+        }
+        self.second.cancel();
+        self.first.cancel();
+    }
 }
 
 fn faults(wanted: Option<&[String]>) -> Result<Vec<FaultKind>, String> {

@@ -224,7 +224,9 @@ impl Hunt {
             command: self.table.command.clone(),
             versions: vec![("commit".to_owned(), self.table.commit.clone())],
         };
-        let record = run(&options, self.interrupted.clone()).await.map_err(|error| error.to_string())?;
+        let record = run(&options, &CancellationToken::new(), self.interrupted.clone())
+            .await
+            .map_err(|error| error.to_string())?;
         let run_result = verify(&record);
         report::write(&folder, &record, &run_result).map_err(|error| error.to_string())?;
         Ok((record, run_result))

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::check::{LocalReads, Property, Record, RecordError, Settings, Shortfall, Thresholds, verify};
+use crate::check::{LocalReads, OperationCounts, Property, Record, RecordError, Settings, Thresholds, verify};
 use crate::cluster::{Capabilities, Cluster, ClusterError, NodeStatus, Plan, Postgres, Regions, SourceLocation};
 use crate::history::{FaultKind, FaultRecord, LogEntry, Operation, Outcome, Request, Row, Store, Trail};
 use crate::monitor::Monitor;
@@ -23,7 +23,7 @@ use crate::workload::{
     self, LogCapture, Recorder, RunContext, SourceTable, begin_source, provide, tell_whole_log, watch,
 };
 
-/// Time between two checks whether a property of `looks_for` is broken.
+/// Time between two counts of the operations, and two checks whether a property of `looks_for` is broken.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 /// How long such a check may wait for the log.
 const LOOK_LIMIT: Duration = Duration::from_secs(3);
@@ -31,12 +31,14 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 /// their progress.
 const SOURCE_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_AT_SOURCE: Duration = Duration::from_millis(200);
-/// How much longer than planned a short load may last (a long one may last twice as long), and the time between two looks at
-/// the faults meanwhile.
+/// How much longer than planned a short load may last (a long one may last twice as long), and the time between two counts
+/// meanwhile.
 const OVERTIME: Duration = Duration::from_secs(120);
-const LOOK_AT_FAULTS: Duration = Duration::from_millis(200);
+const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// The least time between two reports of what a run in overtime waits for.
 const REPORT_EVERY: Duration = Duration::from_secs(15);
+/// The time between two lines of progress before that.
+const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 /// How long clients may take to end after the load stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
 /// How many watchers there are. The last of them watches the other store.
@@ -132,10 +134,14 @@ pub enum RunError {
     Interrupted,
 }
 
-/// Does a run. The record is also written to the folder.
-pub async fn run(options: &Options, interrupted: CancellationToken) -> Result<Record, RunError> {
+/// Does a run. The record is also written to the folder. `end_load` ends the load early, and still gives a record.
+pub async fn run(
+    options: &Options,
+    end_load: &CancellationToken,
+    interrupted: CancellationToken,
+) -> Result<Record, RunError> {
     let ground = Capabilities::find();
-    let doing = perform(options, &ground);
+    let doing = perform(options, &ground, end_load);
     tokio::select! {
         done = doing => done,
         // Dropping the other future ends the processes, and removes disks and network.
@@ -143,7 +149,7 @@ pub async fn run(options: &Options, interrupted: CancellationToken) -> Result<Re
     }
 }
 
-async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, RunError> {
+async fn perform(options: &Options, ground: &Capabilities, end_load: &CancellationToken) -> Result<Record, RunError> {
     let database = match options.source {
         SourceKind::Postgres => Some(Arc::new(Postgres::start(&options.folder.join("postgres.log")).await?)),
         SourceKind::File | SourceKind::Scim => None,
@@ -174,6 +180,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let stage = RunContext {
         cluster: Arc::clone(&cluster),
         recorder: Arc::new(Recorder::begin(&options.folder).map_err(RecordError::Unwritten)?),
+        uncounted: Arc::default(),
         stop: CancellationToken::new(),
         seed: options.seed,
         registers: 20 + options.seconds,
@@ -233,13 +240,17 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let on_the = stage.clone();
     let look = Arc::clone(&lookout);
     tasks.spawn(async move { look.stand(&on_the).await });
-    let seconds = load(&stage, options, &lookout, &faults).await;
+    let mut counts = OperationCounts::default();
+    let begun = Instant::now();
+    let loaded = end_load.run_until_cancelled(load(&stage, options, &lookout, &faults, &mut counts)).await;
+    let seconds = loaded.unwrap_or_else(|| begun.elapsed().as_secs());
     let planned_end = Instant::now();
     if seconds == options.seconds {
-        overtime(&stage, options, &lookout, &progress).await;
+        end_load.run_until_cancelled(overtime(&stage, options, &lookout, &progress, &mut counts)).await;
     }
     let overtime_seconds = planned_end.elapsed().as_secs();
 
+    eprintln!("the load has ended; waiting for the cluster to settle");
     stage.stop.cancel();
     // Faults end first, since each undoes itself.
     let mut panics: Vec<String> = Vec::new();
@@ -264,6 +275,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     captures.shutdown().await;
     lookout.look(&stage);
     let incomplete = unknown.or(panics.into_iter().next());
+    eprintln!("reading and checking the history");
     let operations = stage.recorder.operations()?;
     let faults = std::mem::take(&mut *faults.lock().expect("nothing panics while it holds the faults"));
     let faults = with_recovery(faults, &operations);
@@ -357,15 +369,33 @@ fn settings(options: &Options) -> Settings {
 }
 
 /// Waits until the load is over, or until a property of `looks_for` is broken. Returns the seconds under load.
-async fn load(stage: &RunContext, options: &Options, lookout: &Monitor, faults: &Mutex<Vec<FaultRecord>>) -> u64 {
+async fn load(
+    stage: &RunContext,
+    options: &Options,
+    lookout: &Monitor,
+    faults: &Mutex<Vec<FaultRecord>>,
+    counts: &mut OperationCounts,
+) -> u64 {
     let begun = Instant::now();
     let whole = Duration::from_secs(options.seconds);
     // A fault is known only when it has ended, and during a jump of the clocks right answers look wrong.
     let may_end_early = !options.looks_for.is_empty() && !options.faults.contains(&FaultKind::ClockJump);
-    while may_end_early && begun.elapsed() + LOOK_EVERY < whole {
+    let mut next_report = PROGRESS_EVERY;
+    while begun.elapsed() + LOOK_EVERY < whole {
         tokio::time::sleep(LOOK_EVERY).await;
         let so_far = faults.lock().expect("nothing panics while it holds the faults").clone();
-        if is_seen(stage, options, lookout, so_far).await {
+        count_operations(stage, options, counts);
+        if begun.elapsed() >= next_report {
+            eprintln!(
+                "{} of {} s: {}, {} faults",
+                begun.elapsed().as_secs(),
+                options.seconds,
+                counts.summary(),
+                so_far.len()
+            );
+            next_report += PROGRESS_EVERY;
+        }
+        if may_end_early && is_seen(stage, options, lookout, so_far).await {
             return begun.elapsed().as_secs();
         }
     }
@@ -374,67 +404,49 @@ async fn load(stage: &RunContext, options: &Options, lookout: &Monitor, faults: 
 }
 
 /// Lets the load go on until the run has the faults and the operations that it needs: a slow machine takes longer for both.
-async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, progress: &nemesis::Progress) {
+async fn overtime(
+    stage: &RunContext,
+    options: &Options,
+    lookout: &Monitor,
+    progress: &nemesis::Progress,
+    counts: &mut OperationCounts,
+) {
     let thresholds = &options.thresholds;
-    let so_far = || progress.faults.lock().expect("nothing panics while it holds the faults").clone();
-    let missing_faults = || -> Vec<Shortfall> {
-        let faults = so_far();
-        let kinds = thresholds.by_kind.iter().map(|(kind, needed)| Shortfall {
-            what: format!("fault {}", kind.name()),
-            seen: nemesis::effective(*kind, &faults),
-            needed: *needed,
-        });
-        kinds.filter(|kind| kind.seen < kind.needed).collect()
-    };
     let end = Instant::now() + OVERTIME.max(Duration::from_secs(options.seconds));
     let mut next_report = Instant::now();
-    let mut is_waiting = |missing: Vec<Shortfall>| {
-        if !missing.is_empty() && next_report <= Instant::now() {
+    while Instant::now() < end {
+        count_operations(stage, options, counts);
+        let faults = progress.faults.lock().expect("nothing panics while it holds the faults").clone();
+        let has_all_kinds =
+            thresholds.by_kind.iter().all(|(kind, needed)| nemesis::effective(*kind, &faults) >= *needed);
+        let local_reads = lookout.local_reads(options.regions.local_reads.clone());
+        let so_far =
+            Record { faults, ..Record::new(Settings { local_reads, ..settings(options) }, Vec::new(), Vec::new()) };
+        let watched = stage.watched.load(Ordering::Relaxed);
+        let missing = thresholds.missing_so_far(counts, &so_far, watched);
+        if missing.is_empty() {
+            return;
+        }
+        // A missing kind comes sooner if the other tracks rest. They may, unless the operations of that time are needed.
+        if has_all_kinds || !thresholds.without_faults().missing_so_far(counts, &so_far, watched).is_empty() {
+            progress.overtime.cancel();
+        }
+        if next_report <= Instant::now() {
             let all: Vec<String> =
                 missing.iter().map(|it| format!("{}: {} of {}", it.what, it.seen, it.needed)).collect();
             let left = end.saturating_duration_since(Instant::now()).as_secs();
             eprintln!("overtime, for at most {left} s more; waiting for {}", all.join("; "));
             next_report = Instant::now() + REPORT_EVERY;
         }
-        !missing.is_empty()
-    };
-    // A missing kind comes sooner if the other tracks rest. They may, unless the operations of that time are needed.
-    if !missing_faults().is_empty()
-        && !missing(stage, options, lookout, thresholds.without_faults(), Vec::new()).await.is_empty()
-    {
-        progress.overtime.cancel();
-    }
-    while is_waiting(missing_faults()) && Instant::now() < end {
-        tokio::time::sleep(LOOK_AT_FAULTS).await;
-    }
-    while *thresholds != Thresholds::default() && Instant::now() < end {
-        let began = Instant::now();
-        if !is_waiting(missing(stage, options, lookout, thresholds.clone(), so_far()).await) {
-            return;
-        }
-        progress.overtime.cancel();
-        // Counting takes the processors from the load, so it gets a small part of the time.
-        tokio::time::sleep_until(end.min(Instant::now() + LOOK_EVERY + 5 * began.elapsed()).into()).await;
+        tokio::time::sleep(COUNT_EVERY).await;
     }
 }
 
-/// What the run so far lacks for these thresholds.
-async fn missing(
-    stage: &RunContext,
-    options: &Options,
-    lookout: &Monitor,
-    thresholds: Thresholds,
-    faults: Vec<FaultRecord>,
-) -> Vec<Shortfall> {
-    let local_reads = lookout.local_reads(options.regions.local_reads.clone());
-    let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
-    let counted = tokio::task::spawn_blocking(move || {
-        // A history that cannot be read fails the run at its end.
-        let Ok(operations) = stage.recorder.operations() else { return Vec::new() };
-        let record = Record { faults, ..Record::new(settings, operations, Vec::new()) }.divided(Vec::new());
-        thresholds.missing_so_far(&record, stage.watched.load(Ordering::Relaxed))
-    });
-    counted.await.unwrap_or_default()
+/// Adds the operations that have ended since the last call to `counts`.
+fn count_operations(stage: &RunContext, options: &Options, counts: &mut OperationCounts) {
+    let operations =
+        std::mem::take(&mut *stage.uncounted.lock().expect("nothing panics while it holds the operations"));
+    counts.add(&Record::new(settings(options), operations, Vec::new()).divided(Vec::new()));
 }
 
 /// Whether a property of `looks_for` is broken in what happened so far, up to some index. This only decides when a run

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::local_reads::early_answers;
+use super::floors::floors;
+use super::local_reads::early_answers_under;
 use super::{Property, Record, Verdict};
-use crate::history::{Answer, Failure, FaultKind, FaultRecord, Mode, Operation, Outcome, Request, Workload};
+use crate::history::{Answer, Failure, FaultKind, FaultRecord, Floors, Mode, Operation, Outcome, Request, Workload};
 
 /// Something that was seen too rarely.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,8 +51,61 @@ const FAULTS: &str = "faults";
 const PARTITIONS: &str = "partitions";
 const MINORITY: &str = "partitions with the leader in the minority";
 
+/// Counts of operations. A run adds to them in batches, so that it need not read its history again.
+#[derive(Debug, Default)]
+pub struct OperationCounts {
+    by_name: BTreeMap<&'static str, u64>,
+    chains: BTreeSet<u64>,
+    /// The floors that the run set at its start.
+    floors: Option<Floors>,
+}
+
+impl OperationCounts {
+    /// Adds the operations of `record`. Misses an early answer that only a read in another batch shows.
+    pub fn add(&mut self, record: &Record) {
+        let mut add = |what: &'static str, more: u64| *self.by_name.entry(what).or_default() += more;
+        for operation in record.everywhere() {
+            if let Outcome::Ok(answer) = &operation.outcome {
+                let (what, count) = kind_of(&operation.request);
+                add(what, count);
+                add(ELSEWHERE, u64::from(!operation.store.is_default()));
+                let is_of_edge = operation.node > record.settings.voters + record.settings.learners;
+                add(BY_EDGES, u64::from(is_of_edge));
+                add(BY_LEARNERS, u64::from(operation.node > record.settings.voters && !is_of_edge));
+                let is_enforced = matches!(answer, Answer::Written { enforced: Some(true), .. });
+                add(ENFORCED, u64::from(is_enforced && operation.request.write().is_some()));
+                add(REPLAYS, u64::from(matches!(answer, Answer::Written { replayed: true, .. })));
+                add(RAISED, u64::from(answer.beside().is_some_and(|beside| beside.raised.is_some())));
+                add(CONDITIONAL, answer.beside().map_or(0, |beside| beside.conditional.len() as u64));
+                add(WAITS, u64::from(has_waited(operation, answer)));
+                add(UNDOS, u64::from(operation.request.write().is_some_and(|write| write.undoes.is_some())));
+                add(PAST, u64::from(matches!(operation.request.mode(), Some(Mode::Past(_)))));
+                self.chains.extend(chain_of(operation));
+            }
+            let has_ended = matches!(&operation.outcome, Outcome::Fail(failure) if failure.reason == Failure::EXPIRED);
+            add(HISTORY_ENDED, u64::from(has_ended));
+        }
+        if !record.settings.local_reads.regions.is_empty() {
+            self.floors = self.floors.take().or_else(|| floors(record).cloned());
+            add(EARLY_ANSWERS, early_answers_under(record, self.floors.as_ref()).len() as u64);
+        }
+    }
+
+    /// The main counts, for a line of progress.
+    pub fn summary(&self) -> String {
+        [WRITES, CHECKS].map(|what| format!("{} {what}", self.by_name.get(what).unwrap_or(&0))).join(", ")
+    }
+}
+
 /// All counts, by name.
 pub(super) fn counts(record: &Record) -> BTreeMap<String, u64> {
+    let mut operations = OperationCounts::default();
+    operations.add(record);
+    counts_with(&operations, record)
+}
+
+/// The counts of `operations`, and of everything in `record` other than operations.
+fn counts_with(operations: &OperationCounts, record: &Record) -> BTreeMap<String, u64> {
     let all = [
         WRITES,
         CHECKS,
@@ -82,31 +136,12 @@ pub(super) fn counts(record: &Record) -> BTreeMap<String, u64> {
     ];
     let mut counts: BTreeMap<String, u64> = all.map(|what| (what.to_owned(), 0)).into();
     let mut add = |what: &str, more: u64| *counts.entry(what.to_owned()).or_default() += more;
-    let mut chains = BTreeSet::new();
-    for operation in record.everywhere() {
-        if let Outcome::Ok(answer) = &operation.outcome {
-            let (what, count) = kind_of(&operation.request);
-            add(what, count);
-            add(ELSEWHERE, u64::from(!operation.store.is_default()));
-            let is_of_edge = operation.node > record.settings.voters + record.settings.learners;
-            add(BY_EDGES, u64::from(is_of_edge));
-            add(BY_LEARNERS, u64::from(operation.node > record.settings.voters && !is_of_edge));
-            let is_enforced = matches!(answer, Answer::Written { enforced: Some(true), .. });
-            add(ENFORCED, u64::from(is_enforced && operation.request.write().is_some()));
-            add(REPLAYS, u64::from(matches!(answer, Answer::Written { replayed: true, .. })));
-            add(RAISED, u64::from(answer.beside().is_some_and(|beside| beside.raised.is_some())));
-            add(CONDITIONAL, answer.beside().map_or(0, |beside| beside.conditional.len() as u64));
-            add(WAITS, u64::from(has_waited(operation, answer)));
-            add(UNDOS, u64::from(operation.request.write().is_some_and(|write| write.undoes.is_some())));
-            add(PAST, u64::from(matches!(operation.request.mode(), Some(Mode::Past(_)))));
-            chains.extend(chain_of(operation));
-        }
-        let has_ended = matches!(&operation.outcome, Outcome::Fail(failure) if failure.reason == Failure::EXPIRED);
-        add(HISTORY_ENDED, u64::from(has_ended));
+    for (what, count) in &operations.by_name {
+        add(what, *count);
     }
     let of_watches = record.watches.iter().flat_map(|session| &session.failures);
     add(HISTORY_ENDED, of_watches.filter(|failure| failure.reason == Failure::EXPIRED).count() as u64);
-    add(CHAINS, chains.len() as u64);
+    add(CHAINS, operations.chains.len() as u64);
     let removed = record.log.iter().filter(|entry| entry.is_removal());
     add(REMOVALS, removed.map(|entry| entry.updates.len() as u64).sum());
     let of_source = record.log.iter().filter(|entry| entry.is_of_source());
@@ -117,7 +152,6 @@ pub(super) fn counts(record: &Record) -> BTreeMap<String, u64> {
     let local_reads = &record.settings.local_reads;
     if !local_reads.regions.is_empty() {
         add(READS_BY_LEASE, local_reads.reads_by_lease);
-        add(EARLY_ANSWERS, early_answers(record).len() as u64);
         add(LOST_LEASES, local_reads.lost_leases);
     }
     let at_work = record.watches.iter().filter(|session| !session.whole);
@@ -165,11 +199,11 @@ fn chain_of(operation: &Operation) -> Option<u64> {
 }
 
 impl Thresholds {
-    /// What a run that goes on has too little of: operations, faults, or entries that its watchers got: `watched`.
+    /// What a run that goes on has too little of: `operations`, the faults and leases of `so_far`, or entries that its watchers got: `watched`.
     /// Packets, expirations and rows follow the clock, and are known only at the end.
-    pub fn missing_so_far(&self, so_far: &Record, watched: u64) -> Vec<Shortfall> {
+    pub fn missing_so_far(&self, operations: &OperationCounts, so_far: &Record, watched: u64) -> Vec<Shortfall> {
         let known = Self { removals: 0, of_source: 0, late_packets: 0, ..self.clone() };
-        let mut counts = counts(so_far);
+        let mut counts = counts_with(operations, so_far);
         counts.insert(WATCH_ENTRIES.to_owned(), watched);
         known.shortfalls(&counts, &[])
     }
@@ -353,6 +387,19 @@ mod tests {
             recovered_after: None,
             detail: Value::Null,
         }
+    }
+
+    #[test]
+    fn counting_in_batches_gives_the_counts_of_the_whole_record() {
+        let record = clean(1, 25);
+        let operations: Vec<Operation> = record.everywhere().cloned().collect();
+        let mut counted = OperationCounts::default();
+        for batch in operations.chunks(3) {
+            counted.add(&Record::new(record.settings.clone(), batch.to_vec(), Vec::new()).divided(Vec::new()));
+        }
+        let whole = counts(&record);
+        assert!(whole[WRITES] > 0 && whole[CHECKS] > 0, "{whole:?}");
+        assert_eq!(counts_with(&counted, &record), whole);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::floors::{above, floors};
 use super::{Record, Settings};
-use crate::history::{Floor, Mode, Operation, Request};
+use crate::history::{Floor, Floors, Mode, Operation, Request};
 
 /// The local reads of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +66,11 @@ pub(super) fn early_answers(record: &Record) -> Vec<EarlyAnswer<'_>> {
     if record.settings.local_reads.regions.is_empty() {
         return Vec::new();
     }
-    let floors = floors(record);
+    early_answers_under(record, floors(record))
+}
+
+/// The same for a part of a run with local reads, whose `floors` may have been set before that part.
+pub(super) fn early_answers_under<'r>(record: &'r Record, floors: Option<&Floors>) -> Vec<EarlyAnswer<'r>> {
     let is_linearizable = |read: &&Operation| match read.request.mode() {
         Some(Mode::Full) => true,
         Some(Mode::Fresh(_) | Mode::Stale(_) | Mode::Lag(_) | Mode::Minimal) => {

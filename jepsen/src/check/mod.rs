@@ -49,8 +49,7 @@ mod watch;
 mod wgl;
 mod write_order;
 
-pub use coverage::Shortfall;
-pub use coverage::Thresholds;
+pub use coverage::{OperationCounts, Shortfall, Thresholds};
 pub use history_mutants::{HistoryMutant, mutants_of};
 pub use local_reads::LocalReads;
 pub use run_record::{Record, RecordError, Settings};

@@ -177,12 +177,18 @@ mod tests {
         assert_eq!(run_result.valid, Validity::Unknown);
         assert_eq!(run_result.shortfalls.len(), 1, "{:?}", run_result.shortfalls);
         assert_eq!(Validity::Unknown.exit_code(), 2);
-        assert_eq!(record.settings.thresholds.missing_so_far(&record, 0), run_result.shortfalls, "the load goes on");
+        let mut counted = crate::check::OperationCounts::default();
+        counted.add(&record);
+        assert_eq!(
+            record.settings.thresholds.missing_so_far(&counted, &record, 0),
+            run_result.shortfalls,
+            "the load goes on"
+        );
         let met = crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, ..Default::default() };
-        assert_eq!(met.missing_so_far(&record, 3), []);
-        assert_eq!(met.missing_so_far(&record, 2).len(), 1);
+        assert_eq!(met.missing_so_far(&counted, &record, 3), []);
+        assert_eq!(met.missing_so_far(&counted, &record, 2).len(), 1);
         let of_faults = crate::check::Thresholds { faults: 9, ..met };
-        assert_eq!(of_faults.missing_so_far(&record, 3).len(), 1);
-        assert_eq!(of_faults.without_faults().missing_so_far(&record, 3), []);
+        assert_eq!(of_faults.missing_so_far(&counted, &record, 3).len(), 1);
+        assert_eq!(of_faults.without_faults().missing_so_far(&counted, &record, 3), []);
     }
 }

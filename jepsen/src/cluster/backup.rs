@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 
 use super::client::KEY;
+use super::command::child_command;
 use super::formation::Cluster;
 use super::spare::Spare;
 use super::zookie::Zookie;
@@ -75,7 +76,7 @@ impl Cluster {
     async fn replace_shipper(&self) -> Result<(), String> {
         let endpoints: Vec<String> =
             self.addresses()[..self.size()].iter().map(|address| format!("http://{address}")).collect();
-        let mut command = tokio::process::Command::new(&self.plan.binary);
+        let mut command = tokio::process::Command::from(child_command(&self.plan.binary));
         command.args([
             "backup",
             "run",
@@ -152,7 +153,7 @@ impl Cluster {
 
     /// Runs the binary under test, and returns what it prints.
     async fn command(&self, words: &[&str]) -> Result<String, String> {
-        let mut command = tokio::process::Command::new(&self.plan.binary);
+        let mut command = tokio::process::Command::from(child_command(&self.plan.binary));
         command.args(words).kill_on_drop(true);
         if let Some(mutant) = &self.plan.mutant {
             command.env("QUORATE_MUTANT", mutant);

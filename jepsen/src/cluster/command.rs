@@ -1,6 +1,8 @@
 //! Runs system programs such as `ip` and `nft` for the harness, and returns their output or error.
 
+use std::ffi::OsStr;
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 /// A program of the system failed.
@@ -16,6 +18,13 @@ pub struct SystemError {
 /// The folders of `ip`, `nft`, `mkfs.ext4` and the like, which are not always on the path.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin";
 
+/// A command with its own process group, so that Ctrl-C reaches only the harness, which still needs the cluster for a verdict.
+pub(super) fn child_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.process_group(0);
+    command
+}
+
 /// Runs `line`, whose words are separated by spaces, and returns what it prints.
 pub(super) fn run(line: &str) -> Result<String, SystemError> {
     run_with(line, "")
@@ -30,7 +39,7 @@ fn perform(line: &str, input: &str) -> Result<String, SystemError> {
     let failed = |complaint: String| SystemError { command: line.to_owned(), complaint };
     let mut words = line.split_whitespace();
     let program = words.next().ok_or_else(|| failed("it names no program".to_owned()))?;
-    let mut child = Command::new(program)
+    let mut child = child_command(program)
         .args(words)
         .env("PATH", SYSTEM_PATH)
         .stdin(Stdio::piped())

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tonic::Status;
 
 use super::client::{Client, ClientError, KEY};
+use super::command::child_command;
 use super::formation::{Cluster, ClusterError, eventually};
 use super::plan::{Host, Plan, SourceLocation};
 use super::scim_client::TOKEN;
@@ -150,7 +151,7 @@ impl Cluster {
     pub async fn has_caught_up(&self, plan: &Plan, url: &str) -> bool {
         let endpoints: Vec<String> = self.addresses()[..self.size()].iter().map(|at| format!("http://{at}")).collect();
         let succeeds = async |words: &[&str]| {
-            let mut command = tokio::process::Command::new(&plan.binary);
+            let mut command = tokio::process::Command::from(child_command(&plan.binary));
             command.arg("connect").args(words).args(["--key", KEY, "--endpoint", &endpoints.join(",")]);
             command.kill_on_drop(true).output().await.is_ok_and(|output| output.status.success())
         };

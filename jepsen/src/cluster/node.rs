@@ -4,13 +4,14 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::clock::{Clock, forget};
+use super::command::child_command;
 use super::disk::Disk;
 use super::resource_usage;
 use super::slow_disk::SlowDisk;
@@ -108,11 +109,11 @@ impl Node {
         let log: File = append("log")?;
         let mut command = match &self.namespace {
             Some(namespace) => {
-                let mut command = Command::new("nsenter");
+                let mut command = child_command("nsenter");
                 command.arg(format!("--net=/run/netns/{namespace}")).arg(&self.binary);
                 command
             }
-            None => Command::new(&self.binary),
+            None => child_command(&self.binary),
         };
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);

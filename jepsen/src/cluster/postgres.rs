@@ -4,14 +4,14 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tonic::Status;
 
 use super::cleanup::Names;
-use super::command::{SystemError, run, run_with};
+use super::command::{SystemError, child_command, run, run_with};
 use super::formation::{ClusterError, eventually};
 
 /// PostgreSQL refuses to run as root.
@@ -47,7 +47,7 @@ impl Postgres {
         run(&format!("{setpriv} {bin}/initdb --username=postgres --auth=trust --no-sync --locale=C {home}"))?;
         let line = format!("{setpriv} {bin}/postgres -D {home} -k {home} -c listen_addresses= -c wal_level=logical -F");
         let log = fs::File::create(log).map_err(|error| ClusterError::File(log.to_owned(), error))?;
-        let process = Command::new("setpriv").args(line.split(' ').skip(1)).stdin(Stdio::null()).stderr(log).spawn();
+        let process = child_command("setpriv").args(line.split(' ').skip(1)).stdin(Stdio::null()).stderr(log).spawn();
         let process = process.map_err(|error| SystemError { command: line, complaint: error.to_string() })?;
         let server = Self { programs, folder, process };
         let answers = async || server.sql("SELECT 1").map_err(|error| Status::unavailable(error.to_string()));

@@ -1,8 +1,10 @@
 //! Simulates a slow disk: `strace` delays a process's fsyncs, while reads and writes to the page cache stay fast.
 
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
+
+use super::command::child_command;
 
 const FLUSHES: &str = "fsync,fdatasync";
 
@@ -16,7 +18,7 @@ pub struct SlowDisk {
 
 impl SlowDisk {
     pub(super) fn attach(process: u32, delay: Duration, trace: PathBuf) -> std::io::Result<Self> {
-        let tracer = Command::new("strace")
+        let tracer = child_command("strace")
             .args(["--follow-forks", "-qq"])
             .arg(format!("--trace={FLUSHES}"))
             .arg(format!("--inject={FLUSHES}:delay_exit={}", delay.as_micros()))

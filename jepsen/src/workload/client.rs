@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{LogCapture, Recorder};
 use crate::cluster::{Client, Cluster};
-use crate::history::{FloorsInForce, Invocation, Mode, Outcome, Request, Token, Update, Workload, Write};
+use crate::history::{FloorsInForce, Invocation, Mode, Operation, Outcome, Request, Token, Update, Workload, Write};
 use crate::history::{Relationship, SharedEntries, Store, WatchSession};
 
 /// Zookies that are kept for readers of exact snapshots.
@@ -42,6 +42,8 @@ pub struct RunContext {
     pub cluster: Arc<Cluster>,
     /// The history.
     pub recorder: Arc<Recorder>,
+    /// The operations that have ended since the runner last counted.
+    pub uncounted: Arc<Mutex<Vec<Operation>>>,
     /// Stops all tasks when it is cancelled.
     pub stop: CancellationToken,
     /// Seed of all random choices.
@@ -161,9 +163,15 @@ impl ClientProcess {
     pub async fn ask(&mut self, node: usize, request: Request) -> (u64, Outcome) {
         let f = request.name();
         let invocation = Invocation { workload: self.workload, node, store: self.store, request };
+        let start = self.stage.recorder.now();
         let index = self.stage.recorder.invoke(self.process, &invocation);
         let outcome = self.clients[node - 1].perform(&invocation.request, &self.clients).await;
         self.stage.recorder.complete(self.process, f, &outcome);
+        let Invocation { workload, store, request, .. } = invocation;
+        let (process, end) = (self.process, self.stage.recorder.now());
+        let operation =
+            Operation { index, process, workload, node, store, start, end, request, outcome: outcome.clone() };
+        self.stage.uncounted.lock().expect("nothing panics while it holds the operations").push(operation);
         match &outcome {
             Outcome::Ok(answer) => {
                 if let Some(at) = answer.index() {
