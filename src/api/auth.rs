@@ -261,6 +261,7 @@ fn with_permit<E: Send + 'static>(
     Box::pin(async move {
         note_client(admitted.client().clone());
         let mut response = answer.await?;
+        admitted.release_decoded();
         if let Some(write) = write {
             write.explain_answer(response.headers_mut());
         }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
+use futures::future::{BoxFuture, TryFutureExt as _};
 use http::{Request, Response};
 use hyper::body::{Frame, SizeHint};
 use quorate_core::model::{Error, ErrorCode, limits};
@@ -15,13 +16,15 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::decompression::Decompression;
+use crate::decompression::{Decompression, HEAD_BYTES, UNCOMPRESSED};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::RequestPermit;
 use crate::to_status;
 
 /// Time limit for the message of a request to arrive.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A compressed message is assumed to grow by this factor.
+const COMPRESSION_RATIO: usize = 8;
 
 /// Wraps `body` so that it ends with ABORTED if its client interrupts it. The transport reports that with many codes,
 /// some of which also mean errors of this node. CANCELLED would fit better, but tonic takes it for the regular end of
@@ -83,6 +86,9 @@ pub(crate) struct RequestBody<B> {
     body: B,
     admitted: RequestPermit,
     received: usize,
+    head: [u8; HEAD_BYTES],
+    /// The frame that completes the message, held back until there is memory to decode the message.
+    last_frame: Option<BoxFuture<'static, Result<Frame<Bytes>, Status>>>,
     /// The timer, which starts when the body first has to wait for data.
     late: Option<Pin<Box<Sleep>>>,
 }
@@ -90,7 +96,7 @@ pub(crate) struct RequestBody<B> {
 impl<B> RequestBody<B> {
     /// Wraps `body`, and counts its memory against `admitted`.
     pub(crate) fn new(body: B, admitted: RequestPermit) -> Self {
-        Self { body, admitted, received: 0, late: None }
+        Self { body, admitted, received: 0, head: [0; HEAD_BYTES], last_frame: None, late: None }
     }
 }
 
@@ -100,6 +106,12 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
+        let exhausted = |full: Status| to_status(Error::new(ErrorCode::ResourceExhausted, full.message()));
+        if let Some(last_frame) = &mut this.last_frame {
+            let frame = ready!(last_frame.as_mut().poll(context));
+            this.last_frame = None;
+            return Poll::Ready(Some(frame.map_err(exhausted)));
+        }
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
             let late = this.late.get_or_insert_with(|| Box::pin(sleep(MESSAGE_TIMEOUT)));
             ready!(late.as_mut().poll(context));
@@ -109,17 +121,25 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
         if let Some(Ok(frame)) = &frame
             && let Some(bytes) = frame.data_ref()
         {
-            let before = this.received.max(limits::GRPC_FREE_BYTES);
-            this.received = this.received.saturating_add(bytes.len());
-            if let Err(full) = this.admitted.reserve_memory(this.received.saturating_sub(before)) {
-                return Poll::Ready(Some(Err(full)));
+            let before = this.received;
+            this.received = before.saturating_add(bytes.len());
+            let counted = this.received.saturating_sub(before.max(limits::GRPC_FREE_BYTES));
+            this.admitted.reserve_memory(counted).map_err(exhausted)?;
+            this.head.iter_mut().skip(before).zip(bytes.iter()).for_each(|(known, byte)| *known = *byte);
+            let [kind, length @ ..] = this.head;
+            let end = HEAD_BYTES.saturating_add(u32::from_be_bytes(length) as usize);
+            let plain = if kind == UNCOMPRESSED { end } else { end.saturating_mul(COMPRESSION_RATIO) };
+            if before < end && end <= this.received && plain > limits::GRPC_FREE_BYTES {
+                let frame = Frame::data(bytes.clone());
+                this.last_frame = Some(Box::pin(this.admitted.clone().reserve_decoded(plain).map_ok(|()| frame)));
+                return Pin::new(this).poll_frame(context);
             }
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.last_frame.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -164,6 +184,34 @@ mod tests {
         RequestBody::new(pieces(1, limits::GRPC_FREE_BYTES), admitted(&quotas)).collect().await.expect("a small one");
         drop(first);
         RequestBody::new(pieces(512, one / 1024), third).collect().await.expect("room again");
+    }
+
+    /// Reads a message of `length` bytes, whose head arrives in two frames.
+    async fn read_message(permit: &RequestPermit, kind: u8, length: u32) -> Result<(), Code> {
+        let sent = Bytes::from([vec![kind], length.to_be_bytes().to_vec(), vec![7; length as usize]].concat());
+        let parts = [sent.slice(..2), sent.slice(2..9), sent.slice(9..)];
+        let frames = futures::stream::iter(parts.map(|part| Ok::<_, Status>(Frame::data(part))));
+        let read = RequestBody::new(StreamBody::new(frames), permit.clone()).collect().await;
+        assert!(read.map_err(|status| status.code())?.to_bytes() == sent);
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_message_waits_for_the_memory_to_decode_it_and_delays_no_other_client() {
+        for (kind, length) in [(UNCOMPRESSED, 2 << 20), (1, 256 << 10)] {
+            let quotas = Quotas::default();
+            let [first, second, third, fourth] = [(); 4].map(|()| admitted(&quotas));
+            read_message(&first, kind, length).await.expect("room");
+            read_message(&second, kind, length).await.expect("room");
+            let mut waiting = Box::pin(read_message(&third, kind, length));
+            assert!(tokio::time::timeout(Duration::from_secs(30), &mut waiting).await.is_err());
+            read_message(&admitted(&quotas), kind, 1_000).await.expect("a small one");
+            let quiet = quotas.begin(&KeyHolder::unbound("k", RateLimits::default()), "quiet".into(), None);
+            read_message(&quiet.expect("nothing is bounded"), kind, length).await.expect("another client");
+            first.release_decoded();
+            waiting.await.expect("room again");
+            assert_eq!(read_message(&fourth, kind, length).await, Err(Code::ResourceExhausted));
+        }
     }
 
     #[tokio::test]

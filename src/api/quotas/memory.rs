@@ -1,7 +1,10 @@
 //! The memory limit for the bodies of all requests together.
 //!
-//! Nothing waits for memory: two half-read bodies could wait for each other forever.
+//! A half-read body never waits for memory: two could wait for each other forever. A complete message waits to be decoded.
 
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use quorate_core::model::limits;
 use quorate_runtime::config::{MemorySize, buffer_size};
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
@@ -14,9 +17,30 @@ const MEMORY_UNIT_BYTES: usize = 4 << 10;
 /// Decoded and converted, a message of many short names takes about this many times its size.
 const DECODED_FACTOR: usize = 12;
 /// The memory for decoded messages.
-const DECODED_BUDGET: MemorySize = MemorySize::Percent(20);
-/// The most that one decoded message counts for. Requests have a limited number of items, so larger ones consist of long texts.
-const MAX_DECODED_BYTES: usize = limits::MESSAGE_BYTES;
+pub(super) const DECODED_BUDGET: MemorySize = MemorySize::Percent(if cfg!(test) { 0 } else { 20 });
+/// How often a waiting message checks for room, and for how long.
+const PAUSE: Duration = Duration::from_millis(25);
+const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// Waits until `claim` has what a message of `bytes` takes when the message is decoded. Requests have a limited number of
+/// items, so the largest consist of long texts, which do not grow.
+pub(super) async fn reserve_decoded(claim: &Mutex<Claim>, bytes: usize) -> Result<(), Status> {
+    let room = async {
+        while !claim.lock().try_grow(bytes.saturating_mul(DECODED_FACTOR).min(limits::MESSAGE_BYTES)) {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::time::timeout(MAX_WAIT, room).await.map_err(|_| no_memory(claim.lock().client()))
+}
+
+fn no_memory(client: &Client) -> Status {
+    refusals::count("memory", client);
+    Status::resource_exhausted(format!(
+        "the requests that the node is reading need more memory than it has for them, and {}; send a smaller request, or try \
+         again later",
+        client.over_share()
+    ))
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
@@ -38,11 +62,6 @@ impl MemoryBudget {
     /// The same, but smaller on a node with little memory. The largest message of gRPC always fits.
     pub(crate) fn at_most(bytes: usize) -> Self {
         Self::new(buffer_size(bytes).max(2 * limits::MESSAGE_BYTES))
-    }
-
-    /// The budget for the decoded messages of gRPC requests.
-    pub(super) fn for_decoded() -> Self {
-        Self::new(DECODED_BUDGET.bytes().max(2 * MAX_DECODED_BYTES))
     }
 
     pub(crate) fn share(&self) -> MemoryShare {
@@ -69,12 +88,6 @@ pub(crate) struct MemoryShare {
 }
 
 impl MemoryShare {
-    /// Reserves what `bytes` more of a message take when the message is decoded.
-    pub(super) fn reserve_decoded(&mut self, bytes: usize) -> Result<(), Status> {
-        let used = self.reserved.amount() * MEMORY_UNIT_BYTES - self.left;
-        self.reserve(bytes.saturating_mul(DECODED_FACTOR).min(MAX_DECODED_BYTES.saturating_sub(used)))
-    }
-
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
         if let Some(left) = self.left.checked_sub(bytes) {
             self.left = left;
@@ -82,13 +95,7 @@ impl MemoryShare {
         }
         let pieces = (bytes - self.left).div_ceil(MEMORY_UNIT_BYTES);
         if !self.reserved.try_grow(pieces) {
-            let client = self.reserved.client();
-            refusals::count("memory", client);
-            return Err(Status::resource_exhausted(format!(
-                "the requests that the node is reading need more memory than it has for them, and {}; send a smaller request, or \
-                 try again later",
-                client.over_share()
-            )));
+            return Err(no_memory(self.reserved.client()));
         }
         self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
         Ok(())
@@ -114,15 +121,5 @@ mod tests {
         assert_eq!(one.reserve(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
         drop(one);
         assert_eq!(memory.pieces.held(), 0);
-    }
-
-    #[test]
-    fn a_message_counts_with_its_decoded_size_and_the_largest_fits() {
-        let memory = MemoryBudget::new(MAX_DECODED_BYTES);
-        let mut share = memory.share();
-        share.reserve_decoded(MEMORY_UNIT_BYTES).expect("room");
-        assert_eq!(memory.pieces.held(), DECODED_FACTOR);
-        (0..limits::MESSAGE_BYTES / 1_000).for_each(|_| share.reserve_decoded(1_000).expect("it is alone"));
-        assert!(memory.share().reserve_decoded(1).is_err());
     }
 }

@@ -16,7 +16,7 @@ pub(crate) use memory::{MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
-use quorate_core::model::{Error, ErrorCode, limits};
+use quorate_core::model::{Error, limits};
 use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits};
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
 use quorate_runtime::telemetry::METRICS;
@@ -27,7 +27,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use crate::methods::{CallKind, Method};
-use crate::to_status;
 
 /// The largest piece of an answer that is not counted as unread. A call has few of them waiting.
 const FREE_ANSWER_BYTES: usize = 1 << 10;
@@ -52,7 +51,7 @@ pub(crate) struct Quotas {
     watches: FairLimit,
     max_watches: usize,
     memory: MemoryBudget,
-    decoded_memory: MemoryBudget,
+    decoded_memory: FairLimit,
     /// The admission to the evaluation threads.
     admission_control: Option<AdmissionControl>,
 }
@@ -68,7 +67,7 @@ struct ReservedPermits {
     _of_node: Option<Claim>,
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
-    decoded_share: Mutex<MemoryShare>,
+    decoded_share: Mutex<Claim>,
     unread: Option<FairLimit>,
 }
 
@@ -97,9 +96,17 @@ impl RequestPermit {
 
     /// Reserves memory for this many more bytes of the request.
     pub(crate) fn reserve_memory(&self, bytes: usize) -> Result<(), Status> {
-        let reserved =
-            self.0.share.lock().reserve(bytes).and_then(|()| self.0.decoded_share.lock().reserve_decoded(bytes));
-        reserved.map_err(|status| to_status(Error::new(ErrorCode::ResourceExhausted, status.message())))
+        self.0.share.lock().reserve(bytes)
+    }
+
+    /// Waits for the memory to decode a message of this many bytes.
+    pub(crate) async fn reserve_decoded(self, bytes: usize) -> Result<(), Status> {
+        memory::reserve_decoded(&self.0.decoded_share, bytes).await
+    }
+
+    /// Releases that memory when the answer begins: no request must wait for a stream, which may never end.
+    pub(crate) fn release_decoded(&self) {
+        self.0.decoded_share.lock().resize(0);
     }
 }
 
@@ -130,7 +137,7 @@ impl Quotas {
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
-            decoded_memory: MemoryBudget::for_decoded(),
+            decoded_memory: FairLimit::new(memory::DECODED_BUDGET.bytes().max(2 * limits::MESSAGE_BYTES)),
             admission_control: None,
         }
     }
@@ -189,7 +196,7 @@ impl Quotas {
             _of_node: of_node,
             _watch: watch,
             share: Mutex::new(self.memory.share_of(client.clone())),
-            decoded_share: Mutex::new(self.decoded_memory.share_of(client.clone())),
+            decoded_share: Mutex::new(self.decoded_memory.claim_for(client.clone())),
             unread: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
             client,
         })))

@@ -1,12 +1,16 @@
-//! Tests what accumulates on a node with many tenants: leaked connections, a log of large entries, and watches of quiet stores.
+//! Tests what accumulates on a node with many tenants: leaked connections, large log entries and requests, and watches of quiet stores.
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::harness::wire::authzed::WatchRequest;
-use crate::harness::{Cluster, KEY, SCHEMA, Settings, eventually, exchange, fully, metric, run_at, touch, within};
+use crate::harness::wire::authzed::{CheckPermissionRequest, RelationshipFilter, WatchRequest};
+use crate::harness::{
+    Cluster, KEY, SCHEMA, Settings, check_item, context, eventually, exchange, filter, fully, is_allowed, metric,
+    run_at, touch, within,
+};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -86,4 +90,29 @@ async fn a_watch_of_a_quiet_store_outlives_the_history_that_other_stores_write()
     .await;
     let written = client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     assert_eq!(within("the change", LIMIT, watch.message()).await.unwrap().unwrap().changes_through, Some(written));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_requests_wait_for_memory_and_open_streams_keep_none_out() {
+    let cluster = start(&["--memory-mib=256", "--request-timeout-ms=60000", "--evaluation-wait-ms=30000"]).await;
+    let client = cluster.client(0);
+    client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();
+    // Decoded, these watches together exceed the node's 32 MiB, and so do any three of the checks.
+    let long = RelationshipFilter { optional_resource_id: "x".repeat(1_000), ..filter("document") };
+    let watch = WatchRequest { optional_relationship_filters: vec![long; 1_000], ..WatchRequest::default() };
+    let watches = (0..4).map(async |_| client.watches.clone().watch(watch.clone()).await);
+    let _open = try_join_all(watches).await.unwrap();
+    let item = check_item("document:plan#view@user:tom");
+    let check = CheckPermissionRequest {
+        consistency: fully(),
+        resource: item.resource,
+        permission: item.permission,
+        subject: item.subject,
+        context: Some(context(&format!(r#"{{"note": "{}"}}"#, "x".repeat(1_400_000)))),
+        with_tracing: false,
+    };
+    let checks = (0..12).map(async |_| client.permissions.clone().check_permission(check.clone()).await);
+    for answer in try_join_all(checks).await.unwrap() {
+        assert!(is_allowed(answer.into_inner().permissionship()));
+    }
 }
