@@ -24,7 +24,8 @@ use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, PartLabels};
 use quorate_runtime::{log_info, log_warn};
-use quorate_state_machine::BackupTable;
+use quorate_state_machine::{BackupTable, read_backups};
+use quorate_storage::store::StateStore;
 use tokio::sync::watch;
 
 use crate::openraft_types::TypeConfig;
@@ -131,9 +132,7 @@ impl LogRetention {
     /// Keeps nothing up to `through` for any backup, if every location has those entries. A process leaves readers behind with
     /// each full backup, restart and change of node, and does not say so.
     pub(crate) fn release_shipped(&self, locations: &BackupTable, purged: u64, through: u64) {
-        let shipped = locations.values().map(|it| it.progress.map_or(0, |progress| progress.through.index()));
-        // A log that ends before `purged` cannot go on, but one that has not begun may.
-        let shipped = shipped.filter(|index| *index == 0 || *index >= purged).min().unwrap_or_default();
+        let shipped = last_shipped(locations, purged).unwrap_or_default();
         for (_, after) in self.readers.lock().values_mut() {
             *after = shipped.min(through).max(*after);
         }
@@ -160,6 +159,7 @@ pub(crate) struct LogPurger {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<LogRetention>,
     pub(crate) snapshots: Arc<SnapshotDirectory>,
+    pub(crate) store: Arc<dyn StateStore>,
     /// The number of entries that are always kept behind a snapshot.
     pub(crate) entries: u64,
 }
@@ -170,9 +170,7 @@ impl LogPurger {
         let mut looks = 0_u32;
         let mut bytes = 0;
         let mut excess = 0;
-        // A log that is too large at the start may have been kept for a backup, which has yet to read again.
-        let was_kept = size_of(&self.log.dir) > self.log.budget.max(MIN_BUDGET_BYTES);
-        let mut next_excess_at = monotonic() + if was_kept { MAX_READER_SILENCE } else { Duration::ZERO };
+        let mut next_excess_at = monotonic();
         let mut ends = LogEndHistory::default();
         loop {
             let measures = looks.is_multiple_of(MEASURE_EVERY);
@@ -210,6 +208,11 @@ impl LogPurger {
                     .min(self.log.needless_for_backups(0, purged));
                 (snapshot, purged, needed.filter(|(_, after)| *after < snapshot))
             };
+            if excess > purged {
+                // A backup that reads from another node, or has not read since a restart, may continue here.
+                let shipped = read_backups(&*self.store).map_or(Some(0), |locations| last_shipped(&locations, purged));
+                excess = excess.min(shipped.unwrap_or(u64::MAX));
+            }
             let ordinary = snapshot.saturating_sub(self.entries);
             let kept = needed.filter(|(_, after)| *after < ordinary);
             let kept = kept.map(|(node_id, after)| CatchUpRetention { node_id, after, bytes, budget: self.log.budget });
@@ -244,6 +247,12 @@ impl LogPurger {
             changed
         });
     }
+}
+
+/// The last entry that all backup locations have. A log that ends before `purged` cannot go on, but one that has not begun may.
+fn last_shipped(locations: &BackupTable, purged: u64) -> Option<u64> {
+    let shipped = locations.values().map(|it| it.progress.map_or(0, |progress| progress.through.index()));
+    shipped.filter(|index| *index == 0 || *index >= purged).min()
 }
 
 /// The last entry to purge so that a log of `bytes` shrinks to at most half of its budget, if its entries are of equal size; 0 for a log

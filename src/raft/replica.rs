@@ -257,7 +257,7 @@ impl Replica {
         let Self { raft, leader, tables, store, proposer, stopping, .. } = self;
         let AppliedTables { applied, settings, suspensions, .. } = tables;
         let Snapshots { kept_log: log, directory: snapshots, .. } = &*self.snapshots;
-        self.run_beside(assemble!(LogPurger { raft, log, snapshots; entries: options.keep_entries }).run());
+        self.run_beside(assemble!(LogPurger { raft, log, snapshots, store; entries: options.keep_entries }).run());
         self.run_beside(heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat));
         self.run_beside(announce_demand(Arc::clone(&self.peers), leader.clone()));
         let advance = assemble!(WatermarkTask { store, applied, leader, proposer; options: self.history, node_id: self.node_id() });

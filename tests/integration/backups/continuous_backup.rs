@@ -17,8 +17,8 @@ use tempfile::TempDir;
 
 use crate::harness::wire::authzed::ZedToken;
 use crate::harness::{
-    Cluster, Fault, KEY, Load, Ran, SETTLE_LIMIT, Settings, binary, copy_directory, delete, eventually, exactly,
-    filter, fully, metric, put_back, run_at, run_command, touch,
+    Cluster, Fault, KEY, Load, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, copy_directory, delete, eventually,
+    exactly, filter, fully, metric, put_back, run_at, run_command, touch,
 };
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -436,4 +436,34 @@ async fn a_restore_does_not_silently_fall_back_to_an_older_full_backup() {
     fs::rename(last, last.with_file_name(parts.join("-"))).unwrap();
     fs::remove_file(last.parent().unwrap().with_file_name("manifest")).unwrap();
     is_refused().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_log_is_kept_for_a_backup_that_has_not_read_since_a_restart() {
+    let flags = ["--keep-log-mib=16", "--request-timeout-ms=60000", "--metrics-listen=127.0.0.1:0"];
+    let mut cluster =
+        Cluster::form_with(1, Settings { flags: flags.map(str::to_owned).into(), ..Settings::default() }).await;
+    let place = Place::directory();
+    let shipper = place.ship(&cluster, &[]);
+    shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
+    shipper.stop().await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start().await;
+    let unshipped = index_of(&write(&cluster, 0, ANN).await) as f64;
+    let noise: String = (0..100_000).map(|_| format!("{:032x}", rand::random::<u128>())).collect();
+    for round in 0..26 {
+        cluster.client(0).write_schema(&format!("{SCHEMA}\n// {round} {noise}\n")).await.unwrap();
+    }
+    let (size, purged) = ("quorate_store_bytes{part=\"log\"}", "quorate_log_position{position=\"purged\"}");
+    let node = &cluster.nodes[0];
+    // The node purges what the backup has.
+    eventually("a purge of the large log", LIMIT, async || {
+        let seen = (metric(node, size).await, metric(node, purged).await);
+        if seen.1 > 0.0 { Ok(()) } else { Err(seen) }
+    })
+    .await;
+    assert!(metric(node, purged).await < unshipped);
+    assert_eq!(run_at(&cluster, 0, &["backup", "forget", &place.address]).await.code, Some(0));
+    eventually("a purge of the rest", LIMIT, async || (metric(node, purged).await > unshipped).then_some(()).ok_or(()))
+        .await;
 }
