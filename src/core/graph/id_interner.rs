@@ -15,11 +15,12 @@ use foldhash::fast::RandomState;
 use super::entry::{GraphFull, Id};
 use crate::model::ObjectId;
 
-const IDS_PER_CHUNK: usize = 256;
+/// Even the smallest store has a whole piece.
+const IDS_PER_CHUNK: usize = 128;
 /// Pieces in the first row; each row has twice as many as the one before.
 const FIRST_ROW: usize = 16;
 /// As many rows as 2³² ids need.
-const ROWS: usize = 21;
+const ROWS: usize = 22;
 
 type IdChunk = Box<[OnceLock<ObjectId>]>;
 

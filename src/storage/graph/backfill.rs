@@ -154,6 +154,10 @@ impl Graphs {
             }
             None => {
                 log_info!(%store, "the graph in memory cannot hold any relation: see cache.graph");
+                // Other graphs have the room, and may become idle. A long scan is not worth repeating.
+                if writer.size().bytes <= self.budget() / 8 {
+                    self.retry_later(store);
+                }
                 BackfillResult::Never
             }
         }

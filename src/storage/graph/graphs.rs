@@ -23,6 +23,8 @@ use crate::store::{CommitObserver, CommittedChange, ReadView, StateStore, StoreC
 
 /// A graph that nobody has requested for this long may be removed to make room for another store's.
 const IDLE: Duration = Duration::from_secs(60);
+/// A store whose graph found no room asks again after this long.
+const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 600 });
 /// The most superseded states of all graphs together, and the most changes since those states. Superseded states serve
 /// reads that a write has overtaken. Each change keeps a few kilobytes alive, which the budget does not count.
 pub(super) const MAX_OLD_STATES: usize = 256;
@@ -36,6 +38,8 @@ struct StoreGraph {
     graph: Option<Arc<Graph>>,
     /// Time of the last request, in seconds since `Graphs::begin`.
     asked_at: AtomicU64,
+    /// The time from which a reader requests the graph again.
+    retry_at: AtomicU64,
 }
 
 /// A graph that is kept up to date.
@@ -160,7 +164,16 @@ impl Graphs {
         if store_graph.asked_at.load(Ordering::Relaxed) != now {
             store_graph.asked_at.store(now, Ordering::Relaxed);
         }
+        if store_graph.retry_at.load(Ordering::Relaxed) <= now {
+            self.want(store);
+        }
         store_graph.graph.as_ref()?.view(revision).ok()
+    }
+
+    pub(super) fn retry_later(&self, store: StoreId) {
+        if let Some(store_graph) = self.store_graphs.load().get(&store) {
+            store_graph.retry_at.store(self.now() + RETRY_AFTER.as_secs(), Ordering::Relaxed);
+        }
     }
 
     /// Requests that the graph of `store` is filled.
@@ -182,7 +195,7 @@ impl Graphs {
 
     /// Lets readers find the graph; `None` is a graph that is yet to be filled.
     fn publish(&self, store: StoreId, graph: Option<Arc<Graph>>) {
-        let entry = Arc::new(StoreGraph { graph, asked_at: AtomicU64::new(self.now()) });
+        let entry = Arc::new(StoreGraph { graph, asked_at: AtomicU64::new(self.now()), retry_at: u64::MAX.into() });
         self.store_graphs.rcu(|graphs| graphs.insert(store, Arc::clone(&entry)));
     }
 

@@ -381,3 +381,31 @@ fn the_deleted_ids_of_one_store_do_not_displace_the_graph_of_another() {
     (0..1_500).for_each(|_| write_new_id(StoreId::DEFAULT));
     assert!(store.is_held(StoreId::DEFAULT) && !store.is_held(OTHER));
 }
+
+#[test]
+fn a_graph_that_found_no_room_is_filled_once_there_is_room() {
+    const BUDGET: usize = 1 << 20;
+    let store = graphed(MemoryStore::new(), BUDGET);
+    let other = begun(&store.state);
+    store.graphs.fill_soon(OTHER);
+    store.fill_all();
+    let next = || rev(store.state.applied().index() + 1);
+    while store.graphs.bytes() <= BUDGET / 8 * 7 {
+        let at = next();
+        let key = TupleKey { resource: ObjectRef::new("doc", &format!("{:0900}", at.index())).unwrap(), ..key(0) };
+        let mut batch = store.state.batch();
+        batch.put(OTHER, at, &Tuple::unqualified(key)).unwrap();
+        batch.commit(at).unwrap();
+    }
+    write(&store.state, &[(false, vec![(0, Some(0))])]);
+    store.graphs.fill_soon(StoreId::DEFAULT);
+    store.fill_all();
+    assert!(store.is_held(OTHER));
+    let at = next();
+    let mut batch = store.state.batch();
+    batch.delete_store(at, &other).unwrap();
+    batch.commit(at).unwrap();
+    assert!(!store.is_held(StoreId::DEFAULT));
+    store.fill_all();
+    assert!(store.is_held(StoreId::DEFAULT) && !store.fill(&|| true));
+}
