@@ -13,7 +13,7 @@ use quorate_core::model::limits;
 use quorate_validation::text_format::plain_values;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{
-    ExportBulkRelationshipsRequest, ReadRelationshipsRequest, ReadRelationshipsResponse, Relationship,
+    Cursor, ExportBulkRelationshipsRequest, ReadRelationshipsRequest, ReadRelationshipsResponse, Relationship,
 };
 use tonic::Status;
 
@@ -52,30 +52,45 @@ pub(super) struct ReadArgs {
 }
 
 impl ReadArgs {
+    /// With `--all`, the request has no filter.
     fn request(&self) -> Result<ReadRelationshipsRequest, Failure> {
-        let filter = self
-            .filter
-            .to_wire()
-            .ok_or_else(|| Failure::usage("add a filter, for example --resource-type document, or --all"))?;
+        let relationship_filter = self.filter.to_wire().filter(|_| !self.all);
+        if relationship_filter.is_none() && !self.all {
+            return Err(Failure::usage("add a filter, for example --resource-type document, or --all"));
+        }
         // Servers accept limits only up to a maximum. For a higher one, request everything and stop here.
         let limit =
             self.limit.and_then(|limit| u32::try_from(limit).ok()).filter(|l| *l as usize <= limits::READ_LIMIT);
         Ok(ReadRelationshipsRequest {
             consistency: Some(self.consistency.to_wire()?),
-            relationship_filter: Some(filter),
+            relationship_filter,
             optional_limit: limit.unwrap_or(0),
             optional_cursor: None,
         })
     }
 }
 
-/// Relationships as they arrive, with the zookie of their state if it is known.
-type Pages = BoxStream<'static, Result<(Option<String>, Vec<Relationship>), Status>>;
+/// Relationships as they arrive, with the zookie of their state if it is known, and the cursor after them.
+type Pages = BoxStream<'static, Result<(Option<String>, Vec<Relationship>, Option<Cursor>), Status>>;
+
+/// Begins the stream, or continues it after a cursor, which also fixes the state that is read.
+async fn open(
+    cluster: &Connection,
+    request: ReadRelationshipsRequest,
+    optional_cursor: Option<Cursor>,
+) -> Result<Pages, CallError> {
+    if request.relationship_filter.is_some() {
+        return matching(cluster, ReadRelationshipsRequest { optional_cursor, ..request }).await;
+    }
+    let consistency = request.consistency;
+    all(cluster, ExportBulkRelationshipsRequest { consistency, optional_cursor, ..Default::default() }).await
+}
 
 async fn matching(cluster: &Connection, request: ReadRelationshipsRequest) -> Result<Pages, CallError> {
     let stream = cluster.read(async |node| node.permissions().read_relationships(request.clone()).await);
-    let page =
-        |one: ReadRelationshipsResponse| (one.read_at.map(|zookie| zookie.token), Vec::from_iter(one.relationship));
+    let page = |one: ReadRelationshipsResponse| {
+        (one.read_at.map(|zookie| zookie.token), Vec::from_iter(one.relationship), one.after_result_cursor)
+    };
     Ok(stream.await?.map_ok(page).boxed())
 }
 
@@ -86,19 +101,16 @@ async fn all(cluster: &Connection, request: ExportBulkRelationshipsRequest) -> R
         Ok(response.map(|stream| (zookie, stream)))
     });
     let (zookie, stream) = begun.await?;
-    Ok(stream.map_ok(move |page| (zookie.clone(), page.relationships)).boxed())
+    Ok(stream.map_ok(move |page| (zookie.clone(), page.relationships, page.after_result_cursor)).boxed())
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
     args.filter.spell(connection).await?;
     let cluster = connection.open(NO_TIME_LIMIT)?;
-    let mut pages = if args.all {
-        let consistency = Some(args.consistency.to_wire()?);
-        arriving(all(&cluster, ExportBulkRelationshipsRequest { consistency, ..Default::default() })).await?
-    } else {
-        arriving(matching(&cluster, args.request()?)).await?
-    };
+    let request = args.request()?;
+    let mut pages = arriving(open(&cluster, request.clone(), None)).await?;
+    let mut cursor: Option<Cursor> = None;
     let mut interrupt = Interrupt::listen()?;
     let mut listing = Listing::new(connection.json);
     let mut left = args.limit.unwrap_or(u64::MAX);
@@ -106,14 +118,25 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     let mut count = 0u64;
     let mut warnings = args.all.then(ExportWarnings::default);
     while left > 0 && !listing.output.is_abandoned() {
-        let page = arriving(async { pages.try_next().await.map_err(CallError::in_stream) });
+        let page = arriving(async {
+            loop {
+                match pages.try_next().await.map_err(CallError::in_stream) {
+                    // A restart or a rotation of CAs closes connections. Each cursor is tried once, so the attempts end.
+                    Err(error) if error.another_may_answer() && cursor.is_some() => {
+                        pages = open(&cluster, request.clone(), cursor.take()).await?;
+                        note("the read was interrupted and continues");
+                    }
+                    page => break page,
+                }
+            }
+        });
         let Some(page) = interrupt.unless_interrupted(page).await else {
             listing.finish()?;
             let stopped = format!("stopped after {count} relationships; there are more");
             return Err(Failure::with_exit(interrupt.exit(), stopped));
         };
-        let Some((at, relationships)) = page? else { break };
-        zookie = zookie.or(at);
+        let Some((at, relationships, after)) = page? else { break };
+        (zookie, cursor) = (zookie.or(at), after);
         for relationship in relationships.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             if let Some(warnings) = &mut warnings {
                 warnings.add(&relationship);
