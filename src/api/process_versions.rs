@@ -1,8 +1,9 @@
 //! Reads the version of a connector or backup process from the `user-agent` of its calls, so that the cluster's status
-//! can name the processes that are older than the node.
+//! can name the processes that are older than the node. A backup process also says whether it refuses a new secret.
 
 use std::net::SocketAddr;
 
+use quorate_io::{REFUSAL_HEADER, note_remote_refusal};
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::telemetry::note_process;
 use tonic::Request;
@@ -16,6 +17,9 @@ pub(crate) fn note_connector<T>(request: &Request<T>, source: &str, holder: &str
 pub(crate) fn note_backup<T>(request: &Request<T>) {
     if let Some(peer) = request.extensions().get::<ConnectionHandle>().map(ConnectionHandle::from) {
         note(request, "backup", || format!("at {}", SocketAddr::ip(&peer)));
+        if request.metadata().contains_key(REFUSAL_HEADER) {
+            note_remote_refusal(format!("the log of the backup process at {} names the file", peer.ip()));
+        }
     }
 }
 

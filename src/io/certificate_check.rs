@@ -44,8 +44,6 @@ pub enum CertificateProblem {
     LacksUsage(&'static str),
     #[error("lacks the advertised name {0} in its subjectAltName, so whoever connects to that name refuses it")]
     LacksName(String),
-    #[error("has no name in common with the current certificate; to rename a server, restart it")]
-    OtherNames,
     #[error("will not be accepted by other nodes that trust the same CAs as this one: {0}")]
     Unaccepted(String),
     /// Other TLS libraries may accept it.
@@ -190,13 +188,7 @@ impl Role {
         }
         let is_fatal = |problem: &Problem| *problem != Problem::ExpiresSoon;
         let is_new = |problem: &Problem| known.iter().all(|known| discriminant(known) != discriminant(problem));
-        let is_renamed = match self {
-            Self::Server(host) => {
-                !host.as_ref().is_some_and(|host| has_name(&new.0[0], host)) && !keeps_a_name(&old.0[0], &new.0[0])
-            }
-            Self::Peer(_) | Self::Client => false,
-        };
-        self.problems(new, now).into_iter().filter(is_fatal).find(is_new).or(is_renamed.then_some(Problem::OtherNames))
+        self.problems(new, now).into_iter().filter(is_fatal).find(is_new)
     }
 }
 
@@ -208,30 +200,9 @@ fn has_expired_issuer(chain: &[CertificateDer<'static>], now: Duration) -> bool 
     issuers.filter_map(Validity::of).map(|validity| validity.not_after).max().is_some_and(|last| last < now)
 }
 
-fn verify_name(certificate: &CertificateDer<'static>, host: &str) -> Result<(), Error> {
-    let name = ServerName::try_from(host.trim_matches(['[', ']'])).or(Err(Error::MalformedDnsIdentifier))?;
-    EndEntityCert::try_from(certificate)?.verify_is_valid_for_subject_name(&name)
-}
-
 fn has_name(certificate: &CertificateDer<'static>, host: &str) -> bool {
-    verify_name(certificate, host).is_ok()
-}
-
-/// Whether some name is valid for both certificates, or `old` has none.
-fn keeps_a_name(old: &CertificateDer<'static>, new: &CertificateDer<'static>) -> bool {
-    // The library lists the names of all kinds only in this error.
-    let names = |certificate| match verify_name(certificate, "invalid") {
-        Err(Error::CertNotValidForName(context)) => context.presented,
-        _ => Vec::new(),
-    };
-    let matches_wildcard = |one: &CertificateDer<'static>, other| {
-        EndEntityCert::try_from(one).is_ok_and(|one| one.valid_dns_names().any(|name| has_name(other, name)))
-    };
-    let (before, after) = (names(old), names(new));
-    before.is_empty()
-        || before.iter().any(|name| after.contains(name))
-        || matches_wildcard(old, new)
-        || matches_wildcard(new, old)
+    let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };
+    EndEntityCert::try_from(certificate).is_ok_and(|own| own.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
 
 use crate::BoxError;
-use crate::certificate_check::{Role, explain, handshake_time};
+use crate::certificate_check::explain;
 use crate::pem_files::{Authorities, Identity, TlsError, TlsFault};
 use crate::reloading::Reloading;
 
@@ -81,19 +81,17 @@ pub fn client_config(
         Some(file) => Ok(Roots::of_file(file, in_force)?),
         None => Roots::of_system(in_force, ca_hint),
     })?;
-    let mut config = config(Trust::Roots(roots));
+    Ok(with_identity(config(Trust::Roots(roots)), identity)?)
+}
+
+/// TLS that accepts any server. Only for a probe of this machine, which sends no secret.
+pub fn unverified_client_config(identity: Option<(&Path, &Path)>) -> Result<ClientConfig, TlsError> {
+    with_identity(config(Trust::Any), identity)
+}
+
+fn with_identity(mut config: ClientConfig, identity: Option<(&Path, &Path)>) -> Result<ClientConfig, TlsError> {
     if let Some((certificate, key)) = identity {
-        let files = (certificate.to_owned(), key.to_owned());
-        let identity = Reloading::new(&[certificate, key], move |in_force: Option<&Identity>| {
-            let new = Identity::read(&files.0, &files.1, in_force)?;
-            match in_force
-                .and_then(|old| Role::Client.objection((old.chain(), None), (new.chain(), None), handshake_time()))
-            {
-                Some(problem) => Err(TlsError::new(&files.0, TlsFault::Worse(problem))),
-                None => Ok(new),
-            }
-        })?;
-        config.client_auth_cert_resolver = Arc::new(identity);
+        config.client_auth_cert_resolver = Arc::new(Identity::watch(certificate, key)?);
     }
     Ok(config)
 }
@@ -174,6 +172,7 @@ impl ResolvesClientCert for Reloading<Identity> {
 enum Trust {
     Roots(Reloading<Roots>),
     Fingerprint(String),
+    Any,
 }
 
 #[derive(Debug)]
@@ -192,6 +191,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verified = match &self.trust {
+            Trust::Any => Ok(()),
             Trust::Fingerprint(expected) if fingerprint(certificate) == *expected => Ok(()),
             Trust::Fingerprint(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
             Trust::Roots(roots) => ParsedCertificate::try_from(certificate).and_then(|parsed| {

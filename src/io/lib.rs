@@ -28,7 +28,9 @@ mod wall_clock;
 
 pub use certificate::{Certificate, LoadedCertificate, Pem, TlsFiles};
 pub use certificate_check::{CertificateProblem, Role, Validity, first_expiry};
-pub use client_tls::{ClientTls, ClientTlsError, client_config, fingerprint, pinned_client_config};
+pub use client_tls::{
+    ClientTls, ClientTlsError, client_config, fingerprint, pinned_client_config, unverified_client_config,
+};
 pub use environment::variable;
 pub use grpc_channel::GrpcEndpoint;
 pub use http_client::{HttpClient, HttpError};
@@ -36,11 +38,13 @@ pub use http_listener::{HttpListener, HttpService};
 pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
 pub use metric_table::{SecondsGauge, gauge_value, metrics_text, zeroed_family};
-pub use pem_files::{Authorities, TlsError, TlsFault};
+pub use pem_files::{Authorities, Identity, TlsError, TlsFault};
 pub use proxy::{Proxy, ProxyError};
 pub use public_address::PublicAddress;
 pub use redaction::without_secrets;
-pub use reloading::{ReloadStatus, Reloading, print_file_warnings_with, refused_files};
+pub use reloading::{
+    REFUSAL_HEADER, ReloadStatus, Reloading, note_remote_refusal, print_file_warnings_with, refused_files,
+};
 pub use resolver::{Resolver, TcpConnector};
 pub use timed_stream::{StreamTimeout, TimedStream};
 pub use wall_clock::wall_clock;

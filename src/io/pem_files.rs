@@ -13,7 +13,7 @@ use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::certificate_check::{CertificateProblem, explain};
+use crate::certificate_check::{CertificateProblem, Role, explain, handshake_time};
 use crate::reloading::{Reloading, warn};
 
 /// Why a file for TLS cannot be used.
@@ -148,14 +148,26 @@ impl Authorities {
 
 /// A certificate with its chain and its private key.
 #[derive(Clone)]
-pub(crate) struct Identity {
-    pub(crate) certificate_pem: String,
-    pub(crate) key_pem: String,
+pub struct Identity {
+    pub certificate_pem: String,
+    pub key_pem: String,
     pub(crate) certified: Arc<CertifiedKey>,
     lost: usize,
 }
 
 impl Identity {
+    /// The certificate of a client, as its files change.
+    pub fn watch(certificate: &Path, key: &Path) -> Result<Reloading<Self>, TlsError> {
+        let files = (certificate.to_owned(), key.to_owned());
+        Reloading::new(&[certificate, key], move |in_force: Option<&Self>| {
+            let (new, now) = (Self::read(&files.0, &files.1, in_force)?, handshake_time());
+            match in_force.and_then(|old| Role::Client.objection((old.chain(), None), (new.chain(), None), now)) {
+                Some(problem) => Err(TlsError::new(&files.0, TlsFault::Worse(problem))),
+                None => Ok(new),
+            }
+        })
+    }
+
     pub(crate) fn read(certificate: &Path, key: &Path, in_force: Option<&Self>) -> Result<Self, TlsError> {
         let (certificate_pem, key_pem) = (read_text(certificate)?, read_text(key)?);
         if let Some(same) = in_force.filter(|old| old.certificate_pem == certificate_pem && old.key_pem == key_pem) {

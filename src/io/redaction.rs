@@ -7,7 +7,7 @@ use regex::Regex;
 const KEY: &str = "[hidden: the text of a key instead of a path]";
 
 /// For each kind of secret: a text without which it cannot occur, its pattern, and what replaces it.
-static SECRETS: [(&str, LazyLock<Regex>, &str); 5] = [
+static SECRETS: [(&str, LazyLock<Regex>, &str); 6] = [
     (
         "PRIVATE",
         LazyLock::new(|| {
@@ -22,8 +22,10 @@ static SECRETS: [(&str, LazyLock<Regex>, &str); 5] = [
         KEY,
     ),
     ("AGE-SECRET-KEY-", LazyLock::new(|| pattern(r"AGE-SECRET-KEY-[A-Z0-9-]{40,}")), KEY),
-    // A slash ends the search only after a port: people forget to escape the slashes of passwords.
-    ("://", LazyLock::new(|| pattern(r#"(://[^\s"/:\[]*):(?:[0-9]*[^\s"/0-9,][^\s"]*|[^\s"/]+)@"#)), "$1:***@"),
+    // People forget to escape the slashes of passwords, so `a:12/b@c` counts as a login, and not as a port and a path.
+    ("://", LazyLock::new(|| pattern(r#"(://[^\s"/:\[]*):[^\s"]+@"#)), "$1:***@"),
+    // Without a scheme: `me:secret@host:1`, but not the relationship `doc:a#viewer@user:1`.
+    ("@", LazyLock::new(|| pattern(r#":[^#\s"/:][^#\s":]*(@(?:[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:]+\]):[0-9])"#)), ":***$1"),
     ("password=", LazyLock::new(|| pattern(r#"([?&][a-z_.]*password=)[^\s"&\\]+"#)), "$1***"),
 ];
 
@@ -54,12 +56,20 @@ mod tests {
 
     #[test]
     fn passwords_of_urls_are_hidden_and_nothing_else() {
-        for password in ["s3cret", "1234", "a/b", "a@b", "12a:b#c"] {
+        for password in ["s3cret", "1234", "a/b", "a@b", "12a:b#c", "12/s3cret", "/a", "1,a/b"] {
             assert_eq!(without_secrets(&format!("at \"http://me:{password}@a:1/b\"")), "at \"http://me:***@a:1/b\"");
         }
         assert_eq!(without_secrets("postgres://a/b?password=x&user=me"), "postgres://a/b?password=***&user=me");
-        for text in ["https://a:443/b@c", "http://[::1]:1/@", "postgres://me@a:1/b", "http://a:1: doc:a#viewer@user:b"]
-        {
+        for (password, host) in [("s3cret", "host"), ("12/a@b", "10.0.0.1"), ("1234", "[::1]")] {
+            assert_eq!(without_secrets(&format!("'me:{password}@{host}:1'")), format!("'me:***@{host}:1'"));
+        }
+        for text in [
+            "https://a/b@c",
+            "http://[::1]:1/@",
+            "jdbc:postgres://me@a:1/b",
+            "http://a:1: doc:a#viewer@user:1",
+            "user:ada@example.com: 1",
+        ] {
             assert_eq!(without_secrets(text), text);
         }
     }

@@ -6,15 +6,20 @@
 use std::fmt::{self, Display};
 use std::path::Path;
 use std::sync::{Arc, Once, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 /// Files are also read while no connection is opened, so that a bad replacement is reported long before it is needed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// Marks the requests of a process that refuses a file, and has no metrics of its own. Older nodes ignore names with `x-`.
+pub const REFUSAL_HEADER: &str = "x-quorate-secret-refused";
+/// Longer than the pause between two such requests.
+const REMOTE_REFUSAL_TTL: Duration = Duration::from_secs(20);
 
 // These belong to the process, like its log and its metrics.
 static REFUSALS: Mutex<Vec<Weak<Mutex<Option<String>>>>> = Mutex::new(Vec::new());
+static REMOTE_REFUSAL: Mutex<Option<(String, Instant)>> = Mutex::new(None);
 static WATCHED: Mutex<Vec<Weak<dyn Refresh>>> = Mutex::new(Vec::new());
 static PRINTER: OnceLock<fn(&str)> = OnceLock::new();
 
@@ -30,9 +35,16 @@ pub(crate) fn warn(message: impl Display) {
     }
 }
 
-/// The reason for each replacement that this process refuses at present.
+/// Lists the refusal of another process among the [`refused_files`] for a while. Only the latest is kept.
+pub fn note_remote_refusal(reason: String) {
+    *REMOTE_REFUSAL.lock() = Some((reason, Instant::now()));
+}
+
+/// The reason for each replacement that is refused at present.
 pub fn refused_files() -> Vec<String> {
     let mut reasons: Vec<String> = REFUSALS.lock().iter().filter_map(|slot| slot.upgrade()?.lock().clone()).collect();
+    let remote = REMOTE_REFUSAL.lock().clone().filter(|(_, at)| at.elapsed() < REMOTE_REFUSAL_TTL);
+    reasons.extend(remote.map(|(reason, _)| reason));
     reasons.sort();
     reasons.dedup();
     reasons

@@ -9,8 +9,11 @@ import http.server
 import json
 import os
 import re
+import select
 import signal
 import socket
+import ssl
+import subprocess
 import tempfile
 import threading
 from collections.abc import Sequence
@@ -23,7 +26,7 @@ from h2.events import ConnectionTerminated
 from harness import KEY, Cluster, Postgres, call, fetch, free_ports, wait_for
 from impatient import HEALTH
 from monitoring import EDGE_KEY, Deployment
-from secret_files import Authority, Relay, Volume
+from secret_files import Authority, Handshakes, Relay, Volume
 from tools import need, run, succeed
 
 EVALUATION = "/access/v1/evaluation"
@@ -40,10 +43,20 @@ class SecuredCluster(Cluster):
     def __init__(self, folder: Path, binary: str, volume: Volume, operator: Volume) -> None:
         # No election, however busy the machine is.
         flags = ["--election-timeout-min-ms=5000", "--election-timeout-max-ms=8000", f"--key-file={volume.folder}/keys.toml"]
+        self.servers = {name: Handshakes(operator) for name in ("audit", "traces", "issuer")}
+        for name in ("audit", "traces"):
+            flags += [f"--{name}-endpoint=https://{self.servers[name].address}", f"--{name}-ca={volume.folder}/ca.crt"]
+        flags.append("--traces-ratio=0.1")
+        self.issuer = (f'[[issuer]]\nname = "idp"\nurl = "https://{self.servers["issuer"].address}"\naudience = "quorate"\nca = "ca.crt"\n'
+                       '[[issuer.grant]]\nclaims = { scp = "all" }\nscopes = ["read"]\n')
+        volume.update(self.with_issuer(volume.files))
         super().__init__(folder, binary, flags=flags + tls_flags("client-", volume) + tls_flags("peer-", volume))
         self.volume, self.operator = volume, operator
         self.relays = {port: Relay(port) for port in self.clients + self.peers}
         self.environment |= client_variables(operator)
+
+    def with_issuer(self, files: dict[str, str]) -> dict[str, str]:
+        return {name: text + self.issuer if name == "keys.toml" else text for name, text in files.items()}
 
     def listeners(self, number: int) -> list[str]:
         return [*super().listeners(number), f"--peer-advertise=127.0.0.1:{self.relays[self.peers[number]].port}"]
@@ -59,6 +72,8 @@ class SecuredCluster(Cluster):
         super().end()
         for relay in self.relays.values():
             relay.close()
+        for server in self.servers.values():
+            server.close()
 
 
 def tls_flags(prefix: str, volume: Volume) -> list[str]:
@@ -103,7 +118,7 @@ class Delivery(http.server.BaseHTTPRequestHandler):
 
 
 class SecuredDeployment(Deployment):
-    """With TLS and passwords everywhere, and also a webhook and a SCIM connector."""
+    """With TLS and passwords everywhere, and also a webhook, a SCIM connector and a migration."""
 
     cluster: SecuredCluster
 
@@ -128,6 +143,10 @@ class SecuredDeployment(Deployment):
         cluster.command(0, "store", "create", "idp")
         cluster.command(0, "schema", "write", f"{folder}/idp.zed", "--store=idp")
         self.start("scim", "connect", "run", f"{folder}/idp.toml", "--store=idp")
+        cluster.command(0, "store", "create", "copy")
+        self.start("migration", "migrate", "from-spicedb", "--follow", "--store=copy", f"--state={folder}/migration.json", f"--from-key={KEY}",
+                   f"--from={cluster.connection_flags([2])[1]}", f"--from-ca={at}/ca.crt", f"--from-certificate={at}/tls.crt",
+                   f"--from-certificate-key={at}/tls.key")
 
     def start(self, name: str, *words: str) -> None:
         volume, kind = self.cluster.volume, name.partition("-")[0]
@@ -156,7 +175,7 @@ class SecuredDeployment(Deployment):
         reloading: list[int | str] = [*cluster.numbers, "edge"]
         for key in reloading:
             cluster.log_starts[key] = cluster.log(key).stat().st_size
-        cluster.volume.update(changes)
+        cluster.volume.update(cluster.with_issuer(changes))
         for key in reloading:
             cluster.processes[key].send_signal(signal.SIGHUP)
             cluster.await_output(key, logged)
@@ -184,6 +203,11 @@ class SecuredDeployment(Deployment):
 
     def await_backup(self) -> None:
         wait_for("the backup has the revocations", lambda: self.status()["backups"][0]["index"] >= self.revoked_at, pause=0.5)
+
+    def await_migration(self) -> None:
+        read = ("relationship", "read", "--all", "--consistency=full")
+        source = self.cluster.command(0, *read)
+        wait_for("the migration has the revocations", lambda: self.cluster.command(0, *read, "--store=copy") == source, pause=0.5)
 
     def break_connections(self) -> None:
         for relay in self.cluster.relays.values():
@@ -243,6 +267,33 @@ class OpenConnection(threading.Thread):
                     self.socket.sendall(h2.data_to_send())
 
 
+class SlowReads:
+    """An export and a read that are larger than all buffers, and whose output nobody takes until `finish`."""
+
+    def __init__(self, cluster: SecuredCluster) -> None:
+        self.cluster, self.lines = cluster, [f"team:{number:01000}#member@user:{'a' * 1000}\n" for number in range(4000)]
+        (cluster.folder / "large").write_text("".join(self.lines))
+        cluster.command(0, "store", "create", "large")
+        cluster.command(0, "schema", "write", f"{cluster.folder}/idp.zed", "--store=large")
+        cluster.command(0, "relationship", "import", f"{cluster.folder}/large", "--store=large")
+        self.flags = {"export": "--all", "read": "--resource-type=team"}
+
+    def begin(self) -> None:
+        cluster = self.cluster
+        for name, flag in self.flags.items():
+            words = ["relationship", "read", flag, "--store=large", "--consistency=full", *cluster.connection_flags([1])]
+            cluster.spawn(name, [cluster.binary, *words], stdout=subprocess.PIPE)
+            assert select.select([cluster.processes[name].stdout], [], [], 60)[0], f"the {name} has not begun"
+        # The rest must come from the same state.
+        cluster.command(0, "relationship", "delete", self.lines[-1].strip(), "--store=large")
+
+    def finish(self) -> None:
+        for name in self.flags:
+            printed = self.cluster.processes[name].communicate(timeout=120)[0].decode()
+            code, said = self.cluster.processes.pop(name).returncode, self.cluster.log(name).read_text()
+            assert code == 0 and "interrupted and continues" in said and printed == "".join(self.lines), (name, said)
+
+
 class Generation:
     """One version of every secret."""
 
@@ -259,12 +310,15 @@ def refuse_bad_files(deployment: SecuredDeployment, old: Generation) -> None:
     wait_for("the metrics show the refusal", lambda: all(deployment.refused_files()), pause=0.5)
     wait_for("the status shows the refusal", lambda: "SECRET_REFUSED" in json.dumps(deployment.status()), pause=0.5)
     deployment.cluster.await_output("backup-0", "lacks clientAuth")
+    deployment.cluster.await_output("migration", "lacks clientAuth")
+    wait_for("the status shows the backup's refusal", lambda: "the backup process at" in json.dumps(deployment.status()), pause=0.5)
     deployment.break_connections()
     deployment.revoke()
 
 
 def rotate_everything(deployment: SecuredDeployment, old: Generation, new: Generation) -> None:
     cluster = deployment.cluster
+    slow_reads = SlowReads(cluster)
     both = {name: text + new.accepted[name] for name, text in old.accepted.items()}
     outsider = Volume(cluster.folder / "outsider", old.presented | both)
     http_ports, grpc_ports = [cluster.gateways[1], deployment.edge], [cluster.clients[1], deployment.edge, cluster.peers[1]]
@@ -272,6 +326,7 @@ def rotate_everything(deployment: SecuredDeployment, old: Generation, new: Gener
     withdrawn = [OpenConnection(port, outsider) for port in grpc_ports]
 
     deployment.rotate(old.presented | both)
+    slow_reads.begin()
     short_lived = Volume(cluster.folder / "short-lived", new.authority.issue(seconds=8) | both)
     expired = [OpenConnection(port, short_lived) for port in grpc_ports]
     deployment.rotate(new.presented)
@@ -288,8 +343,12 @@ def rotate_everything(deployment: SecuredDeployment, old: Generation, new: Gener
         assert application.has_finished and application.connections == 2, f"a check failed at port {application.port}"
 
     deployment.break_connections()
+    slow_reads.finish()
     deployment.revoke()
     deployment.await_backup()
+    deployment.await_migration()
+    for name, server in cluster.servers.items():
+        server.await_any(name)
     current = cluster.operator.context()
     for port, refusal in zip(http_ports, (403, 401), strict=True):
         attempts = ((new.key, current), (old.key, current), (new.key, outsider.context()), (new.key, short_lived.context()))
@@ -316,6 +375,63 @@ def check_every_secret_rotates_without_a_restart(binary: str) -> None:
             assert not ended, f"{ended} have ended"
 
 
+def check_kafka_gets_the_last_good_certificate_and_cas(binary: str) -> None:
+    need("openssl")
+    with tempfile.TemporaryDirectory() as name, Cluster(Path(name), binary, size=1) as cluster:
+        folder = Path(name)
+        old, new = Authority(folder / "old"), Authority(folder / "new")
+        first, second, both = old.issue(), new.issue(), {"ca.crt": old.pem + new.pem}
+        volume = Volume(folder / "volume", first | {"ca.crt": old.pem})
+        (folder / "schema.zed").write_text("definition user { relation friend: user }")
+        (folder / "mapping.toml").write_text('source = "crm"\n[tables.friends]\nrelationships = ["user:{a}#friend@user:{b}"]\n')
+        cluster.form()
+        cluster.command(0, "schema", "write", f"{folder}/schema.zed")
+        with closing(Handshakes(Volume(folder / "broker", first | both), ssl.CERT_REQUIRED)) as broker:
+            at = volume.folder
+            source = f"--source=kafka://{broker.address}?sslrootcert={at}/ca.crt&sslcert={at}/tls.crt&sslkey={at}/tls.key"
+            unusable = old.issue("serverAuth") | {"ca.crt": old.pem[:200]}
+            cluster.spawn("connector", [binary, "connect", "run", f"{folder}/mapping.toml", source, *cluster.connection_flags()])
+            broker.await_any("the first files", first["tls.crt"])
+            volume.update(unusable)
+            cluster.await_output("connector", "lacks clientAuth")
+            broker.await_next("the last good files", first["tls.crt"])
+            volume.update(second | both)
+            broker.await_any("the new certificate", second["tls.crt"])
+            broker.volume.update(second)
+            broker.await_any("the new CA", second["tls.crt"])
+
+
+def check_a_node_that_refuses_its_files_passes_the_local_probe(binary: str) -> None:
+    need("openssl")
+    with tempfile.TemporaryDirectory() as name, Cluster(Path(name), binary, size=1) as cluster:
+        authority = Authority(Path(name) / "ca")
+        good = authority.issue()
+        volume = Volume(Path(name) / "volume", good | {"ca.crt": authority.pem})
+        cluster.environment |= client_variables(volume)
+        at, config = volume.folder, Path(name) / "quorate.toml"
+        config.write_text(f'[client]\nlisten = "127.0.0.1:{cluster.clients[0]}"\ntls_certificate = "{at}/tls.crt"\n'
+                          f'tls_key = "{at}/tls.key"\ntls_ca = "{at}/ca.crt"\n')
+        probe = (binary, "health", "--local", f"--config={config}", "--timeout=60s")
+        with_metrics = os.environ | {"QUORATE_METRICS_LISTEN": f"127.0.0.1:{cluster.metrics[0]}"}
+
+        def exit_codes() -> set[int]:
+            codes = set()
+            for files in (good | {"tls.key": ""}, authority.issue(seconds=-60)):
+                volume.update(files)
+                codes.add(run(*probe, env=with_metrics)[0])
+            volume.update(good)
+            return codes | {run(*probe)[0]}
+
+        cluster.start(0, f"--config={config}")
+        cluster.await_listening(0)
+        assert exit_codes() == {1}, "the node is no member yet"
+        cluster.command(0, "cluster", "init")
+        cluster.await_ready(0)
+        assert exit_codes() == {0}
+        cluster.stop(0)
+        assert exit_codes() == {2}
+
+
 def check_unusable_keys_are_explained_and_never_shown(binary: str) -> None:
     need("openssl")
     with tempfile.TemporaryDirectory() as folder:
@@ -331,7 +447,7 @@ def check_unusable_keys_are_explained_and_never_shown(binary: str) -> None:
                 assert code != 0 and key in said and words in said, said
         text = Path(key).read_text()
         variables = os.environ | {"QUORATE_CLIENT_TLS_KEY": text, "QUORATE_CERTIFICATE_KEY": text}
-        printing = [*serve, "--print-config", "--audit-endpoint=https://me:s3cret@localhost:1"]
+        printing = [*serve, "--print-config", "--audit-endpoint=https://me:12/s3cret@localhost:1", "--traces-endpoint=me:s3cret@localhost:1"]
         for command in (serve, printing, [*serve, "--client-tls-key", text], health, [*health, "--json"], [*health, "--help"]):
             said = "".join(run(*command, env=variables)[1:])
             assert "[hidden" in said and text.splitlines()[2] not in said and "s3cret" not in said, said

@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from harness import free_ports
+from harness import free_ports, wait_for
 from tools import succeed
 
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -60,6 +60,38 @@ class Volume:
         context.load_verify_locations(version / "ca.crt")
         context.load_cert_chain(version / "tls.crt", version / "tls.key")
         return context
+
+
+class Handshakes:
+    """Stands for any server with the certificate in `volume`: completes handshakes of TLS, and then hangs up."""
+
+    def __init__(self, volume: Volume, verify_mode: ssl.VerifyMode = ssl.CERT_NONE) -> None:
+        self.volume, self.verify_mode, [port] = volume, verify_mode, free_ports(1)
+        self.address, self.listener = f"127.0.0.1:{port}", socket.create_server(("127.0.0.1", port))
+        # The certificates of the server and of the client.
+        self.completed: list[tuple[str, str | None]] = []
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self) -> None:
+        with suppress(OSError), self.listener:
+            while True:
+                plain = self.listener.accept()[0]
+                own, context = (self.volume.folder / "tls.crt").read_text(), self.volume.context(is_server=True)
+                context.verify_mode = self.verify_mode
+                with suppress(OSError), context.wrap_socket(plain, server_side=True) as connection:
+                    presented = connection.getpeercert(binary_form=True)
+                    self.completed.append((own, ssl.DER_cert_to_PEM_cert(presented) if presented else None))
+
+    def await_next(self, who: str, client_certificate: str | None = None) -> None:
+        self.completed.clear()
+        self.await_any(who, client_certificate)
+
+    def await_any(self, who: str, client_certificate: str | None = None) -> None:
+        expected = (self.volume.files["tls.crt"], client_certificate)
+        wait_for(f"a handshake with {who}", lambda: expected in self.completed)
+
+    def close(self) -> None:
+        self.listener.shutdown(socket.SHUT_RDWR)
 
 
 class Relay:

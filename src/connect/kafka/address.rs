@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use quorate_io::{Authorities, Reloading, is_loopback};
+use quorate_io::{Authorities, Identity, Reloading, is_loopback};
 
 use crate::tls::{AddressError, TlsMode, TlsOptions, decode, refuse_password};
 
@@ -20,6 +20,8 @@ pub struct Address {
     pub(super) tls: TlsMode,
     /// The content of `sslrootcert`, from the first connection on.
     pub(super) authorities: Arc<OnceLock<Reloading<Authorities>>>,
+    /// The same for `sslcert` and `sslkey`.
+    pub(super) identity: Arc<OnceLock<Reloading<Identity>>>,
 }
 
 /// The user, and how to authenticate.
@@ -96,7 +98,8 @@ impl Address {
         }
         let login = Some(Login { user, mechanism, password: Reloading::fixed(String::new()) })
             .filter(|login| !login.user.is_empty());
-        Ok(Self { brokers: brokers.join(","), prefix: decode(prefix)?, login, tls, authorities: Arc::default() })
+        let (authorities, identity) = (Arc::default(), Arc::default());
+        Ok(Self { brokers: brokers.join(","), prefix: decode(prefix)?, login, tls, authorities, identity })
     }
 
     /// Whether a password is needed.

@@ -12,7 +12,7 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition};
 use krafka::error::ErrorCode;
 use krafka::{ConsumerRecord, Kafka, KrafkaError};
-use quorate_io::{Authorities, TlsError};
+use quorate_io::{Authorities, Identity, TlsError};
 
 use super::address::{Address, Login, Mechanism};
 use super::change_batches::Message;
@@ -73,10 +73,6 @@ pub(super) struct PartitionConsumer {
     address: String,
 }
 
-fn text(path: &std::path::Path) -> String {
-    path.to_string_lossy().into_owned()
-}
-
 /// The TLS and SASL settings for `address`.
 fn security(address: &Address) -> Result<AuthConfig, TlsError> {
     let tls = match &address.tls {
@@ -90,7 +86,12 @@ fn security(address: &Address) -> Result<AuthConfig, TlsError> {
                 None => TlsConfig::new().with_native_roots(),
             };
             Some(match client {
-                Some((certificate, key)) => trusted.with_client_cert(text(certificate), text(key)),
+                Some((certificate, key)) => {
+                    let watched =
+                        address.identity.get().cloned().map_or_else(|| Identity::watch(certificate, key), Ok)?;
+                    let own = address.identity.get_or_init(|| watched).current();
+                    trusted.with_client_cert_pem(own.certificate_pem.clone(), own.key_pem.as_bytes().to_vec())
+                }
                 None => trusted,
             })
         }

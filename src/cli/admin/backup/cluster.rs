@@ -12,10 +12,13 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
 use quorate_core::model::{Lineage, millis};
+use quorate_io::{REFUSAL_HEADER, refused_files};
 use quorate_wire::quorate::v1::read_log_response::Outcome;
 use quorate_wire::quorate::v1::{
     self as wire, ForgetBackupRequest, ListBackupsRequest, ReadLogRequest, ReportBackupRequest,
 };
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 use super::file_stream::{BackupProgress, FileStream, TIMEOUT};
 use super::{backup_error, upload};
@@ -42,6 +45,15 @@ fn failed(error: CallError) -> BackupError {
     backup_error(error.into()).of_kind(kind)
 }
 
+/// Tells the node if this process refuses a new secret, so that the cluster's status and alerts show it.
+fn with_refusal<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    if !refused_files().is_empty() {
+        request.metadata_mut().insert(REFUSAL_HEADER, MetadataValue::from_static("true"));
+    }
+    request
+}
+
 fn unreadable() -> BackupError {
     BackupError::new("this version cannot read the node's answer")
 }
@@ -52,7 +64,7 @@ impl Cluster for Nodes {
     async fn overview(&self) -> Result<Overview, BackupError> {
         let response = self
             .calls
-            .read(async |node| node.backups().list_backups(ListBackupsRequest {}).await)
+            .read(async |node| node.backups().list_backups(with_refusal(ListBackupsRequest {})).await)
             .await
             .map_err(failed)?;
         let cluster = |text: &String| text.parse::<Lineage>().map_err(|_| unreadable());
@@ -88,7 +100,7 @@ impl Cluster for Nodes {
         };
         Ok(self
             .calls
-            .read(async |node| node.backups().report_backup(request.clone()).await)
+            .read(async |node| node.backups().report_backup(with_refusal(request.clone())).await)
             .await
             .map_err(failed)?
             .active)

@@ -5,20 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use http::StatusCode;
 use hyper_util::rt::TokioIo;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_core::text_encoding;
+use quorate_io::{HttpClient, unverified_client_config};
 use quorate_runtime::config::{ConfigError, NodeConfig, NodeOverrides, variable};
-use quorate_runtime::security::TlsFiles;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
@@ -31,18 +27,34 @@ pub(super) async fn ask(file: Option<&Path>) -> Result<HealthCheckResponse, Fail
     let usage = |error: ConfigError| Failure::usage(error.to_string());
     let lower = file.as_deref().map(NodeOverrides::from_file).transpose().map_err(usage)?.unwrap_or_default();
     let config = NodeOverrides::from_environment().map_err(usage)?.over(lower).with_defaults();
-    let channel = connect(&config).await?;
-    answered(HealthClient::new(channel).check(HealthCheckRequest::default()).await)
+    match ask_client_port(&config).await {
+        // With mTLS, the probe presents the node's files. The node may have refused them, and a restart would then break it.
+        Err(failure) if config.client.tls().is_some_and(|files| files.ca.is_some()) => {
+            const HINT: &str = "with client.tls_ca, a running node can also be asked at metrics.listen, if that is set";
+            ask_metrics_port(&config).await.ok_or_else(|| failure.hint(HINT))
+        }
+        answer => answer,
+    }
 }
 
 fn unreachable(why: impl Into<String>) -> Failure {
     Failure::with_exit(Exit::Unreachable, why)
 }
 
-fn answered(answer: Result<Response<HealthCheckResponse>, Status>) -> Result<HealthCheckResponse, Failure> {
-    answer
-        .map(Response::into_inner)
-        .map_err(|status| unreachable(format!("the node did not answer: {}", status.message())))
+async fn ask_client_port(config: &NodeConfig) -> Result<HealthCheckResponse, Failure> {
+    let answer = HealthClient::new(connect(config).await?).check(HealthCheckRequest::default()).await;
+    Ok(answer.map_err(|status| unreachable(format!("the node did not answer: {}", status.message())))?.into_inner())
+}
+
+async fn ask_metrics_port(config: &NodeConfig) -> Option<HealthCheckResponse> {
+    let url = format!("http://{}/readyz", reachable(config.metrics.listen.address()?)).parse().ok()?;
+    let client = HttpClient::direct(url, None, super::TIMEOUT);
+    let status = match client.send(http::Request::default()).await.ok()?.status() {
+        StatusCode::OK => ServingStatus::Serving,
+        StatusCode::SERVICE_UNAVAILABLE => ServingStatus::NotServing,
+        _ => return None,
+    };
+    Some(HealthCheckResponse { status: status.into() })
 }
 
 async fn connect(config: &NodeConfig) -> Result<Channel, Failure> {
@@ -53,7 +65,11 @@ async fn connect(config: &NodeConfig) -> Result<Channel, Failure> {
     let connected = match config.client.tls() {
         None => endpoint.connect().await,
         Some(files) => {
-            let tls = TlsConnector::from(Arc::new(trusting(&files)?));
+            let identity = files.ca.is_some().then_some((files.certificate.as_path(), files.key.as_path()));
+            let mut tls = unverified_client_config(identity)
+                .map_err(|error| Failure::usage(format!("TLS cannot be used: {error}")))?;
+            tls.alpn_protocols = vec![b"h2".to_vec()];
+            let tls = TlsConnector::from(Arc::new(tls));
             let connector = tower::service_fn(move |_: http::Uri| {
                 let tls = tls.clone();
                 async move {
@@ -79,73 +95,6 @@ fn reachable(listen: SocketAddr) -> SocketAddr {
         ip => ip,
     };
     SocketAddr::new(ip, listen.port())
-}
-
-/// Creates a TLS client that accepts any certificate. If the node requires client certificates, it presents the node's
-/// own.
-fn trusting(files: &TlsFiles) -> Result<ClientConfig, Failure> {
-    let unusable = |error: &dyn std::fmt::Display| Failure::usage(format!("TLS cannot be used: {error}"));
-    let provider = Arc::new(ring::default_provider());
-    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&error))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)));
-    let mut config = if files.ca.is_some() {
-        let read = |path: &Path| {
-            text_encoding::bytes_from_file(path)
-                .map_err(|error| unusable(&format!("cannot read {}: {error}", path.display())))
-        };
-        let certificate = read(&files.certificate)?;
-        let key = read(&files.key)?;
-        let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(&certificate).collect();
-        let chain = chain.map_err(|error| unusable(&error))?;
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| unusable(&error))?;
-        config.with_client_auth_cert(chain, key).map_err(|error| unusable(&error))?
-    } else {
-        config.with_no_client_auth()
-    };
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
-}
-
-/// Accepts any certificate from the node on this machine.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]
