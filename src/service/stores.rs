@@ -116,24 +116,16 @@ impl StoreService {
         name: StoreName,
         language: Language,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
-        self.create(call, Some(name), language, String::new())
+        self.create(call, Some(name), None, language, String::new())
     }
 
-    /// Creates an empty store that decides nothing until [`Self::complete_store`]. `label` is its display name in OpenFGA's
-    /// protocol; empty for its name.
-    pub fn create_incomplete_store(
-        &self,
-        call: Call,
-        language: Language,
-        label: String,
-    ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
-        self.create(call, None, language, label)
-    }
-
-    fn create(
+    /// Without a name, the store decides nothing until [`Self::complete_store`]. `id` can be the id that the store has in another
+    /// cluster. `label` is its display name in OpenFGA's protocol; empty for its name.
+    pub fn create(
         &self,
         call: Call,
         name: Option<StoreName>,
+        id: Option<StoreUlid>,
         language: Language,
         label: String,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
@@ -143,7 +135,7 @@ impl StoreService {
                 let needed = FeatureLevel::CONTINUOUS_BACKUP;
                 self.backend.require_level(call.deadline, needed, "no store was created: a restore needs").await?;
             }
-            let ulid = StoreUlid::new(self.backend.views()?.now(), rand::random());
+            let ulid = id.unwrap_or(StoreUlid::new(self.backend.views()?.now(), rand::random()));
             let name = name.unwrap_or_else(|| StoreRecord::name_while_incomplete(ulid));
             let create = CreateStore { ulid, name: name.clone(), language };
             let command = match label.as_str() {

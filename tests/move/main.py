@@ -51,7 +51,7 @@ def restart_leader(cluster: Cluster) -> None:
 
 
 def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language: str) -> None:
-    store = Store(deployment, language, language, SIZE)
+    store = Store(deployment, language[:2], language, SIZE)
     run = partial(store.run, store.one)
     for line in "subject suspend user:early --reason test", "floor set vault=fully-consistent", "edge mode vault shadow":
         run(line)
@@ -69,18 +69,18 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
         assert move(store, hooks=hooks) == 0
         workload.await_progress()
     workload.verify()
-    assert workload.write_errors <= {503}, workload.write_errors
+    assert workload.write_errors <= {500 if language == "openfga" else 503}, workload.write_errors
     assert "proxy" not in workload.failed
     decisions = [store.check(deployment.http, "shared", user) for user in ["ann", "early", "during", "late"]]
     assert decisions == [True, False, False, False], decisions
-    assert store.show(store.two)["relationship_limit"] == 77
+    assert [store.show(store.two)[field] for field in ["id", "relationship_limit"]] == [store.id, 77]
     assert "vault" in store.run(None, "floor list") and "shadow" in store.run(None, "edge status")
     store.refuses(store.one, store.move("--abandon"), "the move is over")
     store.refuses(store.one, f"store unseal {store.name}", "--force")
     run("subject resume user:late --all-stores")
     store.refuses(store.two, f"permission check doc:0 viewer user:ann --at {copied_at[0]}", "moved here")
     run(f"store delete {store.name}")
-    store.run(store.two, f"store move {store.name} --yes --switched --to 127.0.0.1:{store.one.clients[0]}")
+    store.run(store.two, f"store move {store.name} --yes --switch true --to 127.0.0.1:{store.one.clients[0]}")
     assert [store.check(cluster.gateways[0], 0, "bob") for cluster in [store.one, store.two]] == [True, None]
 
 
@@ -96,7 +96,8 @@ def a_move_is_switched_by_hand_or_abandoned(deployment: Deployment) -> None:
         store.run(store.one, store.move("--abandon"))
         store.refuses(store.two, "store show", "no store")
         workload.await_progress()
-        assert "--switched" in store.run(store.one, store.move("--yes"))
+        assert "--switched" in store.run(store.one, store.move("--yes --switched"))
+        assert "(paused)" in store.run(store.one, "store list")
         store.route(store.two)
         store.run(store.one, store.move("--switched"))
         workload.await_progress()
@@ -128,7 +129,7 @@ def a_sealed_store_refuses_until_it_is_unsealed(deployment: Deployment) -> None:
                 assert status == 503 and "has moved" in str(answer), (path, mode, answer)
     audit = queries["permissions/check"] | {"consistency": {"atExactSnapshot": zookie}}
     assert store.post(store.one.gateways[0], "/v1/permissions/check", audit, {"quorate-past": "true"})[0] == 200
-    assert "doc:1#viewer" in store.run(store.one, "relationship log")
+    assert "user:ann" in store.run(store.one, "relationship log doc:1")
     assert Store(deployment, "neighbour", "openfga", 1).check(store.one.gateways[0], 0)
     store.run(store.one, "store unseal default")
     wait_for("the edge answers again", lambda: store.check(edge, 0))

@@ -8,7 +8,7 @@ from typing import Self
 from deployment import Store
 from harness import wait_for
 
-PAUSE_SECONDS = 0.05
+PAUSE_SECONDS = 0.1
 
 
 class Workload:

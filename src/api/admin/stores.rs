@@ -94,6 +94,7 @@ impl StoreService for Stores {
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
         idempotency_key(request.metadata())?;
+        let id = crate::openfga::new_store_id(&request)?;
         let wire::CreateStoreRequest { name, language, incomplete, display_name } = request.into_inner();
         if incomplete && !name.is_empty() {
             return Err(to_status(Error::new(
@@ -103,7 +104,8 @@ impl StoreService for Stores {
         }
         let valid = (!incomplete).then(|| to_name(&name)).transpose().map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
-        let max_bytes = if incomplete && language == Language::Openfga { DISPLAY_NAME_BYTES } else { 0 };
+        let max_bytes =
+            if (incomplete || id.is_some()) && language == Language::Openfga { DISPLAY_NAME_BYTES } else { 0 };
         if display_name.len() > max_bytes {
             let message = format!(
                 "`display_name` is only for an incomplete store with the language openfga, and has at most \
@@ -112,10 +114,7 @@ impl StoreService for Stores {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
         note_what(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
-        let created = match valid {
-            Some(name) => self.services.stores.create_store(call, name, language).await,
-            None => self.services.stores.create_incomplete_store(call, language, display_name).await,
-        };
+        let created = self.services.stores.create(call, valid, id, language, display_name).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }

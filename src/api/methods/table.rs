@@ -225,7 +225,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("quorate.v1.StoreService", &[
         ("GetStore", Read, Store, NoObjects, &[NoSchema, AnyState]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, Repeatable]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, Repeatable, NewId]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
         ("FillStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
         ("CompleteStore", Admin, Cluster, AllTypes, &[]),

@@ -21,3 +21,4 @@ pub(super) use error_codes::{from_error, is_unread, number_instead_of_code, numb
 pub(super) use number::{ErrorNumber, HttpError};
 pub(super) use request_context::{MODEL, STORE, with_model};
 pub(super) use service::Openfga;
+pub(super) use stores::new_store_id;

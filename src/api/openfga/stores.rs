@@ -25,18 +25,23 @@ use crate::audit::summary;
 use crate::authzed::{cluster_call, fresh_call};
 use crate::headers;
 
-pub(super) async fn create(
-    services: &Arc<Services>,
-    request: Request<CreateStoreRequest>,
-) -> Result<Response<CreateStoreResponse>, Status> {
-    request.get_ref().check()?;
-    let call = cluster_call(services, &request);
+/// The requested id of a new store.
+pub(crate) fn new_store_id<T>(request: &Request<T>) -> Result<Option<StoreUlid>, Status> {
     let id = new_id(request.metadata(), StoreUlid::parse)?;
     if id.is_some_and(|id| id == StoreUlid::DEFAULT || id.time() == TimestampMs::END_OF_CALENDAR) {
         const MESSAGE: &str = "quorate-new-id cannot be the id of a store: use a ULID that is not all zeros, and whose time is \
                                before the year 10000";
         return Err(convert::invalid(MESSAGE));
     }
+    Ok(id)
+}
+
+pub(super) async fn create(
+    services: &Arc<Services>,
+    request: Request<CreateStoreRequest>,
+) -> Result<Response<CreateStoreResponse>, Status> {
+    request.get_ref().check()?;
+    let (call, id) = (cluster_call(services, &request), new_store_id(&request)?);
     let name = request.into_inner().name;
     note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
     let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Query.refuse(it))?;

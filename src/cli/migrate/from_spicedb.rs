@@ -50,6 +50,9 @@ pub(super) struct ReplicationArgs {
     /// The address of the source, for messages.
     #[arg(skip)]
     from: String,
+    /// For a move: the token to stop at. A move copies the restrictions itself.
+    #[arg(skip)]
+    goal: Option<String>,
     /// Keep following changes of the source until Ctrl-C
     #[arg(long)]
     follow: bool,
@@ -74,9 +77,19 @@ pub(super) struct ReplicationArgs {
 
 impl ReplicationArgs {
     /// For a move, which owns its target: without a state file, the copy begins again.
-    pub(super) fn of_move(from: String, state: PathBuf, patience: Duration) -> Self {
+    pub(super) fn of_move(from: String, goal: String, state: PathBuf, patience: Duration) -> Self {
         let (replace, schema_changes, restrictions) = (!state.exists(), SchemaChanges::Apply, Default::default());
-        Self { from, follow: false, state, schema_changes, replace, keep: false, patience, restrictions }
+        Self {
+            from,
+            goal: Some(goal),
+            follow: false,
+            state,
+            schema_changes,
+            replace,
+            keep: false,
+            patience,
+            restrictions,
+        }
     }
 }
 
@@ -118,7 +131,7 @@ pub(super) async fn replicate(
     };
     file.save(&saved)?;
     // They come first, so that no relationship ever counts here without them.
-    let mut restrictions = restriction_copy(source, destination, &saved.start, args);
+    let mut restrictions = restriction_copy(source, destination, &saved.start, args).filter(|_| args.goal.is_none());
     if let Some(restrictions) = &mut restrictions {
         tokio::select! {
             biased;
@@ -145,6 +158,7 @@ pub(super) async fn replicate(
         attributes: SingleAttributes::new(&schema, source, args.patience)?,
         schema_changes: args.schema_changes,
         retry_timeout: args.patience,
+        goal: args.goal.clone(),
         until: if args.follow { StopCondition::Interrupted } else { StopCondition::CaughtUp },
     };
     let followed = follow.run(&schema).await?;
@@ -254,6 +268,7 @@ async fn resume(
         saved.schema = head.schema.to_string();
     }
     match saved.through {
+        Some(_) if args.goal.is_some() => {}
         Some(_) => note(format_args!("continuing after {} transactions", saved.transactions)),
         None => note(format_args!("continuing after {} relationships", saved.copied)),
     }

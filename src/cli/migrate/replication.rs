@@ -95,6 +95,8 @@ pub(super) struct SourceReplication<'a> {
     pub(super) schema_changes: SchemaChanges,
     pub(super) retry_timeout: Duration,
     pub(super) until: StopCondition,
+    /// For a move: the token to stop at. Nobody queries the target of a move, so transactions are written in batches.
+    pub(super) goal: Option<String>,
 }
 
 impl SourceReplication<'_> {
@@ -135,7 +137,7 @@ impl SourceReplication<'_> {
         if let Some(restrictions) = &mut self.restrictions {
             unrelaxed = self.interrupt.unless_interrupted(restrictions.tighten()).await.transpose()?.flatten();
         }
-        loop {
+        while self.goal.as_ref().is_none_or(|goal| covers(self.through(), goal) != Some(true)) {
             tokio::select! {
                 biased;
                 () = self.interrupt.asked() => return Ok(()),
@@ -143,6 +145,7 @@ impl SourceReplication<'_> {
                     Ok(message) => {
                         budget.reset();
                         heard = Instant::now();
+                        let message = if self.goal.is_some() { tail.batch(message).await } else { message };
                         match self.take_over(message, followed).await {
                             Ok(()) => {}
                             Err(ReplicationStop::Interrupted) => return Ok(()),
@@ -167,7 +170,7 @@ impl SourceReplication<'_> {
                 _ = look.tick() => {}
             }
             self.follow_restrictions(&mut unrelaxed).await?;
-            let Some(head) = &head else { continue };
+            let Some(head) = head.as_ref().filter(|_| self.goal.is_none()) else { continue };
             followed.lag = lag(self.through(), &head.token);
             // Compare with this head: a newer one arrives only with the next check.
             let caught_up = covers(self.through(), &head.token) == Some(true)
@@ -181,6 +184,7 @@ impl SourceReplication<'_> {
                 note(format_args!("caught up with the source, after {} transactions", self.saved.transactions));
             }
         }
+        Ok(())
     }
 
     /// Ends the suspensions that the source had ended in `unrelaxed`, once the destination has reached the revision at
@@ -227,6 +231,8 @@ impl SourceReplication<'_> {
         }
         for request in &writes {
             let key = WriteKey::from_parts(&[b"follow", token.as_bytes(), &request.encode_to_vec()]);
+            // After a restart, batches end elsewhere, so none may be skipped as a repetition.
+            let key = if self.goal.is_some() { WriteKey::random() } else { key };
             let write = self.destination.write(&key, request, &mut followed.retries);
             followed.zookie = tokio::select! {
                 biased;
@@ -333,6 +339,18 @@ impl ChangeStream {
     pub(super) async fn next(&mut self) -> Result<WatchResponse, CallError> {
         let ended = || Err(CallError::in_stream(Status::unavailable("the watch ended")));
         self.messages.recv().await.unwrap_or_else(ended)
+    }
+
+    /// Appends the messages that have arrived to `batch`. After an error, [`Self::next`] reports that the watch has ended.
+    async fn batch(&mut self, mut batch: WatchResponse) -> WatchResponse {
+        while batch.updates.len() < quorate_core::model::limits::UPDATES_PER_WRITE
+            && let Ok(Ok(next)) = tokio::time::timeout(Duration::from_millis(1), self.next()).await
+        {
+            batch.updates.extend(next.updates);
+            batch.schema_updated |= next.schema_updated;
+            batch.changes_through = next.changes_through;
+        }
+        batch
     }
 
     /// Regularly sends the newest state of the source. Ends with an error if the source fails for longer than

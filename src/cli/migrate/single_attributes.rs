@@ -21,7 +21,7 @@ use super::source::Source;
 const MAX_CONCURRENT_READS: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Attribute {
+pub(super) struct Attribute {
     object_type: String,
     object_id: String,
     name: String,
@@ -75,7 +75,7 @@ impl SingleAttributes {
     }
 
     /// The single attribute that `relationship` is a value of.
-    fn attribute_of(&self, relationship: &Relationship) -> Option<Attribute> {
+    pub(super) fn attribute_of(&self, relationship: &Relationship) -> Option<Attribute> {
         let resource = relationship.resource.as_ref()?;
         let of = self.schema.attribute(&resource.object_type, &relationship.relation)?;
         (!of.is_set).then(|| Attribute {

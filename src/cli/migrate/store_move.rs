@@ -74,8 +74,8 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub async fn run(self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
-        let source = StoreHandle::open(connection, &self.which.to_string()).await?;
-        let target = self.target(&connection.at_cluster(self.to.clone(), self.to_key.clone()), &source).await?;
+        let mut source = StoreHandle::open(connection, &self.which.to_string()).await?;
+        let target = self.target(&connection.at_cluster(self.to.clone(), self.to_key.clone()), &mut source).await?;
         let (mut moving, mut interrupt) = (StoreMove { source, target }, Interrupt::listen()?);
         let outcome = interrupt.unless_interrupted(moving.run(&self)).await;
         match outcome.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "the move was stopped").hint(REPEAT)))
@@ -87,51 +87,40 @@ impl MoveArgs {
     }
 
     /// Finds the copy of this move, or creates it once the user agrees.
-    async fn target(&self, cluster: &ConnectionArgs, source: &StoreHandle) -> Result<StoreHandle, Failure> {
-        let Store { id, name, language, only_writer, .. } = &source.store;
-        let is_openfga = language == Language::Openfga.name();
-        let find = async |called: &str| match StoreHandle::open(cluster, called).await {
-            Err(failure) if failure.reason() == Some("UNKNOWN_STORE") => Ok(None),
-            found => found.map(Some).map_err(|failure| failure.at("the target")),
-        };
+    async fn target(&self, cluster: &ConnectionArgs, source: &mut StoreHandle) -> Result<StoreHandle, Failure> {
+        let (state, is_open) = (state_name(&source.store), source.store.state() == Open);
+        let Store { id, name, language, only_writer, display_name, .. } = source.store.clone();
         if only_writer.is_some() {
-            return Err(
-                Failure::new(format!("store {name} is a read-only copy here")).hint("--endpoint names the source")
-            );
+            return Err(Failure::new("the store is a read-only copy here").hint("--endpoint names the source"));
         }
-        let found = match find(id).await?.or(find(name).await?) {
-            Some(target) if target.store.move_peer == source.identity => return Ok(target),
-            found => found,
+        let found = match StoreHandle::open(cluster, &id).await {
+            Ok(target) if target.store.move_peer == source.identity => return Ok(target),
+            Ok(target) => Some(target),
+            Err(failure) if failure.reason() == Some("UNKNOWN_STORE") => None,
+            Err(failure) => return Err(failure.at("the target").and(format_args!("the source is {state}"))),
         };
-        if self.abandon || source.store.state() != Open {
-            let state = state_name(&source.store);
+        if self.abandon || !is_open {
             return Err(Failure::new(format!("store {name} is {state}, and has no move to that cluster under way")));
         }
-        if let Some(StoreHandle { store, identity, flags, .. }) = &found {
-            let is_unused = store.relationships == Some(0) && store.state_version == 0 && *identity != source.identity;
-            let is_unused = is_unused && Destination::open(flags, PATIENCE)?.reader().head().await?.is_none();
-            if !is_unused || store.language != *language || (is_openfga && store.id != *id) {
-                return Err(Failure::new(format!(
-                    "the target already has a store {name}, which is {}",
-                    state_name(store)
-                ))
-                .hint("check --to and --endpoint; if that store is an old, sealed copy, delete it"));
-            }
+        if let Some(StoreHandle { store, flags, identity, .. }) = &found
+            && (store.state() != Open
+                || *identity == source.identity
+                || Destination::open(flags, PATIENCE)?.reader().head().await?.is_some())
+        {
+            return Err(Failure::new(format!("the target already has a store {name}")).hint("check --to"));
         }
         left_behind::list(&source.calls).await?.iter().for_each(|line| note(format_args!("stays behind: {line}")));
         if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
             return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
         }
-        if found.is_none() && is_openfga {
-            openfga::store_move::create(cluster, &source.store).await?;
-        } else if found.is_none() {
-            let request = wire::CreateStoreRequest { name: name.clone(), ..Default::default() };
-            cluster
-                .open(DEFAULT_TIMEOUT)?
-                .write(async |node| node.stores().create_store(request.clone()).await)
-                .await?;
+        // Fails if the source lacks the feature level, or the key a scope.
+        source.set(Open, "").await?;
+        if found.is_none() {
+            let request = wire::CreateStoreRequest { name, language, display_name, incomplete: false };
+            let calls = cluster.with_metadata("quorate-new-id", &id).open(DEFAULT_TIMEOUT)?;
+            calls.write(async |node| node.stores().create_store(request.clone()).await).await?;
         }
-        let mut target = StoreHandle::open(cluster, if is_openfga { id } else { name }).await?;
+        let mut target = StoreHandle::open(cluster, &id).await?;
         target.set(Receiving, &source.identity).await?;
         Ok(target)
     }
@@ -165,7 +154,7 @@ impl StoreMove {
             }
         }
         self.target.enforce(Paused, &self.source.identity).await?;
-        if self.source.store.state() == Paused && !args.switched {
+        if self.source.store.state() == Paused && (paused_at.is_some() || !args.switched) {
             let Some(command) = &args.switch else {
                 return Ok("is copied, and its writes are paused; switch the route, and repeat with --switched");
             };
@@ -226,24 +215,30 @@ impl StoreMove {
         };
         let (source, target) = (reader(&self.source.flags)?, Destination::open(&self.target.flags, PATIENCE)?);
         let (from, state) = (self.source.flags.endpoint_names().join(","), self.state_file());
-        let args = move || ReplicationArgs::of_move(from.clone(), state.clone(), PATIENCE);
         let mut interrupt = Interrupt::listen()?;
-        let through = replicate(&source, &target, &args(), &mut interrupt).await?.0.through.unwrap_or_default();
+        let mut catch_up = async move || {
+            let goal = latest_zookie(&source.connection()).await?;
+            let args = ReplicationArgs::of_move(from.clone(), goal.clone(), state.clone(), PATIENCE);
+            let saved = replicate(&source, &target, &args, &mut interrupt).await?.0;
+            let through = saved.through.filter(|through| order::covers(through, &goal) == Some(true));
+            through.zip(Some(saved.schema)).ok_or_else(|| Failure::new("the move was stopped"))
+        };
+        catch_up().await?;
+        // Under a floor, the first copy has parts of later states.
+        let (through, schema) = catch_up().await?;
         note("comparing both sides");
         // Under a floor, only an audit can read an exact state.
         let [there, here] =
             [&self.source, &self.target].map(|it| reader(&it.flags.with_metadata("quorate-past", "true")));
         let copied = latest_zookie(&self.target.calls).await?;
-        if !verify::are_equal([(&there?, &through), (&here?, &copied)], PATIENCE).await? {
+        if !verify::are_equal([(&there?, &through), (&here?, &copied)], &schema, PATIENCE).await? {
             return Err(Failure::new("the copy differs from the source, so abandon the move"));
         }
-        replicate(&source, &target, &args(), &mut interrupt).await?;
-        Ok(Box::pin(async move {
-            let last = latest_zookie(&source.connection()).await?;
-            let through = replicate(&source, &target, &args(), &mut interrupt).await?.0.through.unwrap_or_default();
-            let is_drained = order::covers(&through, &last) == Some(true);
-            is_drained.then_some(()).ok_or_else(|| Failure::new("the last changes were not copied").hint(REPEAT))
-        }))
+        // Each round copies what was written during the one before, so the last one is short.
+        for _ in 0..3 {
+            catch_up().await?;
+        }
+        Ok(Box::pin(async move { catch_up().await.map(drop) }))
     }
 
     /// Copies suspensions, floors, enforcement modes and the limit. The target must have all relationships.
@@ -287,6 +282,6 @@ impl StoreMove {
 
     /// Records the progress of the copy.
     fn state_file(&self) -> PathBuf {
-        format!("quorate-move-{}.json", self.target.identity).into()
+        format!("quorate-move-{}-{}.json", self.target.identity, self.target.store.created_at).into()
     }
 }

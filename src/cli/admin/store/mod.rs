@@ -149,7 +149,8 @@ async fn list(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         let mut rows = table(&headings[..columns]);
         for store in stores {
             let display = names.get(&store.id).cloned().unwrap_or_default();
-            let size = size_text(&store);
+            let state = (store.state() > StoreState::Open).then(|| format!(" ({})", state_name(&store)));
+            let size = size_text(&store) + state.as_deref().unwrap_or_default();
             rows.add_row([store.name, store.id, store.language, size, display].into_iter().take(columns));
         }
         output.table(&rows)?;

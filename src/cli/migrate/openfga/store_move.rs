@@ -7,15 +7,6 @@ use quorate_wire::quorate::v1 as wire;
 use super::{CopyArgs, IdMap, OpenfgaEndpoint, Store, StoreCopy};
 use crate::store_restore::PATIENCE;
 
-fn to_openfga(store: &wire::Store) -> Store {
-    let name = if store.display_name.is_empty() { &store.name } else { &store.display_name };
-    Store { id: store.id.clone(), name: name.clone(), ..Store::default() }
-}
-
-pub(crate) async fn create(target: &ConnectionArgs, store: &wire::Store) -> Result<String, Failure> {
-    OpenfgaEndpoint::cluster(target, PATIENCE)?.create_store(&to_openfga(store)).await
-}
-
 /// Copies and compares the store. The returned future copies the rest, and must be run once the source is paused.
 pub(crate) async fn copy(
     source: &ConnectionArgs,
@@ -24,7 +15,8 @@ pub(crate) async fn copy(
 ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
     let (source, target) = (OpenfgaEndpoint::cluster(source, PATIENCE)?, OpenfgaEndpoint::cluster(target, PATIENCE)?);
     let args = CopyArgs { only: Vec::new(), follow: true, patience: PATIENCE, restrictions: Default::default() };
-    let mut copy = StoreCopy::begin(&source, &target, &mut IdMap::Same, to_openfga(store), &args).await?;
+    let store = Store { id: store.id.clone(), name: store.name.clone(), ..Store::default() };
+    let mut copy = StoreCopy::begin(&source, &target, &mut IdMap::Same, store, &args).await?;
     copy.settle(&source, &target, &mut IdMap::Same, true, PATIENCE).await?;
     Ok(async move {
         while copy.catch_up(&source, &target, &mut IdMap::Same).await? > 0 {}

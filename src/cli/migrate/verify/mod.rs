@@ -143,8 +143,13 @@ async fn read(
 }
 
 /// Whether two stores of Quorate have the same relationships, each at exactly its token.
-pub(super) async fn are_equal(sides: [(&Source, &str); 2], retry_timeout: Duration) -> Result<bool, Failure> {
-    // Each side omits what has expired by its own clock, so relationships that are about to expire are not compared.
+pub(super) async fn are_equal(
+    sides: [(&Source, &str); 2],
+    schema: &str,
+    retry_timeout: Duration,
+) -> Result<bool, Failure> {
+    // Not compared: single attributes, whose copies may be newer, and what may expire between the two reads.
+    let attributes = &crate::single_attributes::SingleAttributes::new(schema, sides[0].0, retry_timeout)?;
     let soon = jiff::Timestamp::now().as_second() + 3600;
     let bar = &progress(sides[0].0.size.map(|size| 2 * size)).with_message("comparing");
     let [there, here] = sides.map(|(side, token)| async move {
@@ -152,7 +157,7 @@ pub(super) async fn are_equal(sides: [(&Source, &str); 2], retry_timeout: Durati
         while let Some(page) = pages.recv().await.transpose()? {
             let lasting =
                 page.relationships.iter().filter(|it| it.optional_expires_at.is_none_or(|at| at.seconds > soon));
-            lasting.for_each(|relationship| _ = fingerprint.add(relationship));
+            lasting.filter(|it| attributes.attribute_of(it).is_none()).for_each(|it| _ = fingerprint.add(it));
             bar.inc(page.relationships.len() as u64);
         }
         Ok::<_, Failure>(fingerprint)

@@ -9,7 +9,7 @@ use crate::{Services, StoreReader};
 const MODEL: &str = r#"{"schema_version":"1.1","type_definitions":[{"type":"user"}]}"#;
 
 async fn incomplete(services: &Services, language: Language) -> (StoreRecord, StoreRef) {
-    let store = services.stores.create_incomplete_store(call(), language, String::new()).await.expect("room").store;
+    let store = services.stores.create(call(), None, None, language, String::new()).await.expect("room").store;
     let called = StoreRef::Ulid(store.ulid);
     (store, called)
 }
