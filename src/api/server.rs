@@ -40,10 +40,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::Layer as _;
 
-use crate::admin::{
-    Backup, Cluster, Connectors, Consistency, Edge, Filters, History, Keys, Objects, SchemaHistory, SchemaPlanning,
-    Shadows, Stores, Suspensions,
-};
+use crate::admin::{Backup, Cluster, Connectors, Handlers, Keys, Shadows, Suspensions};
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
 use crate::authzed::{Experimental, Permissions, Schema, Watch};
@@ -232,83 +229,56 @@ pub(crate) fn routes(api: ApiServices, key: RequireKey, reporter: HealthReporter
 
 /// Adds the services that require a key to `open`.
 pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) -> Routes {
+    // Gives a server and its middleware the same size limit. A macro, since generated servers share no trait for this.
+    macro_rules! guarded_up_to {
+        ($server:expr, $max_bytes:expr) => {{
+            let server = $server.max_decoding_message_size($max_bytes).accept_compressed(CompressionEncoding::Gzip);
+            guarded(server, key, $max_bytes)
+        }};
+    }
+    let handlers = Handlers { services: Arc::clone(&api.services) };
     let permissions = guarded(permissions(&api.services), key, limits::MESSAGE_BYTES);
     let openfga = guarded(openfga(&api.services), key, limits::MESSAGE_BYTES);
-    let schema = SchemaServiceServer::new(Schema::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
+    let schema =
+        SchemaServiceServer::new(Schema::new(Arc::clone(&api.services))).send_compressed(CompressionEncoding::Gzip);
     let experimental = ExperimentalServiceServer::new(Experimental::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip);
-    let plans = SchemaPlanServiceServer::new(SchemaPlanning::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let versions = SchemaVersionServiceServer::new(SchemaHistory::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let shadows = SchemaShadowServiceServer::new(Shadows::new(Arc::clone(&api.services), Arc::clone(&api.cluster)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let consistency = ConsistencyServiceServer::new(Consistency::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let edge = EdgeServiceServer::new(Edge::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
-    let suspensions = SuspensionServiceServer::new(Suspensions::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
+    let plans = SchemaPlanServiceServer::new(handlers.clone());
+    let versions = SchemaVersionServiceServer::new(handlers.clone());
+    let shadows = SchemaShadowServiceServer::new(Shadows::new(Arc::clone(&api.services), Arc::clone(&api.cluster)));
+    let consistency = ConsistencyServiceServer::new(handlers.clone());
+    let edge = EdgeServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
+    let suspensions = SuspensionServiceServer::new(Suspensions::new(Arc::clone(&api.services)));
     let connectors = ConnectorServiceServer::new(Connectors::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip);
-    let stores = StoreServiceServer::new(Stores::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let filters = FilterServiceServer::new(Filters::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
-    let objects = ObjectServiceServer::new(Objects(Arc::clone(&api.services)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
-    let history = HistoryServiceServer::new(History::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
+    let stores = StoreServiceServer::new(handlers.clone());
+    let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)));
+    let filters = FilterServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
+    let objects = ObjectServiceServer::new(handlers.clone());
+    let history = HistoryServiceServer::new(handlers);
     let cluster = Cluster::new(Arc::clone(&api.cluster), api.services.readiness());
-    let watch = WatchServiceServer::new(Watch::new(api.services))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
-    let backup = BackupServiceServer::new(Backup::new(Arc::clone(&api.cluster)))
-        .max_decoding_message_size(limits::MESSAGE_BYTES)
-        .accept_compressed(CompressionEncoding::Gzip);
+    let watch = WatchServiceServer::new(Watch::new(api.services)).send_compressed(CompressionEncoding::Gzip);
+    let backup = BackupServiceServer::new(Backup::new(Arc::clone(&api.cluster)));
     let cluster = ClusterServiceServer::new(cluster).accept_compressed(CompressionEncoding::Gzip);
     open.add_service(permissions)
         .add_service(openfga)
-        .add_service(guarded(schema, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(experimental, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(watch, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(plans, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(versions, key, OPEN_MESSAGE_BYTES))
-        .add_service(guarded(shadows, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(consistency, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(edge, key, OPEN_MESSAGE_BYTES))
-        .add_service(guarded(keys, key, OPEN_MESSAGE_BYTES))
-        .add_service(guarded(suspensions, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(stores, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(filters, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(objects, key, OPEN_MESSAGE_BYTES))
-        .add_service(guarded(history, key, OPEN_MESSAGE_BYTES))
-        .add_service(guarded(connectors, key, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(schema, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(experimental, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(watch, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(plans, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(versions, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(shadows, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(consistency, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(edge, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(keys, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(suspensions, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(stores, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(filters, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(objects, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(history, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(connectors, limits::MESSAGE_BYTES))
         .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(backup, key, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(backup, limits::MESSAGE_BYTES))
 }
 
 fn permissions(services: &Arc<Services>) -> PermissionsServer {

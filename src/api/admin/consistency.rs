@@ -1,18 +1,17 @@
 //! `quorate.v1.ConsistencyService`: the check before content changes, and the minimum consistency of each type (its *floor*).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_convert::to_check_item;
 use quorate_core::model::{Error, ErrorCode, Floor, Language, Revision, TypeName};
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::Services;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::consistency_service_server::ConsistencyService;
 use quorate_wire::quorate::v1::floor::Least;
 use tonic::{Request, Response, Status};
 
+use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{call, from_content_change, to_zed_token};
 use crate::headers::awaits;
@@ -20,17 +19,7 @@ use crate::key_binding::binding;
 use crate::to_status;
 
 /// Serves the consistency calls that the authzed API lacks.
-pub(crate) struct Consistency {
-    services: Arc<Services>,
-}
-
-impl Consistency {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services }
-    }
-}
-
-impl ConsistencyService for Consistency {
+impl ConsistencyService for Handlers {
     async fn content_change_check(
         &self,
         request: Request<wire::ContentChangeCheckRequest>,

@@ -26,6 +26,7 @@ use quorate_wire::quorate::v1::follow_response::Message;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::Handlers;
 use super::consistency::from_floor;
 use crate::authzed::{call, from_update};
 use crate::call_info::CallInfo;
@@ -37,17 +38,7 @@ use crate::to_status;
 const NAMES: usize = 100;
 
 /// Serves enforcement points, and clients that wait for them.
-pub(crate) struct Edge {
-    services: Arc<Services>,
-}
-
-impl Edge {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services }
-    }
-}
-
-impl EdgeService for Edge {
+impl EdgeService for Handlers {
     type FollowStream = BoxStream<'static, Result<wire::FollowResponse, Status>>;
 
     async fn follow(
@@ -331,7 +322,7 @@ mod tests {
         node.raise(FeatureLevel::LANGUAGES);
         let name = StoreName::new("wiki").expect("valid");
         services.stores.create_store(testing::call(), name, Language::Openfga).await.expect("a new name");
-        let edge = Edge::new(services);
+        let edge = Handlers { services };
         for (store, resource_type, expected) in [
             ("default", "document", Ok(())),
             ("default", "Document", Err(Code::InvalidArgument)),

@@ -2,7 +2,6 @@
 //! selects the permitted objects in its own database.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use prost_types::value::Kind as ValueKind;
 use prost_types::{ListValue, Value};
@@ -14,7 +13,7 @@ use quorate_core::engine::{
 };
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::{QueryState, Services};
+use quorate_service::QueryState;
 use quorate_wire::authzed::v1::LookupResourcesRequest;
 use quorate_wire::quorate::v1::filter_operand::Node;
 use quorate_wire::quorate::v1::filter_plan::Kind;
@@ -25,23 +24,14 @@ use quorate_wire::quorate::v1::{
 };
 use tonic::{Request, Response, Status};
 
+use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{read_call, to_consistency, to_zed_token};
 use crate::headers::{contextual_tuples, respond};
 use crate::key_binding::{binding, redact_error};
 use crate::to_status;
 
-pub(crate) struct Filters {
-    services: Arc<Services>,
-}
-
-impl Filters {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services }
-    }
-}
-
-impl FilterService for Filters {
+impl FilterService for Handlers {
     async fn filter_resources(
         &self,
         request: Request<FilterResourcesRequest>,

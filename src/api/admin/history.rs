@@ -1,19 +1,18 @@
 //! The gRPC handlers of `quorate.v1.HistoryService`: list relationships with the writes that created or deleted them,
 //! undo a write, and read the *trail* (the cluster's change log).
 
-use std::sync::Arc;
-
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple, to_check_item};
 use quorate_core::model::{Author, Error, ErrorCode, Revision, SuspensionScope, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
-    Deletion, ListDeleted, LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
+    Deletion, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::history_service_server::HistoryService;
 use tonic::{Request, Response, Status};
 
+use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, read_call, to_consistency, to_filter};
 use crate::call_info::CallInfo;
@@ -21,17 +20,7 @@ use crate::headers::{awaits, idempotency_key, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
-pub(crate) struct History {
-    services: Arc<Services>,
-}
-
-impl History {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services }
-    }
-}
-
-impl HistoryService for History {
+impl HistoryService for Handlers {
     async fn read_relationship_log(
         &self,
         request: Request<wire::ReadRelationshipLogRequest>,

@@ -11,22 +11,23 @@ mod history;
 mod keys;
 mod objects;
 mod playground;
-mod releases;
 mod schema;
 mod shadow;
 mod stores;
 mod suspensions;
 
+use std::sync::Arc;
+
 pub(super) use backup::Backup;
 pub(super) use cluster::{Cluster, overview};
 pub(super) use connector::Connectors;
-pub(super) use consistency::Consistency;
-pub(super) use edge::Edge;
-pub(super) use filter::Filters;
-pub(super) use history::History;
 pub(super) use keys::Keys;
-pub(super) use objects::Objects;
-pub(super) use schema::{SchemaHistory, SchemaPlanning};
+use quorate_service::Services;
 pub(super) use shadow::Shadows;
-pub(super) use stores::Stores;
 pub(super) use suspensions::Suspensions;
+
+/// Implements the gRPC services that need nothing but [`Services`], each in its own module.
+#[derive(Clone)]
+pub(crate) struct Handlers {
+    pub(crate) services: Arc<Services>,
+}

@@ -1,28 +1,25 @@
 //! The gRPC handler of `quorate.v1.ObjectService`: deletes all relationships that have an object as resource or
 //! subject.
 
-use std::sync::Arc;
-
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::to_resource;
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{DeletedObject, Services};
+use quorate_service::DeletedObject;
 use quorate_wire::quorate::v1::object_service_server::ObjectService;
 use quorate_wire::quorate::v1::{DeleteObjectRequest, DeleteObjectResponse, LiftedRestriction};
 use tonic::{Request, Response, Status};
 
+use super::Handlers;
 use crate::authzed::call;
 use crate::headers::{answer, awaits, idempotency_key};
 use crate::to_status;
 
-pub(crate) struct Objects(pub(crate) Arc<Services>);
-
-impl ObjectService for Objects {
+impl ObjectService for Handlers {
     async fn delete_object(
         &self,
         request: Request<DeleteObjectRequest>,
     ) -> Result<Response<DeleteObjectResponse>, Status> {
-        let call = call(&self.0, &request).await?;
+        let call = call(&self.services, &request).await?;
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let DeleteObjectRequest { object, dry_run } = request.into_inner();
@@ -33,7 +30,7 @@ impl ObjectService for Objects {
             idempotency_key: key.as_ref().map(|key| key.as_str().to_owned()),
         });
         let DeletedObject { receipt, count, restrictions } =
-            self.0.tuples.delete_object(call, object, key, dry_run).await.map_err(to_status)?;
+            self.services.tuples.delete_object(call, object, key, dry_run).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::Deleted { deleted: count, partial: false });
         let restrictions_unknown = restrictions.is_none();
         let lifted = restrictions.into_iter().flatten().map(|(relation, count)| LiftedRestriction { relation, count });
@@ -43,6 +40,6 @@ impl ObjectService for Objects {
             lifted_restrictions: lifted.collect(),
             restrictions_unknown,
         };
-        awaits.answer(&self.0, call, receipt.zookie, answer(message, receipt.replayed)).await
+        awaits.answer(&self.services, call, receipt.zookie, answer(message, receipt.replayed)).await
     }
 }

@@ -1,19 +1,17 @@
 //! The gRPC handlers of `quorate.v1.StoreService`: create, list, restore, limit and delete stores. A *store* is one
 //! schema with its relationships.
 
-use std::sync::Arc;
-
 use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
-    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, Services, StalenessBound, StoreList, StoreState,
-    StoreStatus,
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState, StoreStatus,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
 use tonic::{Request, Response, Status};
 
+use super::Handlers;
 use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
 use crate::call_info::CallInfo;
 use crate::headers::{awaits, idempotency_key};
@@ -31,15 +29,7 @@ const STATES: [(wire::StoreState, StoreState); 4] = [
     (wire::StoreState::Sealed, StoreState::Sealed),
 ];
 
-pub(crate) struct Stores {
-    services: Arc<Services>,
-}
-
-impl Stores {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services }
-    }
-
+impl Handlers {
     fn with_size(&self, store: StoreRecord) -> Result<wire::Store, Error> {
         let size = self.services.stores.size(store.id)?;
         let origin_id = self.services.stores.origin(store.id)?.map(|origin| origin.to_string()).unwrap_or_default();
@@ -57,7 +47,7 @@ impl Stores {
     }
 }
 
-impl StoreService for Stores {
+impl StoreService for Handlers {
     async fn get_store(
         &self,
         request: Request<wire::GetStoreRequest>,

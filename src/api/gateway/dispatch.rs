@@ -189,15 +189,7 @@ async fn stream(answer: Result<ResponseMessages, Status>, may_idle: bool) -> Res
     };
     match first.await {
         Ok((answer, None)) if !may_idle => respond(StatusCode::OK, answer.headers, Body::empty()),
-        Ok((answer, first)) => {
-            let messages = stream::iter(first.map(Ok)).chain(answer.messages);
-            let lines = messages.map(line).scan(false, |over, line| {
-                let more = !std::mem::replace(over, line.is_err());
-                let text = line.unwrap_or_else(|error| error);
-                std::future::ready(more.then_some(Ok::<_, Infallible>(text)))
-            });
-            respond(StatusCode::OK, answer.headers, Body::from_stream(lines))
-        }
+        Ok((answer, first)) => respond_in_lines(first, answer, json::write, error_line),
         Err(status) => {
             let code = json::http_code(status.code());
             let headers = answer_headers(status.metadata());
@@ -206,12 +198,23 @@ async fn stream(answer: Result<ResponseMessages, Status>, may_idle: bool) -> Res
     }
 }
 
-/// The line of an answer, or of an error, which is the last line.
-fn line(message: Result<DynamicMessage, Status>) -> Result<Vec<u8>, Vec<u8>> {
-    match message.and_then(|message| json::write(&message)) {
-        Ok(text) => Ok([&br#"{"result":"#[..], &text, b"}\n"].concat()),
-        Err(status) => Err(error_line(&status)),
-    }
+/// Writes a line for `first` and for each message of `rest`. The line of an error is the last one.
+pub(super) fn respond_in_lines(
+    first: Option<DynamicMessage>,
+    rest: ResponseMessages,
+    write: fn(&DynamicMessage) -> Result<Vec<u8>, Status>,
+    error_line: fn(&Status) -> Vec<u8>,
+) -> Response<Body> {
+    let lines = stream::iter(first.map(Ok::<_, Status>)).chain(rest.messages).scan(false, move |over, message| {
+        let text = message.and_then(|message| write(&message));
+        let more = !std::mem::replace(over, text.is_err());
+        let line = match text {
+            Ok(text) => [&br#"{"result":"#[..], &text, b"}\n"].concat(),
+            Err(status) => error_line(&status),
+        };
+        std::future::ready(more.then_some(Ok::<_, Infallible>(line)))
+    });
+    respond(StatusCode::OK, rest.headers, Body::from_stream(lines))
 }
 
 fn error_line(status: &Status) -> Vec<u8> {

@@ -94,12 +94,7 @@ well_formed! {
         fields.optional("AuthorizationModelId", &it.authorization_model_id, Pattern::Id)
     }
 
-    WriteRequestWrites(it, fields) {
-        fields.at_least("TupleKeys", it.tuple_keys.len(), 1);
-        fields.each("TupleKeys", &it.tuple_keys)
-    }
-
-    WriteRequestDeletes(it, fields) {
+    WriteRequestWrites | WriteRequestDeletes(it, fields) {
         fields.at_least("TupleKeys", it.tuple_keys.len(), 1);
         fields.each("TupleKeys", &it.tuple_keys)
     }
@@ -194,17 +189,7 @@ well_formed! {
         fields.optional("Object", &it.object, Pattern::Object)
     }
 
-    ListObjectsRequest(it, fields) {
-        fields.text("StoreId", &it.store_id, Pattern::Id);
-        fields.optional("AuthorizationModelId", &it.authorization_model_id, Pattern::Id);
-        fields.text("Type", &it.r#type, Pattern::Type);
-        fields.text("Relation", &it.relation, Pattern::Relation);
-        fields.bytes_between("User", &it.user, 1, USER_BYTES);
-        fields.inner("ContextualTuples", it.contextual_tuples.as_ref());
-        fields.known::<ConsistencyPreference>("Consistency", it.consistency)
-    }
-
-    StreamedListObjectsRequest(it, fields) {
+    ListObjectsRequest | StreamedListObjectsRequest(it, fields) {
         fields.text("StoreId", &it.store_id, Pattern::Id);
         fields.optional("AuthorizationModelId", &it.authorization_model_id, Pattern::Id);
         fields.text("Type", &it.r#type, Pattern::Type);

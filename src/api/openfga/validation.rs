@@ -253,9 +253,10 @@ impl<M: Validate> FieldValidator<M> {
 }
 
 /// Defines the rules of messages: `Message(it, fields) { … }`, where `fields` validates the fields of `it`.
+/// Messages with the same rules are written as `One | Other(it, fields)`.
 macro_rules! well_formed {
-    ($($message:ident($it:ident, $fields:ident) $rules:block)*) => {
-        $(impl $crate::openfga::validation::Validate for $message {
+    ($($($message:ident)|+ ($it:ident, $fields:ident) $rules:block)*) => {
+        $($(impl $crate::openfga::validation::Validate for $message {
             const NAME: &'static str = stringify!($message);
 
             fn validate_fields(&self, fields: &$crate::openfga::validation::FieldValidator<Self>) {
@@ -263,7 +264,7 @@ macro_rules! well_formed {
                 let $fields = fields;
                 $rules
             }
-        })*
+        })+)*
     };
 }
 pub(super) use well_formed;

@@ -1,14 +1,14 @@
 //! `quorate connect verify`: compares the rows of a source (the database or topics that a connector reads) with the
 //! rows that the cluster has stored for it. With `--repair`, it also repairs the differences of a PostgreSQL source.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::output::{Output, confirm, note};
 use quorate_connect::cluster_api::ConnectorApi as _;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::kafka::{self, DatabaseRows};
@@ -173,12 +173,5 @@ fn may_remove(gone: u64, rows: u64) -> Result<bool, Failure> {
         return Err(Failure::usage("nothing was repaired: confirmation needs a terminal")
             .hint("add --yes to remove them without confirmation"));
     }
-    let mut errors = io::stderr();
-    let _ = write!(errors, "Remove? [y/N] ").and_then(|()| errors.flush());
-    let mut answer = String::new();
-    io::stdin()
-        .lock()
-        .read_line(&mut answer)
-        .map_err(|error| Failure::new(format!("cannot read an answer: {error}")))?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
+    confirm("Remove?")
 }

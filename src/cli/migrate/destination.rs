@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, NodeClient};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_convert::Zookie;
@@ -15,6 +15,7 @@ use quorate_wire::authzed::v1::{
     DeleteRelationshipsRequest, RelationshipFilter, WriteRelationshipsRequest, WriteSchemaRequest,
 };
 use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
+use tonic::{Response, Status};
 
 use super::retry_budget::{RetryBudget, retry};
 use super::source::Source;
@@ -90,16 +91,9 @@ impl Destination {
     /// Writes `schema`, which must have been planned before.
     pub(super) async fn write_schema(&self, schema: &str) -> Result<(), Failure> {
         let key = WriteKey::random();
-        let mut budget = RetryBudget::new(self.retry_timeout);
-        loop {
-            let call = self.cluster.write_once(&key, async |node| {
-                node.schema().write_schema(WriteSchemaRequest { schema: schema.to_owned() }).await
-            });
-            match call.await {
-                Ok(_) => return Ok(()),
-                Err(error) => budget.wait(error).await?,
-            }
-        }
+        let request = WriteSchemaRequest { schema: schema.to_owned() };
+        self.retry_write(&key, async |node| node.schema().write_schema(request.clone()).await).await?;
+        Ok(())
     }
 
     /// Writes `request` under `key`, with as many retries as necessary, and returns the zookie. Adds the number of
@@ -110,19 +104,10 @@ impl Destination {
         request: &WriteRelationshipsRequest,
         retries: &mut u64,
     ) -> Result<String, CallError> {
-        let mut budget = RetryBudget::new(self.retry_timeout);
-        loop {
-            let call = self
-                .cluster
-                .write_once(key, async |node| node.permissions().write_relationships(request.clone()).await);
-            match call.await {
-                Ok(answer) => {
-                    *retries += budget.retries;
-                    return Ok(answer.written_at.unwrap_or_default().token);
-                }
-                Err(error) => budget.wait(error).await?,
-            }
-        }
+        let call = self.retry_write(key, async |node| node.permissions().write_relationships(request.clone()).await);
+        let (answer, failed_attempts) = call.await?;
+        *retries += failed_attempts;
+        Ok(answer.written_at.unwrap_or_default().token)
     }
 
     /// The types of the existing schema, and one existing relationship, if there is any.
@@ -167,13 +152,21 @@ impl Destination {
 
     async fn delete(&self, request: &DeleteRelationshipsRequest) -> Result<(i32, u64), Failure> {
         let key = WriteKey::random();
+        let call = self.retry_write(&key, async |node| node.permissions().delete_relationships(request.clone()).await);
+        let (answer, _) = call.await?;
+        Ok((answer.deletion_progress, answer.relationships_deleted_count))
+    }
+
+    /// Repeats a write under `key` after transient errors. Also returns the number of retries.
+    async fn retry_write<T, F, Answer>(&self, key: &WriteKey, call: F) -> Result<(T, u64), CallError>
+    where
+        F: Fn(NodeClient) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
         let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
-            let call = self
-                .cluster
-                .write_once(&key, async |node| node.permissions().delete_relationships(request.clone()).await);
-            match call.await {
-                Ok(answer) => return Ok((answer.deletion_progress, answer.relationships_deleted_count)),
+            match self.cluster.write_once(key, &call).await {
+                Ok(answer) => return Ok((answer, budget.retries)),
                 Err(error) => budget.wait(error).await?,
             }
         }

@@ -2,9 +2,9 @@
 //! Otherwise, a grant in one topic could take effect before a denial in another one, for as long as there is a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use quorate_core::model::millis;
+use quorate_io::wall_clock;
 
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
 use super::change_batches::{BatchBuilder, Message};
@@ -56,8 +56,7 @@ enum Next {
 
 /// Milliseconds since 1970.
 pub(super) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    millis(since)
+    wall_clock().0
 }
 
 impl<'b> PartitionMerge<'b> {

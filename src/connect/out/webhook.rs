@@ -77,6 +77,13 @@ struct Record {
     sending: Option<PendingDelivery>,
 }
 
+impl Record {
+    fn into_position(self) -> OutputPosition {
+        let Self { settings, zookie, history_hash, current_at, .. } = self;
+        OutputPosition { zookie, history_hash, settings, age: current_at.map(since) }
+    }
+}
+
 /// A delivery that may have arrived.
 #[derive(Clone, Serialize, Deserialize)]
 struct PendingDelivery {
@@ -120,12 +127,7 @@ impl<'m> Webhook<'m> {
             Journal::open(&queue_path, OWNER_ONLY, show, MAX_EVENT_UPDATES).map_err(unusable(&queue_path))?;
         // Removes later events: they are received again.
         queue.cut(record.as_ref().map_or(0, |record| record.queue.length)).map_err(unusable(&queue_path))?;
-        let reached = record.as_ref().map(|record| OutputPosition {
-            zookie: record.zookie.clone(),
-            history_hash: record.history_hash.clone(),
-            settings: record.settings.clone(),
-            age: record.current_at.map(since),
-        });
+        let reached = record.clone().map(Record::into_position);
         let name = name.to_owned();
         let secret = secret.clone();
         Ok(Self {
@@ -146,14 +148,7 @@ impl<'m> Webhook<'m> {
 
     /// The position of the webhook with this file, without locking it.
     pub(super) fn read_position(position: &Path) -> Result<Option<OutputPosition>, ConnectorError> {
-        let record = position_file::read::<Record>(position)?;
-        let reached = |Record { settings, zookie, history_hash, current_at, .. }| OutputPosition {
-            zookie,
-            history_hash,
-            settings,
-            age: current_at.map(since),
-        };
-        Ok(record.map(reached))
+        Ok(position_file::read::<Record>(position)?.map(Record::into_position))
     }
 
     /// Delivers the events in the queue.

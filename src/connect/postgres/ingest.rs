@@ -2,9 +2,8 @@
 //! stores the repairs from the background comparison, and runs the *sweep*, which removes stored rows that a new
 //! snapshot lacks.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use quorate_core::model::{may_remove_rows, millis};
+use quorate_core::model::may_remove_rows;
+use quorate_io::wall_clock;
 use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
@@ -142,7 +141,7 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         self.source.server = self.source.journal.server().max(self.source.server);
         if let Some(ComparisonSummary { rows, repairs }) = self.source.journal.take_ended() {
             let findings = &mut self.lease.findings;
-            findings.compared_at = now();
+            findings.compared_at = wall_clock().0;
             findings.compared_rows = rows;
             findings.differences = repairs.differences;
         }
@@ -237,10 +236,4 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         let _ = answer.send(Repairs { differences, removed: gone });
         Ok(())
     }
-}
-
-/// The milliseconds since 1970.
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    millis(since)
 }

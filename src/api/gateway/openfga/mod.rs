@@ -2,13 +2,11 @@
 //! errors. `queries.rs` parses requests.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::RawPathParams;
 use axum::routing::{MethodFilter, any, on};
-use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Request, Response, StatusCode};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage as _, Value};
 use quorate_convert::to_json_text;
@@ -19,7 +17,7 @@ use serde_json::json;
 use tonic::Status;
 
 use super::dispatch::{Gateway, add_request_id_and_peer, last};
-use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond};
+use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond, respond_in_lines};
 use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
 use crate::request_id::HEADER as REQUEST_ID;
@@ -96,18 +94,11 @@ fn empty(headers: HeaderMap) -> Response<Body> {
 }
 
 /// Writes a line for each answer; an error is the last line.
-pub(super) async fn stream(answer: ResponseMessages) -> Response<Body> {
-    let ResponseMessages { headers, mut messages } = answer;
-    match messages.message().await {
-        Ok(None) => respond(StatusCode::OK, headers, Body::empty()),
-        Ok(Some(first)) => {
-            let lines = stream::iter([Ok(first)]).chain(messages).map(line).scan(false, |over, line| {
-                let more = !std::mem::replace(over, line.is_err());
-                let text = line.unwrap_or_else(|error| error);
-                std::future::ready(more.then_some(Ok::<_, Infallible>(text)))
-            });
-            respond(StatusCode::OK, headers, Body::from_stream(lines))
-        }
+pub(super) async fn stream(mut answer: ResponseMessages) -> Response<Body> {
+    let first = answer.messages.message().await;
+    match first {
+        Ok(None) => respond(StatusCode::OK, answer.headers, Body::empty()),
+        Ok(first) => respond_in_lines(first, answer, write, error_line),
         Err(status) => refuse_stream(&status),
     }
 }
@@ -115,13 +106,6 @@ pub(super) async fn stream(answer: ResponseMessages) -> Response<Body> {
 /// The answer to a streaming request that failed before its first message.
 pub(super) fn refuse_stream(status: &Status) -> Response<Body> {
     refuse_with(status, number_of(status).shown().http, error_line(status))
-}
-
-fn line(message: Result<DynamicMessage, Status>) -> Result<Vec<u8>, Vec<u8>> {
-    match message.and_then(|message| write(&message)) {
-        Ok(text) => Ok([&br#"{"result":"#[..], &text, b"}\n"].concat()),
-        Err(status) => Err(error_line(&status)),
-    }
 }
 
 /// The line of an error, which has the gRPC code in a stream.
