@@ -95,9 +95,10 @@ class Store:
 
     def start_edge(self, cluster: Cluster | None, name: str, flags: str = "") -> int:
         [port] = free_ports(1)
-        line = f"edge run --permission doc#viewer --name {name} --listen 127.0.0.1:{port} {flags}"
-        self.deployment.spawn(name, self.words(cluster, line))
-        wait_for("the edge is ready", lambda: call(port, "GET", "/readyz")[0] == 200)
+        (self.deployment.folder / "rules.toml").touch()
+        line = f"edge run --rules rules.toml --permission doc#viewer --name {name} --listen 127.0.0.1:{port} {flags}"
+        self.deployment.spawn(name, self.words(cluster, line), cwd=self.deployment.folder)
+        wait_for("the edge allows", lambda: call(port, "GET", "/readyz")[0] == 200 and self.check(port, "shared"))
         return port
 
     def post(self, port: int, path: str, body: object, metadata: dict[str, str] | None = None) -> tuple[int | None, Any]:
