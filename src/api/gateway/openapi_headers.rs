@@ -15,7 +15,7 @@ type Header = (&'static str, &'static [&'static str], &'static str);
 const TRUTH: &[&str] = &["true", "false"];
 
 /// Those of [`NAMES`] that some call of the gateway obeys.
-const OWN: [Header; 16] = [
+const OWN: [Header; 17] = [
     ("quorate-store", &[], "The name or the id of the store. Without it: the store of the key, or else `default`."),
     ("quorate-consistency", &["full", "fast"], "`full` includes every write that was acknowledged before the request."),
     ("quorate-zookie", &[], "A zookie, or several with commas: the answer is at least as fresh as each."),
@@ -38,6 +38,7 @@ const OWN: [Header; 16] = [
     ("quorate-idempotency-key", &[], "A new value for each write, and the same for its retries, which it makes safe."),
     ("quorate-reason", &[], "Why you write, for the history."),
     ("quorate-operation", &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
+    ("quorate-new-id", &[], "The id that the new store has in another cluster."),
     ("quorate-watch-snapshot", TRUTH, "Begin with all relationships."),
     ("quorate-actor", &[], "On whose behalf you call, for the audit log."),
 ];
