@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator
 
 CLEANING_UP_S = 60
+STOPPING_S = 5
 # Rust's test runner has no limit, and on stable Rust no output for programs. It does name a test that has become slow, if it has
 # more than one thread.
 SLOW = re.compile(rb"test (\S+) has been running for over (\d+) seconds")
@@ -104,8 +105,19 @@ def freeze_tree(pid: int) -> Iterator[int]:
         os.kill(pid, signal.SIGSTOP)
         for thread in os.listdir(f"/proc/{pid}/task"):
             with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{thread}/children") as children:
+                await_stop(f"/proc/{pid}/task/{thread}")
                 for child in children.read().split():
                     yield from freeze_tree(int(child))
+
+
+def await_stop(thread: str) -> None:
+    """A thread finishes a fork before it stops, so its children are known only then. One that hangs in the kernel never stops."""
+    deadline = time.monotonic() + STOPPING_S
+    while time.monotonic() < deadline:
+        with open(f"{thread}/stat", "rb") as stat:
+            if stat.read().rpartition(b") ")[2][:1] in b"TtZX":
+                return
+        time.sleep(0.001)
 
 
 def send(processes: list[int], number: int) -> None:

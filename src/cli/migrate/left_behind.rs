@@ -7,9 +7,9 @@ use quorate_cli_common::connection::Connection;
 use quorate_cli_common::output::note;
 use quorate_wire::quorate::v1::{GetStoreRequest, ListPointsRequest, ListSchemaVersionsRequest, ListSourcesRequest};
 
-/// What neither a migration nor a move copies, for people.
+/// The sources and released versions, which neither a migration nor a move copies, for people.
 pub(super) async fn list(source: &Connection) -> Result<Vec<String>, CallError> {
-    let mut lines = vec!["the history, counters and idempotency keys".to_owned()];
+    let mut lines = Vec::new();
     let listed = source.read(async |node| node.connectors().list_sources(ListSourcesRequest::default()).await).await?;
     lines.extend(
         listed.sources.iter().map(|it| format!("the source {}: register it, or its revocations stop", it.name)),

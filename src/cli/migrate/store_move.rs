@@ -109,6 +109,7 @@ impl MoveArgs {
         {
             return Err(Failure::new(format!("the target already has a store {name}")).hint("check --to"));
         }
+        note("stays behind: the history, counters and idempotency keys");
         left_behind::list(&source.calls).await?.iter().for_each(|line| note(format_args!("stays behind: {line}")));
         if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
             return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
