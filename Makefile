@@ -457,7 +457,6 @@ unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-expensive: export TEST_TIME_LIMIT ?= 1800
-test-console: export TEST_TIME_LIMIT ?= 600
 
 packages:
 	@.ci/packages build
