@@ -166,7 +166,7 @@ impl Shared {
             let now = check_context.now.earliest;
             let mut lookup = ResourceLookup::new(plan, query.clone(), check_context, now, 0, LookupBudget::default())?;
             gather(|| {
-                let turn = BatchContext { now: state.now(), cancel_token: cancel_token.clone() };
+                let turn = BatchContext { now: state.now(), cancel_token: cancel_token.clone(), until_seen: None };
                 lookup.next_batch(plan, &state.view, &turn, usize::MAX)
             })
         })
@@ -190,7 +190,7 @@ impl Shared {
                 lookup.next_batch(
                     plan,
                     &state.view,
-                    &BatchContext { now: state.now(), cancel_token: cancel_token.clone() },
+                    &BatchContext { now: state.now(), cancel_token: cancel_token.clone(), until_seen: None },
                 )
             })
         })

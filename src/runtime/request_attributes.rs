@@ -229,10 +229,10 @@ fn is_recorded() -> bool {
     noted(|notes| notes.recording.is_some()).unwrap_or(false)
 }
 
-/// Notes the request. Calls `what` only if the call is recorded.
-pub fn note_what<R: Into<RequestSummary>>(what: impl FnOnce() -> R) {
+/// Notes a summary of the request, for the audit log. Calls `summarize` only if the call is recorded.
+pub fn note_request<R: Into<RequestSummary>>(summarize: impl FnOnce() -> R) {
     if is_recorded() {
-        let what = Box::new(what().into());
+        let what = Box::new(summarize().into());
         note(|notes| notes.what = Some(what));
     }
 }
@@ -258,7 +258,7 @@ mod tests {
                 begin_record(&Arc::default());
                 note_consistency(name);
                 note_view(index - 1);
-                note_what(|| RequestSummary::check(index.to_string()));
+                note_request(|| RequestSummary::check(index.to_string()));
                 tokio::task::yield_now().await;
                 note_effect(index, false);
                 note_effect(index + 1, false);
@@ -282,12 +282,12 @@ mod tests {
     #[tokio::test]
     async fn summaries_are_not_built_for_calls_that_are_not_recorded() {
         let silent = async {
-            note_what::<RequestSummary>(|| panic!("nobody records"));
+            note_request::<RequestSummary>(|| panic!("nobody records"));
             note_answer(|| panic!("nobody records"));
             to_record()
         };
         assert_eq!(with_notes(None, silent).await.0, RequestAttributes::NONE);
-        note_what::<RequestSummary>(|| panic!("there is no call"));
+        note_request::<RequestSummary>(|| panic!("there is no call"));
     }
 
     /// If a client cancels a call, the recorder reads the notes while the call's future is dropped.

@@ -62,6 +62,14 @@ impl StreamItem for Vec<ObjectId> {
     }
 }
 
+impl StreamItem for Vec<String> {
+    const EXPECTED_BYTES: usize = 64 << 10;
+
+    fn bytes(&self) -> usize {
+        bytes_of(self, String::len)
+    }
+}
+
 impl StreamItem for WatchEvent {
     const EXPECTED_BYTES: usize = 0;
 

@@ -150,7 +150,7 @@ impl<T: StreamItem> StreamSender<T> {
     }
 
     /// Waits for `memory`, but no longer than for a reader.
-    pub(crate) async fn pause_until(&self, memory: impl Future<Output = ()>) -> Result<(), StreamError> {
+    pub(crate) async fn pause_until<R>(&self, memory: impl Future<Output = R>) -> Result<R, StreamError> {
         tokio::select! {
             biased;
             waited = timeout(self.limits.reader_timeout, memory) => waited.map_err(|_| Some(self.memory_error())),

@@ -18,6 +18,8 @@ const MIN_BUDGET_BYTES: usize = 32 << 20;
 const OBJECT_BYTES: usize = 160;
 /// A smaller walk never pauses: its client may be waiting for it before it reads on from a large one.
 const FREE_OBJECTS: usize = if cfg!(test) { 3 } else { 1_000 };
+/// The most objects that one batch adds to a walk.
+const MAX_GROWTH: usize = 20 * FREE_OBJECTS;
 /// How often a paused lookup checks for room.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -65,14 +67,14 @@ impl WalkMemory {
 }
 
 impl WalkClaim<'_> {
-    /// Counts the `objects` that the walk has seen, and waits until the walk may grow.
-    pub(crate) async fn await_room(&mut self, objects: usize) {
+    /// Waits until a walk of `objects` may grow, and returns the number of objects that its next batch may reach. The growth is
+    /// claimed before the batch runs: otherwise, all lookups that begin together would find room.
+    pub(crate) async fn await_room(&mut self, objects: usize) -> usize {
         self.claim.resize(objects * OBJECT_BYTES);
-        if objects < FREE_OBJECTS || self.overdraft.is_some() {
-            return;
-        }
+        let growth = objects.clamp(FREE_OBJECTS, MAX_GROWTH);
+        let may_pause = objects >= FREE_OBJECTS && self.overdraft.is_none();
         let room = async {
-            while !self.memory.limit.admits(self.claim.client(), 1) {
+            while may_pause && !self.memory.limit.admits(self.claim.client(), 1) {
                 tokio::time::sleep(PAUSE).await;
             }
         };
@@ -81,7 +83,9 @@ impl WalkClaim<'_> {
             () = room => None,
             overdraft = Arc::clone(&self.memory.overdraft).lock_owned() => Some(overdraft),
         };
-        self.overdraft = overdraft;
+        self.overdraft = overdraft.or(self.overdraft.take());
+        self.claim.resize((objects + growth) * OBJECT_BYTES);
+        objects + growth
     }
 }
 
@@ -97,15 +101,22 @@ mod tests {
         const WALKS: usize = 20;
         const OBJECTS: usize = 150;
         let memory = WalkMemory { limit: FairLimit::new(100 * OBJECT_BYTES), overdraft: Arc::default() };
+        let seen = std::cell::Cell::new(0);
         let walks = (0..WALKS).map(async |_| {
             let mut walk = memory.claim_for(Client::new("noisy", "app"));
-            for objects in 0..OBJECTS {
-                walk.await_room(objects).await;
-                assert!(memory.limit.held() <= (100 + WALKS + OBJECTS) * OBJECT_BYTES);
+            let mut objects = 0;
+            while objects < OBJECTS {
+                let allowed = walk.await_room(objects).await.min(OBJECTS);
+                // All walks get here before the first batch ends, and each batch takes all that it may.
+                seen.set(seen.get() + allowed - objects);
+                objects = allowed;
+                assert!(seen.get() * OBJECT_BYTES <= memory.limit.held());
+                assert!(seen.get() <= 100 + MAX_GROWTH + OBJECTS, "{seen:?}");
                 assert!(memory.claim_for(Client::new("quiet", "app")).await_room(10).now_or_never().is_some());
                 assert!(memory.claim_for(Client::new("noisy", "app")).await_room(0).now_or_never().is_some());
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
+            seen.set(seen.get() - objects);
         });
         tokio::time::timeout(Duration::from_secs(60), join_all(walks)).await.expect("none waits for ever");
         assert_eq!(memory.limit.held(), 0);

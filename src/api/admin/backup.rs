@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs, limits};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
     BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin, ContinuousBackup, FullBackup,
     HistoryPosition, Lineage, LogPiece, LogRead,
@@ -122,7 +122,7 @@ impl BackupService for Backup {
         request: Request<wire::ForgetBackupRequest>,
     ) -> Result<Response<wire::ForgetBackupResponse>, Status> {
         let place = to_place(request.into_inner().place).map_err(to_status)?;
-        note_what(|| AdminRequest::ForgetBackup { place: place.clone() });
+        note_request(|| AdminRequest::ForgetBackup { place: place.clone() });
         let forget = async { self.admin.log_export()?.change(ChangeBackups::Forget { place }, deadline()).await };
         forget.await.map(|_| Response::new(wire::ForgetBackupResponse {})).map_err(to_status)
     }

@@ -11,7 +11,7 @@ use prost::Message as _;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
 use quorate_core::model::{Error, ErrorCode, LocalityName, limits};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::{
     ClockAnswer, ClusterAdmin, FeatureLevel, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeId,
@@ -53,7 +53,7 @@ impl Cluster {
         else {
             return Err(to_status(Error::new(ErrorCode::Internal, "a transfer is no change of one member")));
         };
-        note_what(|| AdminRequest::Member { node_id: node_id.0 });
+        note_request(|| AdminRequest::Member { node_id: node_id.0 });
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::MemberChanged { changed });
@@ -76,7 +76,7 @@ impl ClusterService for Cluster {
             let message = format!("name 1 to {MAX_PEERS} peer addresses (host:port) of members");
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
-        note_what(|| summary::join(&peers, learner));
+        note_request(|| summary::join(&peers, learner));
         let join_as = if learner { JoinAs::Learner } else { JoinAs::Voter };
         let progress = self.admin.join(peers, join_as).await.map_err(to_status)?;
         Ok(Response::new(progress.map(|report| report.map_err(to_status)).boxed()))
@@ -107,7 +107,7 @@ impl ClusterService for Cluster {
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
-        note_what(|| AdminRequest::TransferLeader { to });
+        note_request(|| AdminRequest::TransferLeader { to });
         let done = self
             .admin
             .change_members(MemberChange::TransferLeader { to: to.map(NodeId) }, deadline)
@@ -154,7 +154,7 @@ impl ClusterService for Cluster {
             0 => FeatureLevel::new(self.admin.status().await.map_err(to_status)?.highest_feature_level),
             to => FeatureLevel::new(to),
         };
-        note_what(|| AdminRequest::Upgrade { feature_level: to.number() });
+        note_request(|| AdminRequest::Upgrade { feature_level: to.number() });
         let change = MemberChange::RaiseLevel { to };
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
@@ -170,7 +170,7 @@ impl ClusterService for Cluster {
             "" => None,
             name => Some(LocalityName::new(name).map_err(|error| to_status(error.into()))?),
         };
-        note_what(|| AdminRequest::HomeRegion { home_region: region.as_ref().map(ToString::to_string) });
+        note_request(|| AdminRequest::HomeRegion { home_region: region.as_ref().map(ToString::to_string) });
         let changed = self.admin.set_home_region(region, deadline).await.map_err(to_status)?;
         Ok(Response::new(wire::SetHomeRegionResponse { changed }))
     }
@@ -181,7 +181,7 @@ impl ClusterService for Cluster {
     ) -> Result<Response<wire::SetLocalReadsResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
         let regions = to_regions(&request.get_ref().regions).map_err(to_status)?;
-        note_what(|| AdminRequest::LocalReads { local_reads: regions.iter().map(ToString::to_string).collect() });
+        note_request(|| AdminRequest::LocalReads { local_reads: regions.iter().map(ToString::to_string).collect() });
         let changed = self.admin.set_local_reads(regions, deadline).await.map_err(to_status)?;
         Ok(Response::new(wire::SetLocalReadsResponse { changed }))
     }
@@ -206,7 +206,7 @@ impl ClusterService for Cluster {
     ) -> Result<Response<wire::RepairTimeResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
         let dry_run = request.into_inner().dry_run;
-        note_what(|| AdminRequest::RepairTime { dry_run });
+        note_request(|| AdminRequest::RepairTime { dry_run });
         let plan = self.admin.repair_time(dry_run, deadline).await.map_err(to_status)?;
         let revived = plan.revived.into_iter().map(|tuple| wire::RevivedRelationship {
             store: tuple.store,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_convert::to_check_item;
 use quorate_core::model::{Error, ErrorCode, Floor, Language, Revision, TypeName};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::consistency_service_server::ConsistencyService;
 use quorate_wire::quorate::v1::floor::Least;
@@ -28,7 +28,7 @@ impl ConsistencyService for Handlers {
         let binding = binding(&request)?;
         let wire::ContentChangeCheckRequest { resource, permission, subject, context } = request.into_inner();
         let item = to_check_item(call.language, resource, &permission, subject, context.as_ref()).map_err(to_status)?;
-        note_what(|| summary::check(&item));
+        note_request(|| summary::check(&item));
         binding.require(&item.resource.object_type).map_err(to_status)?;
         let answer = self.services.checks.check_content_change(call, item).await.map_err(to_status)?;
         Ok(Response::new(from_content_change(&answer)))
@@ -57,11 +57,11 @@ impl ConsistencyService for Handlers {
         let awaits = awaits(request.metadata())?;
         let wire::SetFloorsRequest { expected_version, floors } = request.into_inner();
         let floors = to_floors(call.language, floors).map_err(to_status)?;
-        note_what(|| summary::floors(floors.iter()));
+        note_request(|| summary::floors(floors.iter()));
         let set =
             self.services.floors.set_floors(call, Revision::new(expected_version), floors).await.map_err(to_status)?;
         let message = wire::SetFloorsResponse { version: set.revision.index(), set_at: Some(to_zed_token(set)) };
-        awaits.answer(&self.services, call, set, Response::new(message)).await
+        awaits.wait_and_answer(&self.services, call, set, Response::new(message)).await
     }
 }
 

@@ -14,7 +14,7 @@ use quorate_core::model::{
     EnforcementMode, EnforcementModes, Error, ErrorCode, Floor, Floors, PointName, Revision, RolloutBy, RolloutShare,
     SilenceLimit, TypeEnforcementMode, TypeName, TypeRelation,
 };
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
     Follow, FollowedSchema, FollowedSilences, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition,
     Services,
@@ -91,14 +91,14 @@ impl EdgeService for Handlers {
         let resource_type = TypeName::of(call.language, &request.resource_type);
         let resource_type = resource_type.map_err(|error| to_status(error.into()))?;
         let setting = to_setting(request.mode(), request.share).map_err(to_status)?;
-        note_what(|| {
+        note_request(|| {
             let mode = setting.map_or_else(|| "default".to_owned(), |it| format!("{} for {}", it.mode, it.share));
             AdminRequest::PointMode { r#type: resource_type.as_str().to_owned(), mode }
         });
         binding.require(&resource_type).map_err(to_status)?;
         let zookie = self.services.enforcement.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
         let response = Response::new(wire::SetPointModeResponse { zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn remove_point(
@@ -107,7 +107,7 @@ impl EdgeService for Handlers {
     ) -> Result<Response<wire::RemovePointResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let instance = request.into_inner().instance;
-        note_what(|| AdminRequest::RemovePoint { point: format!("{instance:016x}") });
+        note_request(|| AdminRequest::RemovePoint { point: format!("{instance:016x}") });
         self.services.enforcement.remove_point(call, instance).await.map_err(to_status)?;
         Ok(Response::new(wire::RemovePointResponse {}))
     }

@@ -12,7 +12,7 @@ use quorate_core::engine::{
     RowCondition, RowFilter, Sql, SqlDialect, SqlOptions, TableStorage, elasticsearch_query,
 };
 use quorate_core::model::{Error, ErrorCode, Language};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::QueryState;
 use quorate_wire::authzed::v1::LookupResourcesRequest;
 use quorate_wire::quorate::v1::filter_operand::Node;
@@ -41,7 +41,7 @@ impl FilterService for Handlers {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let request = request.into_inner();
         let (query, context) = to_query(call.language, &request).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::resources(&query.resources), &contextual));
+        note_request(|| summary::with_contextual(summary::resources(&query.resources), &contextual));
         let format = to_format(&request, &query).map_err(to_status)?;
         let needs_id = needs_id(&request, &format);
         let consistency = to_consistency(request.consistency).map_err(to_status)?;

@@ -4,7 +4,7 @@
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple, to_check_item};
 use quorate_core::model::{Author, Error, ErrorCode, Revision, SuspensionScope, WriteRecord};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{
     Deletion, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
 };
@@ -33,7 +33,7 @@ impl HistoryService for Handlers {
             filter: to_filter(call.language, filter).map_err(to_status)?,
             cursor: Some(cursor).filter(|cursor| !cursor.is_empty()),
         };
-        note_what(|| summary::read(&read.filter));
+        note_request(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let TupleLog { tuples, cursor, zookie, raised } =
             self.services.history.read_log(call, read).await.map_err(to_status)?;
@@ -57,7 +57,7 @@ impl HistoryService for Handlers {
         let answer = wire::ListDeletedRelationshipsResponse { all_versions, suspensions, ..Default::default() };
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let filter = to_filter(call.language, filter).map_err(to_status)?;
-        note_what(|| summary::read(&filter));
+        note_request(|| summary::read(&filter));
         binding.require_named(filter.resource_type.as_ref()).map_err(to_status)?;
         if suspensions {
             let (lifted, truncated) =
@@ -98,7 +98,7 @@ impl HistoryService for Handlers {
         let awaits = awaits(request.metadata())?;
         idempotency_key(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
-        note_what(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
+        note_request(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
         let UndoAnswer { tuples, write, cursor, zookie, has_intents, operation_since } =
             self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
@@ -113,7 +113,7 @@ impl HistoryService for Handlers {
             marks_remaining: true,
             operation_since: operation_since.map(|since| since.encode()).unwrap_or_default(),
         };
-        awaits.answer(&self.services, call, zookie, Response::new(answer)).await
+        awaits.wait_and_answer(&self.services, call, zookie, Response::new(answer)).await
     }
 
     async fn read_trail(

@@ -3,7 +3,7 @@
 
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::to_resource;
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::DeletedObject;
 use quorate_wire::quorate::v1::object_service_server::ObjectService;
 use quorate_wire::quorate::v1::{DeleteObjectRequest, DeleteObjectResponse, LiftedRestriction};
@@ -24,7 +24,7 @@ impl ObjectService for Handlers {
         let awaits = awaits(request.metadata())?;
         let DeleteObjectRequest { object, dry_run } = request.into_inner();
         let object = to_resource(call.language, object).map_err(to_status)?;
-        note_what(|| RequestSummary::DeleteObject {
+        note_request(|| RequestSummary::DeleteObject {
             delete_object: object.to_string(),
             dry_run,
             idempotency_key: key.as_ref().map(|key| key.as_str().to_owned()),
@@ -40,6 +40,6 @@ impl ObjectService for Handlers {
             lifted_restrictions: lifted.collect(),
             restrictions_unknown,
         };
-        awaits.answer(&self.services, call, receipt.zookie, answer(message, receipt.replayed)).await
+        awaits.wait_and_answer(&self.services, call, receipt.zookie, answer(message, receipt.replayed)).await
     }
 }

@@ -5,7 +5,7 @@ use quorate_audit::AdminRequest;
 use quorate_consistency::Zookie;
 use quorate_convert::from_planned;
 use quorate_core::model::{Error, ErrorCode, Rollout, RolloutBy, RolloutShare, SchemaVersionId};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{ReleasedSchema, SchemaVersion, SchemaVersions, WriteSchema};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanService;
@@ -92,11 +92,11 @@ impl SchemaVersionService for Handlers {
         let wire::ReplaceSchemaRequest { schema, replaces } = request.into_inner();
         let active = if replaces.is_empty() { None } else { Some(to_version(&replaces)?) };
         let new = WriteSchema { text: schema, key };
-        note_what(|| summary::schema(&new.text, new.key.as_ref()));
+        note_request(|| summary::schema(&new.text, new.key.as_ref()));
         let (written, model) = self.services.schemas.replace_schema(call, new, active).await.map_err(to_status)?;
         let model = model.map(|id| id.to_string()).unwrap_or_default();
         let message = wire::ReplaceSchemaResponse { zookie: written.zookie.encode(), model };
-        awaits.answer(&self.services, call, written.zookie, answer(message, written.replayed)).await
+        awaits.wait_and_answer(&self.services, call, written.zookie, answer(message, written.replayed)).await
     }
 
     async fn keep_schema(
@@ -106,7 +106,7 @@ impl SchemaVersionService for Handlers {
         let call = call(&self.services, &request).await?;
         let key = idempotency_key(request.metadata())?;
         let new = WriteSchema { text: request.into_inner().schema, key };
-        note_what(|| summary::schema(&new.text, new.key.as_ref()));
+        note_request(|| summary::schema(&new.text, new.key.as_ref()));
         let ReleasedSchema { version, zookie, replayed } =
             self.services.releases.keep_schema(call, new).await.map_err(to_status)?;
         let message = wire::KeepSchemaResponse { version: version.to_string(), zookie: zookie.encode() };
@@ -120,10 +120,10 @@ impl SchemaVersionService for Handlers {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
         let version = to_version(&request.into_inner().version)?;
-        note_what(|| summary::schema_version(version, None));
+        note_request(|| summary::schema_version(version, None));
         let zookie = self.services.releases.release_schema(call, version).await.map_err(to_status)?.zookie;
         let response = Response::new(wire::ReleaseSchemaResponse { zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn retire_schema(
@@ -133,10 +133,10 @@ impl SchemaVersionService for Handlers {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
         let version = to_version(&request.into_inner().version)?;
-        note_what(|| summary::schema_version(version, None));
+        note_request(|| summary::schema_version(version, None));
         let zookie = self.services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie;
         let response = Response::new(wire::RetireSchemaResponse { zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn get_rollout(
@@ -165,10 +165,10 @@ impl SchemaVersionService for Handlers {
         };
         let version = to_version(&request.version)?;
         let share = to_share(request.share)?;
-        note_what(|| summary::schema_version(version, Some(share)));
+        note_request(|| summary::schema_version(version, Some(share)));
         let zookie = self.services.releases.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
         let response = Response::new(wire::StartRolloutResponse { zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn step_rollout(
@@ -178,10 +178,10 @@ impl SchemaVersionService for Handlers {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
         let share = to_share(request.into_inner().share)?;
-        note_what(|| AdminRequest::RolloutShare { share: share.to_string() });
+        note_request(|| AdminRequest::RolloutShare { share: share.to_string() });
         let (version, zookie) = noted_version(self.services.releases.step_rollout(call, share).await)?;
         let response = Response::new(wire::StepRolloutResponse { version, zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn finish_rollout(
@@ -192,7 +192,7 @@ impl SchemaVersionService for Handlers {
         let awaits = awaits(request.metadata())?;
         let (version, zookie) = noted_version(self.services.releases.finish_rollout(call).await)?;
         let response = Response::new(wire::FinishRolloutResponse { version, zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn stop_rollout(
@@ -203,7 +203,7 @@ impl SchemaVersionService for Handlers {
         let awaits = awaits(request.metadata())?;
         let (version, zookie) = noted_version(self.services.releases.stop_rollout(call).await)?;
         let response = Response::new(wire::StopRolloutResponse { version, zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 }
 
@@ -218,7 +218,7 @@ fn from_version(version: SchemaVersion) -> wire::SchemaVersion {
 /// audit log.
 fn noted_version(done: Result<ReleasedSchema, Error>) -> Result<(String, Zookie), Status> {
     let ReleasedSchema { version, zookie, .. } = done.map_err(to_status)?;
-    note_what(|| summary::schema_version(version, None));
+    note_request(|| summary::schema_version(version, None));
     Ok((version.to_string(), zookie))
 }
 

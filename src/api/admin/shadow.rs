@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::{ProofForm, ProofRecipient, to_check_items};
 use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{
     ClusterAdmin, DecisionChange, Difference, DifferenceCount, OtherSchema, RolloutShare, Services, ShadowReport,
     ShadowSchema,
@@ -43,7 +43,7 @@ impl SchemaShadowService for Shadows {
         let other = to_other(schema).map_err(to_status)?;
         let share = RolloutShare::new(share).filter(|share| *share != RolloutShare::NONE);
         let share = share.ok_or_else(|| to_status(Error::new(ErrorCode::InvalidArgument, SHARE)))?;
-        note_what(|| AdminRequest::Shadow { shadow: name_of(&other), share: share.to_string() });
+        note_request(|| AdminRequest::Shadow { shadow: name_of(&other), share: share.to_string() });
         let tried = self.services.shadows.start_shadow(call, other, share).await.map_err(to_status)?;
         Ok(Response::new(wire::StartShadowResponse { shadow: Some(from_tried(tried)) }))
     }

@@ -3,7 +3,7 @@
 
 use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
     CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState, StoreStatus,
 };
@@ -103,7 +103,7 @@ impl StoreService for Handlers {
             );
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
-        note_what(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
+        note_request(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
         let created = self.services.stores.create(call, valid, id, language, display_name).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
@@ -115,7 +115,7 @@ impl StoreService for Handlers {
     ) -> Result<Response<wire::DeleteStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
         let called: StoreRef = request.into_inner().store.parse().map_err(|error| to_status(Error::from(error)))?;
-        note_what(|| AdminRequest::DeleteStore { store: called.to_string() });
+        note_request(|| AdminRequest::DeleteStore { store: called.to_string() });
         let (store, zookie) = self.services.stores.delete_store(call, &called).await.map_err(to_status)?;
         Ok(Response::new(wire::DeleteStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }
@@ -127,7 +127,7 @@ impl StoreService for Handlers {
         let call = cluster_call(&self.services, &request);
         let wire::FillStoreRequest { store, records } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
-        note_what(|| AdminRequest::FillStore { store: called.to_string(), record_bytes: records.len() });
+        note_request(|| AdminRequest::FillStore { store: called.to_string(), record_bytes: records.len() });
         self.services.stores.fill_store(call, &called, records).await.map_err(to_status)?;
         Ok(Response::new(wire::FillStoreResponse {}))
     }
@@ -140,7 +140,7 @@ impl StoreService for Handlers {
         let wire::CompleteStoreRequest { store, name, original } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         let name = to_name(&name).map_err(to_status)?;
-        note_what(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
+        note_request(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
         let original = original.as_ref().map(to_original).transpose().map_err(to_status)?;
         let CompletedStore { zookie, refuses_earlier_states, missing } =
             self.services.stores.complete_store(call, &called, name, original).await.map_err(to_status)?;
@@ -159,7 +159,7 @@ impl StoreService for Handlers {
         let call = cluster_call(&self.services, &request);
         let wire::SetStoreLimitRequest { store, relationships } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
-        note_what(|| AdminRequest::StoreLimit { store: called.to_string(), relationship_limit: relationships });
+        note_request(|| AdminRequest::StoreLimit { store: called.to_string(), relationship_limit: relationships });
         let store = self.services.stores.set_limit(call, &called, relationships).await.map_err(to_status)?;
         // This node may not have applied the change yet.
         let store = wire::Store { relationship_limit: relationships, ..self.with_size(store).map_err(to_status)? };
@@ -182,7 +182,7 @@ impl StoreService for Handlers {
         }
         let writer = if writer.is_empty() { own_key.as_deref().unwrap_or_default().to_owned() } else { writer };
         let only_writer = read_only.then_some(writer);
-        note_what(|| AdminRequest::StoreReadOnly { store: called.to_string(), only_writer: only_writer.clone() });
+        note_request(|| AdminRequest::StoreReadOnly { store: called.to_string(), only_writer: only_writer.clone() });
         let store =
             self.services.stores.set_only_writer(call, &called, only_writer.clone()).await.map_err(to_status)?;
         // This node may not have applied the change yet.
@@ -202,7 +202,7 @@ impl StoreService for Handlers {
             let message = format!("`state` must be set, and `move_peer` has at most {WRITER_BYTES} bytes");
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         };
-        note_what(|| AdminRequest::StoreState { store: called.to_string(), store_state: new.name().to_owned() });
+        note_request(|| AdminRequest::StoreState { store: called.to_string(), store_state: new.name().to_owned() });
         let status = StoreStatus { state: new, peer: move_peer.clone(), version: Revision::new(expected_version) };
         let (store, zookie) = self.services.stores.set_status(call, &called, status).await.map_err(to_status)?;
         call.store = store.id;
@@ -210,7 +210,7 @@ impl StoreService for Handlers {
         let state_version = zookie.revision.index();
         let store = Some(wire::Store { state, state_version, move_peer, ..self.with_size(store).map_err(to_status)? });
         let response = Response::new(wire::SetStoreStateResponse { store, zookie: zookie.encode() });
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_audit::{AnswerSummary, RequestSummary, SuspensionSummary};
 use quorate_convert::{from_object, from_timestamp, to_timestamp};
 use quorate_core::model::{Error, ErrorCode, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, ListedSuspension, Services, SuspensionPosition};
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1 as wire;
@@ -61,7 +61,7 @@ impl SuspensionService for Suspensions {
         let called = CallInfo::from_extensions(request.extensions()).map_err(to_status)?;
         let key = called.key.as_deref().unwrap_or_default().to_owned();
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
-        note_what(|| {
+        note_request(|| {
             let reason = asked.reason.chars().take(limits::SUSPENSION_REASON_BYTES).collect();
             let until = until.map(|until| from_timestamp(until).to_string());
             summary(&subjects, asked.all_stores, origin.as_ref(), Some(SuspensionSummary { reason, until }))
@@ -87,7 +87,7 @@ impl SuspensionService for Suspensions {
             shortened: shortened.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
             unknown_types: unknown_types.iter().map(ToString::to_string).collect(),
         });
-        awaits.answer(&self.services, call, answer.zookie, response).await
+        awaits.wait_and_answer(&self.services, call, answer.zookie, response).await
     }
 
     async fn resume(&self, request: Request<wire::ResumeRequest>) -> Result<Response<wire::ResumeResponse>, Status> {
@@ -96,7 +96,7 @@ impl SuspensionService for Suspensions {
         let call = self.call(&request, asked.all_stores).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
-        note_what(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));
+        note_request(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));
         binding(&request)?.require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let answer =
             self.services.suspensions.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
@@ -106,7 +106,7 @@ impl SuspensionService for Suspensions {
             ended: u32::try_from(answer.ended).unwrap_or(u32::MAX),
             remaining: answer.remaining.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
         });
-        awaits.answer(&self.services, call, answer.zookie, response).await
+        awaits.wait_and_answer(&self.services, call, answer.zookie, response).await
     }
 
     async fn list_suspensions(

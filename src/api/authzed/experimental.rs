@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::Services;
 use quorate_wire::authzed::v1::experimental_service_server::ExperimentalService;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService as _;
@@ -130,7 +130,7 @@ impl ExperimentalService for Experimental {
         let call = call(&self.services, &request).await?;
         let key = idempotency_key(request.metadata())?;
         let (name, filter) = convert::to_counter(call.language, request.into_inner()).map_err(to_status)?;
-        note_what(|| summary::counter(name.as_str(), Some(&filter), key.as_ref()));
+        note_request(|| summary::counter(name.as_str(), Some(&filter), key.as_ref()));
         let written = self.services.counters.register_counter(call, name, filter, key).await.map_err(to_status)?;
         Ok(answer(ExperimentalRegisterRelationshipCounterResponse {}, written.replayed))
     }
@@ -152,7 +152,7 @@ impl ExperimentalService for Experimental {
         let call = call(&self.services, &request).await?;
         let key = idempotency_key(request.metadata())?;
         let name = convert::to_counter_name(&request.into_inner().name).map_err(to_status)?;
-        note_what(|| summary::counter(name.as_str(), None, key.as_ref()));
+        note_request(|| summary::counter(name.as_str(), None, key.as_ref()));
         let written = self.services.counters.unregister_counter(call, name, key).await.map_err(to_status)?;
         Ok(answer(ExperimentalUnregisterRelationshipCounterResponse {}, written.replayed))
     }

@@ -15,7 +15,7 @@ use quorate_convert::{
     to_check_items, with_known_objects,
 };
 use quorate_core::model::{Error, KeyBinding};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, Explain, QueryState, Services, StreamReceiver};
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
@@ -66,7 +66,7 @@ impl Permissions {
         let mut seen = summary::TruncatedList::default();
         let binding = CallInfo::from_extensions(extensions).map_err(to_status)?.binding.clone();
         let batches = messages.map(move |message| convert::to_import(call.language, message)).inspect(move |batch| {
-            note_what(|| {
+            note_request(|| {
                 for tuple in batch.iter().flatten() {
                     summary::add_changed(&mut seen, || format!("create {}", summary::tuple(tuple)));
                 }
@@ -83,7 +83,7 @@ impl Permissions {
         add_zookie(response.metadata_mut(), imported.zookie);
         // An import without a deadline may last for days; its wait may not.
         let deadline = call.stream_deadline.unwrap_or_else(|| Instant::now() + self.services.request_timeout());
-        awaits.answer(&self.services, Call { deadline, ..call }, imported.zookie, response).await
+        awaits.wait_and_answer(&self.services, Call { deadline, ..call }, imported.zookie, response).await
     }
 }
 
@@ -97,7 +97,7 @@ impl PermissionsService for Permissions {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let read = convert::to_read(call.language, request.into_inner()).map_err(to_status)?;
-        note_what(|| summary::read(&read.filter));
+        note_request(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let answer = self.services.tuples.read_tuples(call, read).await.map_err(to_status)?;
         let zookie = answer.zookie.encode();
@@ -116,12 +116,12 @@ impl PermissionsService for Permissions {
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let write = convert::to_write(call.language, request.into_inner(), key).map_err(to_status)?;
-        note_what(|| summary::write(&write));
+        note_request(|| summary::write(&write));
         binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
         binding.require_preconditions(&write.preconditions).map_err(to_status)?;
         let written = self.services.tuples.write_tuples(call, write).await.map_err(to_status)?;
         let response = answer(convert::from_write(written.zookie), written.replayed);
-        awaits.answer(&self.services, call, written.zookie, response).await
+        awaits.wait_and_answer(&self.services, call, written.zookie, response).await
     }
 
     async fn delete_relationships(
@@ -133,7 +133,7 @@ impl PermissionsService for Permissions {
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let delete = convert::to_delete(call.language, request.into_inner(), key).map_err(to_status)?;
-        note_what(|| summary::delete(&delete));
+        note_request(|| summary::delete(&delete));
         binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
         binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
         let deleted = self.services.tuples.delete_tuples(call, delete).await.map_err(to_status)?;
@@ -141,7 +141,7 @@ impl PermissionsService for Permissions {
         let zookie = deleted.zookie;
         let replayed = deleted.replayed;
         let response = answer(convert::from_delete(deleted), replayed);
-        awaits.answer(&self.services, call, zookie, response).await
+        awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
 
     async fn check_permission(
@@ -161,7 +161,7 @@ impl PermissionsService for Permissions {
         let context = request.context.as_ref();
         let query = to_check_item(call.language, resource, &request.permission, subject, context).map_err(to_status)?;
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::check(&query), &contextual));
+        note_request(|| summary::with_contextual(summary::check(&query), &contextual));
         binding.require(&query.resource.object_type).map_err(to_status)?;
         let state = QueryState { consistency: &consistency, contextual: &contextual };
         let answer = self.services.checks.check(call, state, query, explain).await.map_err(redacted(&binding))?;
@@ -178,7 +178,7 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (consistency, resource, permission) =
             convert::to_expand(call.language, request.into_inner()).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::expand(&resource, &permission), &contextual));
+        note_request(|| summary::with_contextual(summary::expand(&resource, &permission), &contextual));
         binding.require(&resource.object_type).map_err(to_status)?;
         let state = QueryState { consistency: &consistency, contextual: &contextual };
         let mut answer =
@@ -199,7 +199,7 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let lookup =
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::resources(&lookup.query), &lookup.contextual));
+        note_request(|| summary::with_contextual(summary::resources(&lookup.query), &lookup.contextual));
         binding.require(&lookup.query.resource_type).map_err(to_status)?;
         let mut answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
         let is_of_known_objects = answer.is_of_known_objects().await;
@@ -221,7 +221,7 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (lookup, limit, cursor) =
             convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::subjects(&lookup.query), &lookup.contextual));
+        note_request(|| summary::with_contextual(summary::subjects(&lookup.query), &lookup.contextual));
         binding.require(&lookup.query.resource.object_type).map_err(to_status)?;
         let answer =
             self.services.lookups.page_of_subjects(call, lookup, limit, cursor).await.map_err(redacted(&binding))?;
@@ -251,7 +251,7 @@ impl PermissionsService for Permissions {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let export = convert::to_export(call.language, request.into_inner()).map_err(to_status)?;
-        note_what(|| summary::export(export.filter.as_ref()));
+        note_request(|| summary::export(export.filter.as_ref()));
         binding.require_named(export.filter.as_ref().and_then(|it| it.resource_type.as_ref())).map_err(to_status)?;
         let answer = self.services.tuples.export_tuples(call, export).await.map_err(to_status)?;
         let responses = answer.pages.map(|page| page.map(convert::from_export).map_err(to_status));
@@ -272,7 +272,7 @@ impl PermissionsService for Permissions {
         let request = request.into_inner();
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
         let queries = to_check_items(call.language, &request.items).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::checks(&queries), &contextual));
+        note_request(|| summary::with_contextual(summary::checks(&queries), &contextual));
         require_checks(&binding, &queries).map_err(to_status)?;
         let state = QueryState { consistency: &consistency, contextual: &contextual };
         let explain = Explain::from(request.with_tracing);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{ComputableQuery, Services, WriteSchema};
 use quorate_wire::authzed::v1::schema_service_server::SchemaService;
 use quorate_wire::authzed::v1::{
@@ -103,11 +103,11 @@ impl SchemaService for Schema {
         let key = idempotency_key(request.metadata())?;
         let awaits = awaits(request.metadata())?;
         let new = WriteSchema { text: request.into_inner().schema, key };
-        note_what(|| summary::schema(&new.text, new.key.as_ref()));
+        note_request(|| summary::schema(&new.text, new.key.as_ref()));
         let (written, model) = self.services.schemas.write_schema_or_model(call, new).await.map_err(to_status)?;
         let message = WriteSchemaResponse { written_at: Some(to_zed_token(written.zookie)) };
         let response = answer(message, written.replayed);
         let response = if let Some(model) = model { with_model(response, model) } else { response };
-        awaits.answer(&self.services, call, written.zookie, response).await
+        awaits.wait_and_answer(&self.services, call, written.zookie, response).await
     }
 }

@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use prost_types::Struct;
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::{Services, WatchStart};
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
@@ -84,7 +84,7 @@ impl WatchService for Watch {
         let with_records = wants(request.metadata(), RECORDS).map_err(to_status)?;
         let followed = request.metadata().get(HISTORY_HASH).cloned();
         let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
-        note_what(|| summary::watch(&watch));
+        note_request(|| summary::watch(&watch));
         require_watch(&binding, &watch).map_err(to_status)?;
         let start = watch.start.clone();
         let events = self.services.watches.watch(call, watch).await.map_err(to_status)?;

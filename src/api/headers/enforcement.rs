@@ -62,7 +62,7 @@ impl AwaitEnforcement {
     }
 
     /// Answers a write that took effect at `zookie`, once all points and nodes enforce it, or else with those that do not.
-    pub(crate) async fn answer<T>(
+    pub(crate) async fn wait_and_answer<T>(
         self,
         services: &Services,
         call: Call,
@@ -72,7 +72,7 @@ impl AwaitEnforcement {
         self.answer_with(services, call, zookie, response, to_status).await
     }
 
-    pub(crate) async fn answer_in_openfga<T>(
+    pub(crate) async fn wait_and_answer_openfga<T>(
         self,
         services: &Services,
         call: Call,
@@ -184,7 +184,7 @@ mod tests {
             (AwaitEnforcement::Enforced, foreign, Ok(Some("false"))),
             (AwaitEnforcement::Required, foreign, Err(Some("false"))),
         ] {
-            let answer = awaits.answer(&services, call(), zookie, Response::new(())).await;
+            let answer = awaits.wait_and_answer(&services, call(), zookie, Response::new(())).await;
             let found = answer.as_ref().map(Response::metadata).map_err(Status::metadata);
             assert_eq!(found.map(header).map_err(header), expected, "{awaits:?}");
         }

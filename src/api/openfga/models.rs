@@ -7,7 +7,7 @@ use prost_reflect::DynamicMessage;
 use quorate_audit::AdminRequest;
 use quorate_core::schema::openfga::Model;
 use quorate_runtime::log_error;
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::Services;
 use quorate_service::openfga::{CheckQuery, StoredModel};
 use quorate_wire::openfga::v1::{
@@ -93,7 +93,7 @@ pub(super) async fn write(
         return Err(too_many("bytes", ASSERTIONS_BYTES));
     }
     let bytes = assertions.encode_to_vec();
-    note_what(|| AdminRequest::Assertions { model: model.to_string(), assertions: assertions.assertions.len() });
+    note_request(|| AdminRequest::Assertions { model: model.to_string(), assertions: assertions.assertions.len() });
     let asserted: Vec<CheckQuery> = assertions.assertions.into_iter().map(to_asserted).collect::<Result<_, _>>()?;
     let written = services.openfga.write_assertions(call, model, &asserted, bytes).await;
     let written = written.map_err(|problem| RequestKind::Write.refuse(problem))?;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_audit::RequestSummary;
-use quorate_core::model::{KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
-use quorate_runtime::request_attributes::note_what;
-use quorate_service::openfga::{CheckQuery, ModelAnswer, OpenfgaError, QueryOptions};
-use quorate_service::{Call, Consistency, ResourceQuery, Services, StreamReceiver, SubjectQuery};
+use quorate_core::model::{KeyBinding, ObjectRef, RelationName, TypeName, limits};
+use quorate_runtime::request_attributes::note_request;
+use quorate_service::openfga::{CheckQuery, ModelAnswer, ObjectStream, OpenfgaError, QueryOptions};
+use quorate_service::{Call, Consistency, ResourceQuery, Services, SubjectQuery};
 use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
 use quorate_wire::openfga::v1::{
     BatchCheckItem, BatchCheckRequest, BatchCheckResponse, BatchCheckSingleResult, CheckError, CheckRequest,
@@ -65,7 +65,7 @@ pub(super) async fn check(
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
     let options = query_options(consistency, &message.authorization_model_id, tuples, context)?;
-    note_what(|| RequestSummary::check(query.to_string()));
+    note_request(|| RequestSummary::check(query.to_string()));
     binding.require(&query.resource.object_type).map_err(from_error)?;
     let answer = services.openfga.check(call, options, query).await.map_err(refuse_query)?;
     Ok(model_response(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
@@ -95,7 +95,7 @@ pub(super) async fn batch_check(
             Err(status) => _ = results.insert(id, failed(&status)),
         }
     }
-    note_what(|| {
+    note_request(|| {
         let mut asked = summary::TruncatedList::default();
         queries.iter().for_each(|it| asked.add(|| it.key.to_string()));
         RequestSummary::checks(&asked)
@@ -176,7 +176,7 @@ pub(super) async fn expand(
     let model_id = &message.authorization_model_id;
     let tuples = message.contextual_tuples;
     let options = query_options(consistency, model_id, tuples, None)?;
-    note_what(|| summary::expand(&object, &relation));
+    note_request(|| summary::expand(&object, &relation));
     // The tree has one level: it shows relationships of this object alone.
     binding.require(&object.object_type).map_err(from_error)?;
     let answer = services.openfga.expand(call, options, object, relation).await;
@@ -184,16 +184,13 @@ pub(super) async fn expand(
     Ok(model_response(answer, |tree| ExpandResponse { tree: Some(UsersetTree { root: Some(from_tree(tree)) }) }))
 }
 
-/// A stream of found objects from the services.
-type ObjectStream = ModelAnswer<StreamReceiver<Vec<ObjectId>>>;
-
 async fn find_objects(
     services: &Arc<Services>,
     call: Call,
     binding: &KeyBinding,
     consistency: Consistency,
     message: StreamedListObjectsRequest,
-) -> Result<(ObjectStream, TypeName), Status> {
+) -> Result<ModelAnswer<ObjectStream>, Status> {
     let invalid_name = |error: quorate_core::model::NameError| invalid(error.to_string());
     let subject = names::user(&message.user).map_err(|error| invalid(format!("invalid 'user' value: {error}")))?;
     let query = ResourceQuery {
@@ -204,20 +201,9 @@ async fn find_objects(
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
     let options = query_options(consistency, &message.authorization_model_id, tuples, context)?;
-    note_what(|| summary::resources(&query));
+    note_request(|| summary::resources(&query));
     binding.require(&query.resource_type).map_err(from_error)?;
-    let object_type = query.resource_type.clone();
-    let found = services.openfga.list_objects(call, options, query).await.map_err(refuse_list)?;
-    Ok((found, object_type))
-}
-
-fn objects(found: StreamReceiver<Vec<ObjectId>>, object_type: TypeName) -> impl Stream<Item = Result<String, Status>> {
-    found.flat_map(move |batch| {
-        stream::iter(match batch {
-            Ok(ids) => ids.into_iter().map(|id| Ok([object_type.as_str(), ":", id.as_str()].concat())).collect(),
-            Err(error) => vec![Err(refuse_list(error.into()))],
-        })
-    })
+    services.openfga.list_objects(call, options, query).await.map_err(refuse_list)
 }
 
 /// All objects, or an error: a truncated list would look complete.
@@ -238,17 +224,16 @@ pub(super) async fn list_objects(
         context: message.context,
         consistency: message.consistency,
     };
-    let (ModelAnswer { value, model, zookie }, object_type) =
+    let ModelAnswer { value: mut found, model, zookie } =
         find_objects(services, call, &binding, consistency, message).await?;
     let mut all = Vec::new();
     let mut bytes = 0;
-    let mut found = std::pin::pin!(objects(value, object_type));
-    while let Some(object) = found.try_next().await? {
-        bytes += object.len();
+    while let Some(batch) = found.try_next().await.map_err(|error| refuse_list(error.into()))? {
+        bytes += batch.iter().map(String::len).sum::<usize>();
         if bytes > LIST_BYTES {
             return Err(refuse(ErrorCode::ExceededEntityLimit, TOO_LONG));
         }
-        all.push(object);
+        all.extend(batch);
     }
     Ok(model_response(ModelAnswer { value: all, model, zookie }, |objects| ListObjectsResponse { objects }))
 }
@@ -260,9 +245,12 @@ pub(super) async fn stream_objects(
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
     let (call, message) = resolve_store(services, request).await?;
-    let (found, object_type) = find_objects(services, call, &binding, consistency, message).await?;
+    let found = find_objects(services, call, &binding, consistency, message).await?;
     Ok(model_response(found, |found| {
-        objects(found, object_type).map_ok(|object| StreamedListObjectsResponse { object }).boxed()
+        let batches = found.map_err(|error| refuse_list(error.into()));
+        let messages =
+            |batch: Vec<String>| stream::iter(batch).map(|object| Ok(StreamedListObjectsResponse { object }));
+        batches.map_ok(messages).try_flatten().boxed()
     }))
 }
 
@@ -290,7 +278,7 @@ pub(super) async fn list_users(
         contextual: to_contextual_list(message.contextual_tuples)?,
         context: to_request_context(message.context.as_ref())?,
     };
-    note_what(|| summary::subjects(&query));
+    note_request(|| summary::subjects(&query));
     binding.require(&query.resource.object_type).map_err(from_error)?;
     let answer = services.openfga.list_users(call, options, query).await.map_err(refuse_list)?;
     Ok(model_response(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_audit::AdminRequest;
 use quorate_core::model::{ModelUlid, StoreUlid, TimestampMs};
-use quorate_runtime::request_attributes::note_what;
+use quorate_runtime::request_attributes::note_request;
 use quorate_service::Services;
 use quorate_service::openfga::{ListStores, ModelAnswer, Store};
 use quorate_wire::openfga::v1::{
@@ -43,7 +43,7 @@ pub(super) async fn create(
     request.get_ref().check()?;
     let (call, id) = (cluster_call(services, &request), new_store_id(&request)?);
     let name = request.into_inner().name;
-    note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
+    note_request(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
     let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Query.refuse(it))?;
     let Store { id: _, ulid, name, created_at } = created;
     let created_at = Some(from_time(created_at));
@@ -87,7 +87,7 @@ pub(super) async fn delete(
     request.get_ref().check()?;
     let call = cluster_call(services, &request);
     let ulid = store_ulid(request.get_ref())?;
-    note_what(|| AdminRequest::DeleteStore { store: ulid.to_string() });
+    note_request(|| AdminRequest::DeleteStore { store: ulid.to_string() });
     services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Query.refuse(problem))?;
     Ok(Response::new(DeleteStoreResponse {}))
 }
@@ -106,13 +106,13 @@ pub(super) async fn write_model(
     let awaits = headers::awaits(request.metadata())?;
     let (call, message) = resolve_store(services, request).await?;
     let text = models::to_text(message, services.openfga.limits.max_types_per_authorization_model)?;
-    note_what(|| summary::schema(&text, key.as_ref()));
+    note_request(|| summary::schema(&text, key.as_ref()));
     let written = services.openfga.write_model_once(call, text, id, key).await;
     let ModelAnswer { value: replayed, model, zookie } =
         written.map_err(|problem| RequestKind::Query.refuse(problem))?;
     let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
     let response = with_model(with_state(headers::answer(message, replayed), zookie), model);
-    awaits.answer_in_openfga(services, call, zookie, response).await
+    awaits.wait_and_answer_openfga(services, call, zookie, response).await
 }
 
 pub(super) async fn read_model(

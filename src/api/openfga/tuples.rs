@@ -6,7 +6,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use quorate_audit::RequestSummary;
 use quorate_core::model::{TimestampMs, Tuple, TupleFilter, TupleKey, TypeName};
-use quorate_runtime::request_attributes::{note_unsampled, note_what};
+use quorate_runtime::request_attributes::{note_request, note_unsampled};
 use quorate_service::Services;
 use quorate_service::openfga::{OpenfgaError, Read, ReadChanges, Write};
 use quorate_wire::openfga::v1 as wire;
@@ -45,7 +45,7 @@ pub(super) async fn write(
         awaits.answer_at_once(response.metadata_mut().as_mut());
         return Ok(response);
     }
-    note_what(|| {
+    note_request(|| {
         let mut changes = summary::changed(&write.deletes, |key| format!("delete {key}"));
         for tuple in &write.writes {
             summary::add_changed(&mut changes, || format!("create {}", summary::tuple(tuple)));
@@ -58,7 +58,7 @@ pub(super) async fn write(
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     let response = with_state(headers::answer(WriteResponse {}, written.replayed), written.zookie);
     let response = if let Some(model) = model { with_model(response, model) } else { response };
-    awaits.answer_in_openfga(services, call, written.zookie, response).await
+    awaits.wait_and_answer_openfga(services, call, written.zookie, response).await
 }
 
 /// For tuples that come from another system: when each tuple in `writes` was written there, in milliseconds since 1970,
@@ -138,7 +138,7 @@ pub(super) async fn read(
     let (call, message) = resolve_store(services, request).await?;
     let ReadRequest { store_id: _, tuple_key, page_size, continuation_token, consistency: _ } = message;
     let filter = to_filter(tuple_key)?;
-    note_what(|| summary::read(&filter));
+    note_request(|| summary::read(&filter));
     // Without a filter, this is OpenFGA's export.
     if filter == TupleFilter::default() {
         note_unsampled(summary::read(&filter));

@@ -179,7 +179,7 @@ impl BatchRunner {
         let mut memory = self.pool.walks.claim_for(Client::current());
         while let Some((lookup, mut next)) = under_way.take() {
             let objects = lookup.objects();
-            batches.pause_until(memory.await_room(objects)).await?;
+            let until_seen = Some(batches.pause_until(memory.await_room(objects)).await?);
             let permit = batches.reserve().await?;
             let view = Arc::clone(&self.view);
             let ready = Arc::clone(&self.ready);
@@ -187,7 +187,7 @@ impl BatchRunner {
             let at = self.at;
             let work = move |cancel_token: &CancelToken| {
                 let now = at.map_or_else(|| views.time_bounds(), Into::into);
-                let turn = BatchContext { now, cancel_token: cancel_token.clone() };
+                let turn = BatchContext { now, cancel_token: cancel_token.clone(), until_seen };
                 let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
                 Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)))))
             };

@@ -21,8 +21,8 @@ use crate::stream_sender::{StreamReceiver, StreamSender};
 /// Limit of users in one list, which is one message.
 const USERS: usize = 100_000;
 
-/// The ids of a list of objects, in batches.
-pub type ObjectStream = StreamReceiver<Vec<ObjectId>>;
+/// Batches of objects, as `TYPE:ID`. The evaluation pool formats them, so that this work counts towards the client's share.
+pub type ObjectStream = StreamReceiver<Vec<String>>;
 
 impl OpenfgaService {
     /// The objects on which a user has a relation, in batches as they are found. The channel ends after the last one,
@@ -44,6 +44,7 @@ impl OpenfgaService {
             model_context.read_context.silent.refuse(schema, &query.resource_type, &query.permission)?;
             let model_context = model_context.with(options.contextual)?;
             let now = model_context.read_context.now;
+            let prefix = format!("{}:", query.resource_type);
             let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
                 ResourceLookup::new(&ready.plan, query, check_context, now, 0, LookupBudget::default())
@@ -51,12 +52,13 @@ impl OpenfgaService {
             let (progress, lookup) =
                 self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
             let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
-            let next = |mut lookup: ResourceLookup,
-                        ready: &ReadySchema,
-                        tuples: &dyn TupleReader,
-                        turn: &BatchContext| {
+            let next = move |mut lookup: ResourceLookup,
+                             ready: &ReadySchema,
+                             tuples: &dyn TupleReader,
+                             turn: &BatchContext| {
                 let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
-                let batch = found.into_iter().map(|found| decided(found.id, found.decision));
+                let name = |id: ObjectId| [prefix.as_str(), id.as_str()].concat();
+                let batch = found.into_iter().map(|found| decided(found.id, found.decision).map(name));
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };

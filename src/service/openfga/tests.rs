@@ -260,12 +260,10 @@ async fn conditions_are_unknown_only_where_the_answer_hangs_on_them() {
     assert!(OpenfgaError::from(ended).to_string().contains("ip"));
 }
 
-async fn collect(
-    mut batches: crate::StreamReceiver<Vec<quorate_core::model::ObjectId>>,
-) -> Result<Vec<String>, quorate_core::model::Error> {
+async fn collect(mut batches: crate::StreamReceiver<Vec<String>>) -> Result<Vec<String>, quorate_core::model::Error> {
     let mut all = Vec::new();
     while let Some(batch) = batches.recv().await {
-        all.extend(batch?.iter().map(ToString::to_string));
+        all.extend(batch?);
     }
     all.sort();
     Ok(all)
@@ -295,7 +293,7 @@ async fn relationships_come_along_with_every_query() {
         subject: key("doc:1#viewer@user:anne").subject,
     };
     let listed = world.fga().list_objects(world.call, options(), query).await.unwrap();
-    assert_eq!(collect(listed.value).await.unwrap(), ["1", "2", "3"]);
+    assert_eq!(collect(listed.value).await.unwrap(), ["doc:1", "doc:2", "doc:3"]);
     let query = SubjectQuery {
         resource: key("doc:3#viewer@user:a").resource,
         permission: RelationName::kept("viewer").unwrap(),

@@ -90,7 +90,7 @@ impl SandboxData<'_> {
     }
 
     fn turn(&self) -> BatchContext {
-        BatchContext { now: self.now.into(), cancel_token: self.cancel_token.clone() }
+        BatchContext { now: self.now.into(), cancel_token: self.cancel_token.clone(), until_seen: None }
     }
 
     /// Checks without a context.

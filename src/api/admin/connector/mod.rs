@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary, SourceRequest};
 use quorate_core::model::{Error, ErrorCode, SourceName, TimestampMs, TypeName};
-use quorate_runtime::request_attributes::{note_answer, note_what};
+use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, IngestResult, ListedSource, RowRemainder, Services, SweepAnswer, WaitForSource};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::connector_service_server::ConnectorService;
@@ -73,7 +73,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let binding = binding(&request)?;
         let relations = convert::to_relations(call.language, request.into_inner().relations).map_err(to_status)?;
-        note_what(|| {
+        note_request(|| {
             let relations: Vec<String> = relations.iter().map(ToString::to_string).collect();
             RequestSummary::source(source.as_str(), SourceRequest::Register { relations })
         });
@@ -88,7 +88,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::RemoveSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let keep = request.into_inner().keep_relationships;
-        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Remove { keep_relationships: keep }));
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::Remove { keep_relationships: keep }));
         let removed = self.services.sources.remove_source(call, source, keep).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::SourceRemoved { rows: removed.rows, done: removed.done });
         let done = removed.done;
@@ -136,7 +136,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::SetMaxSilenceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let max_silence_ms = request.into_inner().max_silence_ms;
-        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::MaxSilence { max_silence_ms }));
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::MaxSilence { max_silence_ms }));
         self.services.sources.set_max_silence(call, source, max_silence_ms).await.map_err(to_status)?;
         Ok(Response::new(wire::SetMaxSilenceResponse {}))
     }
@@ -148,7 +148,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         note_connector(&request, source.as_str(), &request.get_ref().holder);
         let open = convert::to_open(call.language, source, request.into_inner()).map_err(to_status)?;
-        note_what(|| {
+        note_request(|| {
             let request = SourceRequest::Open { holder: open.holder.clone(), take_over: open.take_over };
             RequestSummary::source(open.source.as_str(), request)
         });
@@ -162,7 +162,7 @@ impl ConnectorService for Connectors {
     ) -> Result<Response<wire::ReleaseSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let wire::ReleaseSourceRequest { source: _, epoch, holder } = request.into_inner();
-        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
         let session = convert::to_session(epoch, holder);
         let released = self.services.sources.release_source(call, source, session).await.map_err(to_status)?;
         Ok(Response::new(wire::ReleaseSourceResponse { released }))
@@ -175,7 +175,7 @@ impl ConnectorService for Connectors {
         let current_at = Some(request.get_ref().current_at_ms).filter(|time| *time > 0).map(TimestampMs);
         let (ingest, remainders) = convert::to_ingest(call, source.clone(), request.into_inner()).map_err(to_status)?;
         let session = ingest.session.clone();
-        note_what(|| {
+        note_request(|| {
             RequestSummary::source(ingest.source.as_str(), SourceRequest::Ingest { rows: ingest.changes.len() })
         });
         // The source may have got further relations since it was looked up.
@@ -199,7 +199,7 @@ impl ConnectorService for Connectors {
         use wire::begin_reconcile_response::Result as Answer;
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let wire::BeginReconcileRequest { source: _, epoch, holder, position } = request.into_inner();
-        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::Session { holder: holder.clone() }));
         let session = convert::to_session(epoch, holder);
         let begun = self.services.sources.begin_reconcile(call, source, session, position).await.map_err(to_status)?;
         let result = match begun {
@@ -212,7 +212,7 @@ impl ConnectorService for Connectors {
     async fn sweep(&self, request: Request<wire::SweepRequest>) -> Result<Response<wire::SweepResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let sweep = convert::to_sweep(source, request.into_inner());
-        note_what(|| {
+        note_request(|| {
             let request = SourceRequest::Sweep { share: sweep.share, confirmed: sweep.confirmed };
             RequestSummary::source(sweep.source.as_str(), request)
         });
@@ -232,7 +232,7 @@ impl ConnectorService for Connectors {
         request: Request<wire::ConfirmSweepRequest>,
     ) -> Result<Response<wire::ConfirmSweepResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
-        note_what(|| RequestSummary::source(source.as_str(), None));
+        note_request(|| RequestSummary::source(source.as_str(), None));
         let confirmed = self.services.sources.confirm_sweep(call, source).await.map_err(to_status)?;
         Ok(Response::new(wire::ConfirmSweepResponse { confirmed }))
     }
@@ -257,7 +257,7 @@ impl ConnectorService for Connectors {
         if table.is_empty() && !key.is_empty() {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, TABLE)));
         }
-        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::Retry { table: table.clone() }));
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::Retry { table: table.clone() }));
         let given = |text: String| if text.is_empty() { None } else { Some(text) };
         let retried =
             self.services.sources.retry_rows(call, source, given(table), given(key)).await.map_err(to_status)?;

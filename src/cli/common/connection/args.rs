@@ -63,10 +63,10 @@ pub struct ConnectionArgs {
     /// The metadata of the last answer to a write, if writes wait for the enforcement points.
     #[arg(skip)]
     awaited: Option<AnswerMetadata>,
-    /// What all calls say about the past.
+    /// The request metadata that selects a past state, for all calls.
     #[arg(skip)]
     past: Option<Arc<PastQuery>>,
-    /// What `--backup` is served by.
+    /// Starts the in-process server that answers calls with `--backup`.
     #[arg(skip)]
     pub backup_opener: Option<BackupOpener>,
     /// Further metadata of all calls.
@@ -98,7 +98,7 @@ impl ConnectionArgs {
         Self { past: Some(past), ..self }
     }
 
-    /// What all calls say about the past.
+    /// The request metadata that selects a past state, for all calls.
     pub fn past(&self) -> Option<&PastQuery> {
         self.past.as_deref()
     }

@@ -42,13 +42,15 @@ impl Default for LookupBudget {
     }
 }
 
-/// The time and the cancellation token of a batch.
+/// The time and the limits of a batch.
 #[derive(Debug, Clone, Default)]
 pub struct BatchContext {
     /// The batch ignores what has expired by this time. If an earlier batch had a later time, that one counts.
     pub now: TimeBounds,
     /// Stops the batch once its caller has left or its deadline has passed.
     pub cancel_token: CancelToken,
+    /// Ends the batch once the lookup remembers this many objects. Must exceed the number that it remembers already.
+    pub until_seen: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -60,22 +62,31 @@ pub(super) struct LookupMeter {
     dearest: u64,
     /// When the batch must end, if it is brief.
     brief_until: Option<Instant>,
+    until_seen: Option<usize>,
     /// The limits of each check in the batch.
     budget: Budget,
 }
 
 impl LookupMeter {
     pub(super) fn new(bounds: LookupBudget) -> Self {
-        Self { bounds, reads: 0, batch_reads: 0, dearest: 0, brief_until: None, budget: Budget::default() }
+        Self {
+            bounds,
+            reads: 0,
+            batch_reads: 0,
+            dearest: 0,
+            brief_until: None,
+            until_seen: None,
+            budget: Budget::default(),
+        }
     }
 
     pub(super) fn bounds(&self) -> &LookupBudget {
         &self.bounds
     }
 
-    pub(super) fn begin_batch(&mut self, cancel_token: &CancelToken) {
-        (self.batch_reads, self.dearest) = (0, 0);
-        self.budget = Budget::on_behalf_of(cancel_token.clone());
+    pub(super) fn begin_batch(&mut self, batch: &BatchContext) {
+        (self.batch_reads, self.dearest, self.until_seen) = (0, 0, batch.until_seen);
+        self.budget = Budget::on_behalf_of(batch.cancel_token.clone());
         self.brief_until = self.bounds.brief_until.take();
         if self.is_brief() {
             self.budget.max_depth = BRIEF_DEPTH;
@@ -95,8 +106,9 @@ impl LookupMeter {
 
     /// Whether the batch has done its share of work. The share is at least twice the work of the most expensive check, so that
     /// later checks can use that check's results: in a new batch, the first of them would have to repeat all of its work.
-    pub(super) fn batch_is_spent(&self) -> bool {
+    pub(super) fn batch_is_spent(&self, seen_objects: usize) -> bool {
         match self.brief_until {
+            _ if self.until_seen.is_some_and(|most| seen_objects >= most) => true,
             Some(until) => self.batch_reads >= BRIEF_READS || Instant::now() >= until,
             None => self.batch_reads >= self.bounds.batch_reads.max(2 * self.dearest),
         }

@@ -10,7 +10,7 @@ use foldhash::{HashMap, HashSet};
 
 use super::budget::LookupMeter;
 use super::scan::{Scan, object_of};
-use super::{LookupBudget, LookupError, attribute_scans};
+use super::{BatchContext, LookupBudget, LookupError, attribute_scans};
 use crate::caveat::ValueType;
 use crate::engine::check::{OperandValue, Part, SubjectChecks, subject_kind};
 use crate::engine::plan::{Arrow, Body, CallPlan, Edge, Expr, MemberId, Operand, Plan, RelationPlan, SubjectKind};
@@ -86,7 +86,7 @@ impl<'a> ExceptionSearch<'a> {
         cancel_token: &CancelToken,
     ) -> Result<Self, LookupError> {
         let mut spent = LookupMeter::new(LookupBudget::default());
-        spent.begin_batch(cancel_token);
+        spent.begin_batch(&BatchContext { cancel_token: cancel_token.clone(), ..BatchContext::default() });
         Ok(Self {
             plan,
             view,

@@ -92,7 +92,7 @@ impl ResourceLookup {
         if let Some(failed) = self.failed.take() {
             return Err(failed);
         }
-        self.spent.begin_batch(&turn.cancel_token);
+        self.spent.begin_batch(turn);
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let mut found = Vec::new();
         match self.fill(plan, view, limit.min(self.spent.bounds().batch_results), &mut found) {
@@ -132,7 +132,7 @@ impl ResourceLookup {
         let Self { wanted, subject, kind, check_context, walk, spent, skip, position, .. } = self;
         let mut checks = SubjectChecks::new(plan, view, subject, check_context)?;
         walk.examine_calls(plan, (subject, *kind), &mut checks, spent)?;
-        while !spent.batch_is_spent() && found.len() < limit {
+        while !spent.batch_is_spent(walk.seen_objects()) && found.len() < limit {
             let Some(Candidate { object, certain }) = walk.take() else {
                 if walk.step(plan, view, spent)? {
                     continue;

@@ -171,7 +171,7 @@ impl SubjectLookup {
         limit: usize,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         self.limit = limit.min(self.spent.bounds().batch_results);
-        self.spent.begin_batch(&turn.cancel_token);
+        self.spent.begin_batch(turn);
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let check_context = self.check_context.clone();
         let mut checks = ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context);
@@ -211,7 +211,8 @@ impl SubjectLookup {
             Stage::New => {
                 self.stage = self.begin(checks)?;
                 // Without a wildcard, `begin` read nothing, so the batch goes on.
-                if self.spent.batch_is_spent() { Ok(Some(Vec::new())) } else { self.batch(plan, view, checks, unnamed) }
+                let is_spent = self.spent.batch_is_spent(self.seen_objects());
+                if is_spent { Ok(Some(Vec::new())) } else { self.batch(plan, view, checks, unnamed) }
             }
             Stage::ByName => self.by_name(plan, view, checks, unnamed),
             Stage::Gathering(everyone) => self.gather(plan, view, unnamed, everyone),
@@ -244,7 +245,7 @@ impl SubjectLookup {
         unnamed: &mut SubjectChecks<'a>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
-        while !self.spent.batch_is_spent() && found.len() < self.limit {
+        while !self.spent.batch_is_spent(self.seen_objects()) && found.len() < self.limit {
             let Some(Candidate { object, status }) = self.walk.take() else {
                 if self.walk.step(plan, view, unnamed, &mut self.spent)? {
                     continue;
@@ -283,7 +284,7 @@ impl SubjectLookup {
         unnamed: &mut SubjectChecks<'a>,
         everyone: Decision,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
-        while !self.spent.batch_is_spent() {
+        while !self.spent.batch_is_spent(self.seen_objects()) {
             let Some(Candidate { object, status }) = self.walk.take() else {
                 if self.walk.step(plan, view, unnamed, &mut self.spent)? {
                     continue;
@@ -325,7 +326,7 @@ impl SubjectLookup {
         mut excluded: Vec<ExcludedSubject>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
-        while !self.spent.batch_is_spent() && found.len() < self.limit {
+        while !self.spent.batch_is_spent(self.seen_objects()) && found.len() < self.limit {
             if everyone == Decision::Denied && left.last().is_none_or(|id| self.was_returned(id)) {
                 return Ok(Some(found));
             }

@@ -296,7 +296,8 @@ fn a_lookup_omits_results_that_expire_between_batches() {
         expiring("doc:ddd#ban@user:amy", 200),
     ]);
     let bench = bench.under(100, "{}");
-    let at = |now| BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default() };
+    let at =
+        |now| BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default(), until_seen: None };
     let plan = &bench.plan;
     let view = &*bench.view;
     let mut lookup =

@@ -692,7 +692,7 @@ struct ScopedQueries<'a> {
 impl ScopedQueries<'_> {
     /// Everything that can be looked up about `question` beginning with one object, in words.
     fn lookups(&self, view: &dyn TupleReader, question: &Question, object: &ObjectRef) -> String {
-        let turn = BatchContext { now: NOW.into(), cancel_token: CancelToken::default() };
+        let turn = BatchContext { now: NOW.into(), cancel_token: CancelToken::default(), until_seen: None };
         let permission = question.member.clone().expect("one is named");
         let asked = ResourceQuery {
             resource_type: question.definition.clone(),

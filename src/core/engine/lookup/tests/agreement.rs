@@ -149,7 +149,9 @@ impl World<'_> {
         let mut lookup =
             ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
         let mut all = Vec::new();
-        while let Some(batch) = lookup.next_batch(self.plan, self.view, &BatchContext::default(), usize::MAX)? {
+        while let Some(batch) =
+            lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()), usize::MAX)?
+        {
             all.extend(batch);
         }
         all.truncate(limit);
@@ -203,7 +205,7 @@ impl World<'_> {
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
         let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
         let mut all = Vec::new();
-        while let Some(batch) = lookup.next_batch(self.plan, self.view, &BatchContext::default())? {
+        while let Some(batch) = lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()))? {
             all.extend(batch);
         }
         Ok(all)
@@ -215,4 +217,9 @@ fn same_kind(a: &Decision, b: &Decision) -> bool {
         (Decision::Conditional { .. }, Decision::Conditional { .. }) => true,
         (a, b) => a == b,
     }
+}
+
+/// A batch that also ends for lack of memory.
+fn small_batch(seen_objects: usize) -> BatchContext {
+    BatchContext { until_seen: Some(seen_objects + 2), ..BatchContext::default() }
 }

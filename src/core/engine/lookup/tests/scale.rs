@@ -1,6 +1,6 @@
 //! Tests that the cost of a large lookup grows linearly with the data that it finds, not quadratically.
 
-use super::{all_resources, all_subjects, decision};
+use super::{all_resources, all_subjects, decision, resource_lookup};
 use crate::engine::CancelToken;
 use crate::engine::lookup::*;
 use crate::engine::testbed::{
@@ -112,7 +112,8 @@ fn temporary_members_are_found_cheaply_until_they_expire() {
         SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), LookupBudget::default()).unwrap();
     let mut found = 0;
     for now in [100, 199, 200, 200] {
-        let turn = BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default() };
+        let turn =
+            BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default(), until_seen: None };
         found += lookup.next_batch(&bench.plan, &*bench.view, &turn).unwrap().map_or(0, |batch| batch.len());
     }
     assert_eq!(found, 1_000, "a batch has 500, and the later ones come too late");
@@ -172,4 +173,30 @@ fn conditions_above_many_documents_are_collected_once() {
     let found = all_resources(&bench, "doc#view@user:tom", bounds).unwrap();
     assert_eq!(found.len(), count);
     assert!(found.iter().all(|found| decision(&found.decision) == "?aa"));
+}
+
+/// Both walks pass 10,000 groups before their only result, and a default batch would take them all.
+#[test]
+fn a_batch_ends_at_the_memory_that_it_was_given() {
+    let schema = groups().definition("org").relation("member", "group#member");
+    let links = |n| [format!("org:acme#member@group:g{n}#member"), format!("group:g{n}#member@user:tom")];
+    let bench = Fixture::large(schema, (0..10_000).flat_map(links).collect::<Vec<_>>());
+    let (context, budget) = (&bench.check_context, LookupBudget::default());
+    let mut resources = resource_lookup(&bench, "org#member@user:tom", context, 0, 0, budget).unwrap();
+    let query = SubjectQuery {
+        resource: object("org:acme"),
+        permission: relation_name("member"),
+        subject_type: type_name("user"),
+        subject_relation: None,
+    };
+    let mut subjects = SubjectLookup::new(&bench.plan, query, context.clone(), budget).unwrap();
+    let mut found = (0, 0);
+    for most in (2_000..=14_000).step_by(2_000) {
+        let turn = BatchContext { until_seen: Some(most), ..BatchContext::default() };
+        found.0 += resources.next_batch(&bench.plan, &*bench.view, &turn, 10).unwrap().map_or(0, |batch| batch.len());
+        found.1 += subjects.next_batch(&bench.plan, &*bench.view, &turn).unwrap().map_or(0, |batch| batch.len());
+        // The last read can add 1,000 rows.
+        assert!(resources.seen_objects().max(subjects.seen_objects()) < most + 1_000, "{most}");
+    }
+    assert_eq!((found, resources.is_over(), subjects.is_over()), ((1, 1), true, true));
 }
