@@ -169,8 +169,8 @@ impl<T: StreamItem> StreamSender<T> {
         count_refusal(&self.client);
         let (who, advice) = (self.client.over_share(), self.limits.advice);
         let message = format!(
-            "the stream is incomplete, because this node's memory for unread answers is full, and {who}; read or cancel the other \
-             streams, and {advice}"
+            "the stream is incomplete, because this node's memory for lookups or unread answers is full, and {who}; read or cancel \
+             the other streams, and {advice}"
         );
         Error::new(ErrorCode::ResourceExhausted, message)
     }

@@ -1,7 +1,7 @@
 //! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen, until the lookup ends.
 //!
-//! While the limit is reached, the large lookups of a client that is over its share pause between batches. Paused lookups free
-//! nothing, so they could wait for each other for ever. Therefore one lookup at a time may exceed the limit, and runs to its end.
+//! A walk grows only if its client could then claim the walk's size again, so large walks pause first and leave room for small ones.
+//! Paused lookups free nothing, and could wait for each other for ever. Therefore one at a time runs to its end outside the limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Walk for SubjectLookup {
 #[derive(Debug, Clone)]
 pub(crate) struct WalkMemory {
     limit: FairLimit,
-    /// Held by the lookup that may exceed the limit.
+    /// Held by the lookup that runs outside the limit.
     overdraft: Arc<Mutex<()>>,
 }
 
@@ -70,21 +70,23 @@ impl WalkClaim<'_> {
     /// Waits until a walk of `objects` may grow, and returns the number of objects that its next batch may reach. The growth is
     /// claimed before the batch runs: otherwise, all lookups that begin together would find room.
     pub(crate) async fn await_room(&mut self, objects: usize) -> usize {
-        self.claim.resize(objects * OBJECT_BYTES);
         let growth = objects.clamp(FREE_OBJECTS, MAX_GROWTH);
-        let may_pause = objects >= FREE_OBJECTS && self.overdraft.is_none();
-        let room = async {
-            while may_pause && !self.memory.limit.admits(self.claim.client(), 1) {
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        let overdraft = tokio::select! {
-            biased;
-            () = room => None,
-            overdraft = Arc::clone(&self.memory.overdraft).lock_owned() => Some(overdraft),
-        };
-        self.overdraft = overdraft.or(self.overdraft.take());
-        self.claim.resize((objects + growth) * OBJECT_BYTES);
+        let bytes = (objects + growth) * OBJECT_BYTES;
+        let Self { memory, claim, overdraft } = self;
+        if objects >= FREE_OBJECTS && overdraft.is_none() {
+            claim.resize(objects * OBJECT_BYTES);
+            let room = async {
+                while !(memory.limit.admits(claim.client(), bytes) && claim.try_grow(growth * OBJECT_BYTES)) {
+                    tokio::time::sleep(PAUSE).await;
+                }
+            };
+            *overdraft = tokio::select! {
+                biased;
+                () = room => None,
+                guard = Arc::clone(&memory.overdraft).lock_owned() => Some(guard),
+            };
+        }
+        claim.resize(if overdraft.is_some() { 0 } else { bytes });
         objects + growth
     }
 }
@@ -110,8 +112,7 @@ mod tests {
                 // All walks get here before the first batch ends, and each batch takes all that it may.
                 seen.set(seen.get() + allowed - objects);
                 objects = allowed;
-                assert!(seen.get() * OBJECT_BYTES <= memory.limit.held());
-                assert!(seen.get() <= 100 + MAX_GROWTH + OBJECTS, "{seen:?}");
+                assert!(seen.get() <= 100 + OBJECTS, "{seen:?}");
                 assert!(memory.claim_for(Client::new("quiet", "app")).await_room(10).now_or_never().is_some());
                 assert!(memory.claim_for(Client::new("noisy", "app")).await_room(0).now_or_never().is_some());
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -120,5 +121,24 @@ mod tests {
         });
         tokio::time::timeout(Duration::from_secs(60), join_all(walks)).await.expect("none waits for ever");
         assert_eq!(memory.limit.held(), 0);
+    }
+
+    /// A walk that has grown as far as it may, and whose client does not read on.
+    fn stalled<'a>(memory: &'a WalkMemory, store: &str) -> WalkClaim<'a> {
+        let (mut walk, mut objects) = (memory.claim_for(Client::new(store, "app")), 0);
+        while let Some(allowed) = walk.await_room(objects).now_or_never().filter(|_| objects < 20_000) {
+            objects = allowed;
+        }
+        walk
+    }
+
+    #[tokio::test]
+    async fn stalled_walks_leave_room_for_a_page_and_many_stores_share_one_reserve() {
+        const LIMIT: usize = 10_000 * OBJECT_BYTES;
+        let memory = WalkMemory { limit: FairLimit::new(LIMIT), overdraft: Arc::default() };
+        let _own = ["busy"; 3].map(|store| stalled(&memory, store));
+        assert!(memory.claim_for(Client::new("busy", "app")).await_room(500).now_or_never().is_some());
+        let _others: Vec<_> = (0..100).map(|number| stalled(&memory, &format!("store{number}"))).collect();
+        assert!(memory.limit.held() <= 2 * LIMIT + 100 * FREE_OBJECTS * OBJECT_BYTES);
     }
 }
