@@ -236,8 +236,7 @@ impl SourceReplication<'_> {
             let write = self.destination.write(&key, request, &mut followed.retries);
             followed.zookie = tokio::select! {
                 biased;
-                // The write may be abandoned in any state: its key makes it take effect once, even if it is sent again
-                // later.
+                // The write may be abandoned in any state: the next run sends its changes again.
                 () = self.interrupt.asked() => return Err(ReplicationStop::Interrupted),
                 written = write => written.map_err(ReplicationStop::Refused)?,
             };

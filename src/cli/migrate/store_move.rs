@@ -9,7 +9,8 @@
 //! | sealed | open | done |
 //!
 //! Invariant: neither side answers once the other has accepted a client's write. The clusters hold these states, and change them
-//! by compare-and-set. So a repeated command finds its step, and a delayed call of a killed command has no effect.
+//! by compare-and-set. So a repeated command finds its step, and a killed command's delayed change of state has no effect.
+//! Writes of relationships are not fenced, so only one command may run at a time.
 
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
@@ -190,7 +191,7 @@ impl StoreMove {
             self.copy_relationships().await.map_err(|failure| failure.hint(REPEAT))?
         };
         note("pausing writes");
-        // Of two concurrent commands, only one gets past this.
+        // Fails if another command has moved the target on.
         self.target.set(Receiving, &self.source.identity).await?;
         let paused_at = Instant::now();
         self.source.set(Paused, &self.target.identity).await?;
