@@ -41,7 +41,7 @@ def milliseconds(axes: Axes, label: str) -> None:
     axes.set_yscale("log")
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,g} ms"))
     axes.yaxis.set_minor_formatter(NullFormatter())
-    axes.set_ylabel(label)
+    axes.set_ylabel(f"{label} (log scale)")
     axes.grid(axis="y", alpha=0.3)
 
 
@@ -81,7 +81,7 @@ def cpu_time(page: Path) -> None:
 
 
 def overload(page: Path) -> None:
-    """For each workload and load, a bar of all that was sent. A workload's first row has its capacity."""
+    """For each workload and load, a bar of answers and refusals. A workload's first row has its capacity."""
     workloads: list[list[Row]] = []
     for row in rows(page, "overload"):
         if not row["title"].endswith("×"):
@@ -89,13 +89,13 @@ def overload(page: Path) -> None:
         workloads[-1].append(row)
     with chart(page, "overload", "A node with one CPU under rising load, with the p99 of its answers", len(workloads), 3.2) as panels:
         for axes, (first, *loads) in zip(panels, workloads):
-            loads.sort(key=lambda row: float(row["sent per second"]))
-            sent, answered = ([float(row[f"{name} per second"]) for row in loads] for name in ("sent", "answered"))
-            bars = axes.bar(range(len(loads)), sent, color=ORANGE, label="refused or late")
-            axes.bar(range(len(loads)), answered, color=BLUE, label="answered")
+            titles, answered = [row["title"] for row in loads], [float(row["answered per second"]) for row in loads]
+            refused = [float(row["errors per second"]) for row in loads]
+            axes.bar(titles, answered, color=BLUE, label="answered")
+            bars = axes.bar(titles, refused, bottom=answered, color=ORANGE, label="refused")
             axes.bar_label(bars, [row["p99"] for row in loads], padding=2, fontsize=8)
-            axes.set_xticks(range(len(loads)), [f"{rate / float(first['answered per second']):.1f} ×" for rate in sent])
-            axes.set(title=first["title"], xlabel="sent, as a multiple of capacity", ylabel="calls a second", ylim=(0, 1.4 * max(sent)))
+            axes.set(title=first["title"], xlabel="requested, as a multiple of capacity", ylabel="calls a second")
+            axes.set_ylim(0, 1.4 * axes.dataLim.y1)
         panels[0].legend(frameon=False, loc="upper left")
 
 

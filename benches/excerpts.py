@@ -27,23 +27,13 @@ def title(row: Row) -> str:
     return next(iter(row.values()))
 
 
-def is_limited_by_generator(row: Row, capacity: float) -> bool:
-    """Whether a row of the overload report has neither the requested load nor an overload, and so says nothing about the node."""
-    return float(row["sent per second"]) < min(0.9 * float(row["per second"]), capacity)
-
-
 def shorten(table: str, mark: str) -> str:
     heading, ruler, *body = table.splitlines()
     columns = [cell.strip() for cell in heading.split("|")]
     if any(map(OMITTED_TABLES.fullmatch, columns)):
         return ""
-    lines, capacity = [heading, ruler], 0.0
+    lines = [heading, ruler]
     for line, row in zip(body, parse(table)):
-        if mark == "overload":
-            if not row["sent per second"]:
-                capacity = float(row["answered per second"])
-            elif is_limited_by_generator(row, capacity):
-                continue
         if mark not in ROWS or ROWS[mark].match(title(row)):
             lines.append(line)
     kept = [at for at, column in enumerate(columns) if not OMITTED_COLUMNS.fullmatch(column)]

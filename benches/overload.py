@@ -421,10 +421,6 @@ def percent(part, whole):
     return f"{100 * part / max(whole, 1):.0f} %"
 
 
-def codes(errors):
-    return ", ".join(f"{name} {count}" for name, count in errors.items()) or "none"
-
-
 def writes(found):
     """How the writes meanwhile fared."""
     took, refused = found["write_ms"], found["writes_refused"]
@@ -432,10 +428,10 @@ def writes(found):
     return f"{times}; {refused} of {found['writes'] + refused} refused" if refused else times
 
 
-def load_table(rows):
+def load_table(rows, seconds):
     lines = [
-        ("| requested | per second | answered per second | not answered | sent per second | errors | p50 | p99 | p99 of refusals "
-        "| writes meanwhile, p50, p99 | elections | memory |"),
+        ("| requested | per second | answered per second | not answered | sent per second | errors per second | p50 | p99 "
+        "| p99 of refusals | writes meanwhile, p50, p99 | elections | memory |"),
         "|---|---|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
@@ -449,7 +445,7 @@ def load_table(rows):
         times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
             f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "
-            f"| {percent(asked - level['operations'], asked)} | {sent:.0f} | {codes(level['errors'])} "
+            f"| {percent(asked - level['operations'], asked)} | {sent:.0f} | {sum(level['errors'].values()) / seconds:.0f} "
             f"| {times} "
             f"| {ms(failure['p99'] / 1e3) if level['errors'] else '–'} | {writes(row)} "
             f"| {row['new_terms']} | {mib(row['memory_most'])} |"
@@ -501,7 +497,7 @@ def text(results):
         "operations, from when they were sent. The generator sends fewer than requested once it is the limit itself.")
     ]
     if results["load"]:
-        parts.append(load_table(results["load"]))
+        parts.append(load_table(results["load"], results["setting"]["seconds"]))
     if results["hostile"]:
         parts.append(hostile_table([(title_of(kind, found), found) for kind, found in results["hostile"]]))
     return "\n\n".join(parts)

@@ -312,7 +312,12 @@ class Run:
             async with self.step(name, seconds + 15):
                 await measure(name)
 
-    async def measure_node(self, size: int) -> None:
+    async def measure_node(self, node: Node, size: int) -> None:
+        # The daily scrub begins a minute after the start, and takes ten times the CPU time of an idle node.
+        async with self.step("the first scrub", 150):
+            while not node.figures(0).get("quorate_scrubs_total"):
+                await asyncio.sleep(2)
+        self.say("scrubbed")
         async with self.step("watches", 150):
             # No write concerns these watches, so that both runs send the same number of messages.
             watched = itertools.islice(itertools.cycle(self.stores[::2]), self.options.watches)
@@ -408,7 +413,7 @@ async def main() -> int:
     parser.add_argument("--calls", type=int, default=5_000, help="of each measured kind")
     parser.add_argument("--storm", type=int, default=200, help="concurrent calls in a storm")
     parser.add_argument("--seconds", type=float, default=5, help="of each storm; the node idles twice as long")
-    parser.add_argument("--time-limit", type=float, default=470, help="in seconds, after which the run reports what it has")
+    parser.add_argument("--time-limit", type=float, default=570, help="in seconds, after which the run reports what it has")
     parser.add_argument("--write", type=Path, help="the page that gets the tables")
     options = parser.parse_args()
     program = peer_program("openfga", Path(options.quorate).absolute().parent / "bench") if options.openfga_stores else None
@@ -422,7 +427,7 @@ async def main() -> int:
             node.environment["QUORATE_MEMORY_MIB"] = str(MEMORY_MIB)
             async with run.step("the run", end - time.monotonic()), run.serve(node):
                 await run.load(count, size)
-                await run.measure_node(size)
+                await run.measure_node(node, size)
                 async with run.step(HISTORY, 60):
                     await run.remove_history(node)
                 if run is many:
