@@ -1,15 +1,15 @@
 //! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen, until the lookup ends.
 //!
 //! A walk grows only if its client could then claim the walk's size again, so large walks pause first and leave room for small ones.
-//! Paused lookups free nothing, and could wait for each other for ever. Therefore one at a time runs to its end outside the limit.
+//! Paused lookups free nothing, and could wait for each other for ever. Therefore two at a time run to their end outside the limit.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::engine::{ResourceLookup, SubjectLookup};
 use quorate_runtime::config::MemorySize;
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
-use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// The limit, and that limit on the smallest node.
 const BUDGET: MemorySize = MemorySize::Percent(15);
@@ -43,26 +43,33 @@ impl Walk for SubjectLookup {
 #[derive(Debug, Clone)]
 pub(crate) struct WalkMemory {
     limit: FairLimit,
-    /// Held by the lookup that runs outside the limit.
-    overdraft: Arc<Mutex<()>>,
+    /// The clients whose lookups run outside the limit. A store gets only one slot, since its client may stop reading.
+    overdrafts: Arc<Mutex<[Weak<Client>; 2]>>,
 }
 
 /// The memory of one lookup, released on drop.
 pub(crate) struct WalkClaim<'a> {
     memory: &'a WalkMemory,
     claim: Claim,
-    overdraft: Option<OwnedMutexGuard<()>>,
+    overdraft: Option<Arc<Client>>,
 }
 
 impl Default for WalkMemory {
     fn default() -> Self {
-        Self { limit: FairLimit::new(BUDGET.bytes().max(MIN_BUDGET_BYTES)), overdraft: Arc::default() }
+        Self { limit: FairLimit::new(BUDGET.bytes().max(MIN_BUDGET_BYTES)), overdrafts: Arc::default() }
     }
 }
 
 impl WalkMemory {
     pub(crate) fn claim_for(&self, client: Client) -> WalkClaim<'_> {
         WalkClaim { memory: self, claim: self.limit.claim_for(client), overdraft: None }
+    }
+
+    fn try_overdraft(&self, client: &Client) -> Option<Arc<Client>> {
+        let (mut slots, holder) = (self.overdrafts.lock(), Arc::new(client.clone()));
+        let has_slot = slots.iter().filter_map(Weak::upgrade).any(|other| other.store == client.store);
+        *slots.iter_mut().find(|slot| !has_slot && slot.strong_count() == 0)? = Arc::downgrade(&holder);
+        Some(holder)
     }
 }
 
@@ -75,16 +82,13 @@ impl WalkClaim<'_> {
         let Self { memory, claim, overdraft } = self;
         if objects >= FREE_OBJECTS && overdraft.is_none() {
             claim.resize(objects * OBJECT_BYTES);
-            let room = async {
-                while !(memory.limit.admits(claim.client(), bytes) && claim.try_grow(growth * OBJECT_BYTES)) {
-                    tokio::time::sleep(PAUSE).await;
+            while !(memory.limit.admits(claim.client(), bytes) && claim.try_grow(growth * OBJECT_BYTES)) {
+                *overdraft = memory.try_overdraft(claim.client());
+                if overdraft.is_some() {
+                    break;
                 }
-            };
-            *overdraft = tokio::select! {
-                biased;
-                () = room => None,
-                guard = Arc::clone(&memory.overdraft).lock_owned() => Some(guard),
-            };
+                tokio::time::sleep(PAUSE).await;
+            }
         }
         claim.resize(if overdraft.is_some() { 0 } else { bytes });
         objects + growth
@@ -102,7 +106,7 @@ mod tests {
     async fn large_walks_stay_near_the_limit_and_all_end_and_delay_no_other_client() {
         const WALKS: usize = 20;
         const OBJECTS: usize = 150;
-        let memory = WalkMemory { limit: FairLimit::new(100 * OBJECT_BYTES), overdraft: Arc::default() };
+        let memory = WalkMemory { limit: FairLimit::new(100 * OBJECT_BYTES), overdrafts: Arc::default() };
         let seen = std::cell::Cell::new(0);
         let walks = (0..WALKS).map(async |_| {
             let mut walk = memory.claim_for(Client::new("noisy", "app"));
@@ -133,11 +137,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stalled_walks_leave_room_for_a_page_and_many_stores_share_one_reserve() {
+    async fn stalled_walks_leave_room_for_a_page_and_another_store_and_share_one_reserve() {
         const LIMIT: usize = 10_000 * OBJECT_BYTES;
-        let memory = WalkMemory { limit: FairLimit::new(LIMIT), overdraft: Arc::default() };
+        let memory = WalkMemory { limit: FairLimit::new(LIMIT), overdrafts: Arc::default() };
         let _own = ["busy"; 3].map(|store| stalled(&memory, store));
         assert!(memory.claim_for(Client::new("busy", "app")).await_room(500).now_or_never().is_some());
+        for _ in 0..2 {
+            assert!(memory.claim_for(Client::new("quiet", "app")).await_room(50_000).now_or_never().is_some());
+        }
         let _others: Vec<_> = (0..100).map(|number| stalled(&memory, &format!("store{number}"))).collect();
         assert!(memory.limit.held() <= 2 * LIMIT + 100 * FREE_OBJECTS * OBJECT_BYTES);
     }
