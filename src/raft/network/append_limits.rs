@@ -13,6 +13,8 @@ use quorate_core::model::NodeId;
 
 /// The largest limit: about what is read from the log at once.
 pub(super) const MAX_APPEND_BYTES: usize = 2 << 20;
+/// The limit of an unmeasured link. Over a narrow one, the largest message would break its stream, and still fill the uplink.
+const FIRST_APPEND_BYTES: usize = 512 << 10;
 /// The smallest limit: a message of this size arrives within seconds over any usable link.
 const MIN_APPEND_BYTES: usize = 16 << 10;
 /// A message that took longer was too large.
@@ -43,7 +45,7 @@ impl AppendSizeLimits {
 
     /// The same, also for a node whose link has not shown a limit.
     pub(super) fn window(&self, node_id: NodeId) -> usize {
-        self.limit(node_id).unwrap_or(MAX_APPEND_BYTES)
+        self.limit(node_id).unwrap_or(FIRST_APPEND_BYTES)
     }
 
     /// Records that a message was answered after `took`, of which `round_trip` is the latency of the link. `bytes` are its own,
@@ -63,15 +65,12 @@ impl AppendSizeLimits {
 
     fn change(&self, node_id: NodeId, bytes: usize, next: impl Fn(usize) -> usize) {
         let mut limits = self.limits.lock();
-        let limit = limits.get(&node_id).copied().unwrap_or(MAX_APPEND_BYTES);
+        let limit = limits.get(&node_id).copied().unwrap_or(FIRST_APPEND_BYTES);
         // The fate of a small message does not depend on its size.
         if bytes <= limit / 2 {
             return;
         }
-        match next(limit) {
-            next if next >= MAX_APPEND_BYTES => limits.remove(&node_id),
-            next => limits.insert(node_id, next.max(MIN_APPEND_BYTES)),
-        };
+        limits.insert(node_id, next(limit).clamp(MIN_APPEND_BYTES, MAX_APPEND_BYTES));
     }
 }
 
@@ -111,8 +110,10 @@ mod tests {
     fn messages_shrink_until_they_get_through_and_grow_again() {
         let batches = AppendSizeLimits::default();
         let answered = |bytes, after| batches.answered(NODE, bytes, WAY + after, WAY);
-        answered(MAX_APPEND_BYTES, QUICK_APPEND);
-        assert_eq!(batches.limit(NODE), None);
+        for expected in [FIRST_APPEND_BYTES, 2 * FIRST_APPEND_BYTES, MAX_APPEND_BYTES, MAX_APPEND_BYTES] {
+            assert_eq!(batches.window(NODE), expected);
+            answered(expected, QUICK_APPEND);
+        }
         batches.lost(NODE, MAX_APPEND_BYTES);
         assert_eq!(batches.limit(NODE), Some(MAX_APPEND_BYTES / 2));
         answered(MAX_APPEND_BYTES / 2, 2 * SLOW_APPEND);
@@ -127,9 +128,10 @@ mod tests {
             batches.lost(NODE, batches.limit(NODE).unwrap());
         }
         assert_eq!((batches.limit(NODE), batches.limit(NODE.next())), (Some(MIN_APPEND_BYTES), None));
-        while let Some(limit) = batches.limit(NODE) {
-            answered(limit, QUICK_APPEND);
+        for _ in 0..7 {
+            answered(batches.window(NODE), QUICK_APPEND);
         }
+        assert_eq!(batches.window(NODE), MAX_APPEND_BYTES);
     }
 
     #[test]

@@ -326,12 +326,18 @@ async fn appends_overlap_on_one_stream_only_and_not_with_the_first() {
     let [] = session.arrivals(FAR).await;
 }
 
+fn grow_window(session: &Session, bytes: usize) {
+    while session.target.limits.window(NODE) < bytes {
+        session.target.limits.answered(NODE, bytes, FAR, FAR);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_large_request_is_sent_in_parts_within_the_window() {
     const WINDOW: usize = MAX_APPEND_BYTES / 2;
     for stream in [Some(1), None] {
         let mut session = Session::begun(stream, FAR).await;
-        session.target.limits.lost(NODE, MAX_APPEND_BYTES);
+        grow_window(&session, WINDOW);
         session.send(request(2..10, WINDOW * 3 / 10));
         session.send(request(10..11, 2 * WINDOW));
         session.write(11..12);
@@ -348,6 +354,7 @@ async fn a_large_request_is_sent_in_parts_within_the_window() {
 #[tokio::test(start_paused = true)]
 async fn a_narrow_link_halves_the_window_once_and_each_append_gets_its_time() {
     let mut session = Session::begun(Some(1), FAR).await;
+    grow_window(&session, MAX_APPEND_BYTES);
     (2..22).for_each(|index| session.send(request(index..index + 1, MAX_APPEND_BYTES * 2 / 21)));
     let window: [Arrived; 10] = session.arrivals(FAR).await;
     for (index, append) in (2..).zip(window) {
