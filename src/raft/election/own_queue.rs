@@ -16,7 +16,7 @@ const MIN_QUEUE: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnQueue {
     Absent,
-    /// The link is slow, and transfers were always in flight. Only a pause can tell.
+    /// The link is slow, and transfers were always in flight lately. Only a pause can tell.
     Possible,
     Present {
         latency_without: Duration,

@@ -73,6 +73,19 @@ impl Link {
         }
     }
 
+    /// Old idle probes can excuse a link, but cannot prove it slow: the other voter may have been sending a snapshot then.
+    fn own_queue(&self, now: Instant, timeout: Duration, limit: Duration) -> OwnQueue {
+        let round_trips = |is_loaded, max_age| {
+            let probes = self.probes.iter().filter(|probe| probe.is_loaded == is_loaded && now - probe.ended < max_age);
+            probes.map(|probe| probe.round_trip.min(timeout)).collect()
+        };
+        let within = |max_age| OwnQueue::of(round_trips(true, Duration::MAX), round_trips(false, max_age), limit);
+        match within(Duration::MAX) {
+            OwnQueue::Absent => within(period(timeout) * 2),
+            queue => queue,
+        }
+    }
+
     fn latency(&self, now: Instant, timeout: Duration) -> LinkLatency {
         let mut latency =
             LinkLatency { baseline: self.baseline, late_for: now.duration_since(self.timely_at), ..Default::default() };
@@ -160,15 +173,8 @@ impl Probes {
 
     /// For each other voter, whether this node's own transfers delay its probes.
     pub(crate) fn own_queues(&self) -> BTreeMap<NodeId, OwnQueue> {
-        let mut queues = BTreeMap::new();
-        for (voter, link) in self.links.lock().iter() {
-            let [loaded, idle] = [true, false].map(|is_loaded| {
-                let probes = link.probes.iter().filter(|probe| probe.is_loaded == is_loaded);
-                probes.map(|probe| probe.round_trip.min(self.timeout)).collect()
-            });
-            queues.insert(*voter, OwnQueue::of(loaded, idle, self.heartbeat_limit));
-        }
-        queues
+        let (now, links) = (monotonic(), self.links.lock());
+        links.iter().map(|(id, link)| (*id, link.own_queue(now, self.timeout, self.heartbeat_limit))).collect()
     }
 
     /// Pauses this node's large transfers for a few probes.
@@ -308,6 +314,27 @@ mod tests {
     fn a_leader_that_loses_packets_hands_over_in_time_although_its_probes_are_sometimes_fast() {
         let late: Vec<u64> = (0..1000).filter(|seed| !lossy_leader_hands_over(*seed)).collect();
         assert!(late.len() <= 2, "of 1,000 leaders, those with the seeds {late:?} were late");
+    }
+
+    #[test]
+    fn only_recent_idle_probes_prove_a_loaded_link_slow() {
+        let (start, ms, timeout) = (Instant::now(), Duration::from_millis, Duration::from_secs(1));
+        let present = OwnQueue::Present { latency_without: ms(1) };
+        // The round trips of the idle probes before a transfer, and of those in its pause.
+        for (before, in_pause, expected) in [
+            (1, None, present),
+            (110, None, OwnQueue::Possible),
+            (110, Some(1), present),
+            (110, Some(110), OwnQueue::Absent),
+        ] {
+            let mut link = Link::new(String::new(), start);
+            for at in (0..12_000).step_by(200) {
+                let idle = if at < 2_000 { Some(before) } else { in_pause.filter(|_| at >= 11_000) };
+                let round_trip = ms(idle.unwrap_or(110));
+                link.record(Probe { ended: start + ms(at), round_trip, is_loaded: idle.is_none() }, timeout);
+            }
+            assert_eq!(link.own_queue(start + ms(12_000), timeout, ms(400)), expected, "{before}, {in_pause:?}");
+        }
     }
 
     #[test]
