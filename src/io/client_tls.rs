@@ -84,6 +84,16 @@ pub fn client_config(
     Ok(with_identity(config(Trust::Roots(roots)), identity)?)
 }
 
+/// Verifies with `ca` as libpq does with `sslrootcert`: the file may have the server's own certificate, and the name may not matter.
+/// A failed handshake has the error of rustls, so that the caller can name a remedy.
+pub fn libpq_client_config(
+    ca: &Path,
+    checks_name: bool,
+    identity: Option<(&Path, &Path)>,
+) -> Result<ClientConfig, TlsError> {
+    with_identity(config(Trust::RootFile { file: Authorities::watch(ca)?, checks_name }), identity)
+}
+
 /// TLS that accepts any server. Only for a probe of this machine, which sends no secret.
 pub fn unverified_client_config(identity: Option<(&Path, &Path)>) -> Result<ClientConfig, TlsError> {
     with_identity(config(Trust::Any), identity)
@@ -171,6 +181,7 @@ impl ResolvesClientCert for Reloading<Identity> {
 #[derive(Debug)]
 enum Trust {
     Roots(Reloading<Roots>),
+    RootFile { file: Reloading<Authorities>, checks_name: bool },
     Fingerprint(String),
     Any,
 }
@@ -190,21 +201,29 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let parse = || ParsedCertificate::try_from(certificate);
+        let verify_name = || verify_server_name(&parse()?, name);
+        let verify_chain = |roots: &RootCertStore| {
+            verify_server_cert_signed_by_trust_anchor(&parse()?, roots, intermediates, now, self.algorithms.all)
+        };
         let verified = match &self.trust {
             Trust::Any => Ok(()),
             Trust::Fingerprint(expected) if fingerprint(certificate) == *expected => Ok(()),
             Trust::Fingerprint(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
-            Trust::Roots(roots) => ParsedCertificate::try_from(certificate).and_then(|parsed| {
-                let roots = roots.current();
-                verify_server_cert_signed_by_trust_anchor(
-                    &parsed,
-                    &roots.store,
-                    intermediates,
-                    now,
-                    self.algorithms.all,
-                )?;
-                verify_server_name(&parsed, name)
-            }),
+            Trust::Roots(roots) => verify_chain(&roots.current().store).and_then(|()| verify_name()),
+            Trust::RootFile { file, checks_name } => {
+                // The exception below must not hide a malformed certificate.
+                parse()?;
+                let trusted = file.current();
+                match verify_chain(&trusted.roots) {
+                    // OpenSSL marks a self-signed certificate as a CA, which webpki refuses once it has checked the dates.
+                    Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                        if trusted.certificates.contains(certificate) => {}
+                    verified => verified?,
+                }
+                checks_name.then(verify_name).transpose()?;
+                Ok(())
+            }
         };
         verified.map(|()| ServerCertVerified::assertion()).map_err(|error| {
             explain(&error).map_or(error, |why| rustls::Error::Other(OtherError(BoxError::from(why).into())))

@@ -29,7 +29,8 @@ mod wall_clock;
 pub use certificate::{Certificate, LoadedCertificate, Pem, TlsFiles};
 pub use certificate_check::{CertificateProblem, Role, Validity, first_expiry};
 pub use client_tls::{
-    ClientTls, ClientTlsError, client_config, fingerprint, pinned_client_config, unverified_client_config,
+    ClientTls, ClientTlsError, client_config, fingerprint, libpq_client_config, pinned_client_config,
+    unverified_client_config,
 };
 pub use environment::variable;
 pub use grpc_channel::GrpcEndpoint;

@@ -5,13 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_io::{Authorities, Reloading, client_config};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use quorate_io::{client_config, libpq_client_config};
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -83,72 +79,11 @@ fn tls_config(address: &Address) -> Result<Option<Arc<ClientConfig>>, String> {
     let TlsMode::Verified { ca, client, checks_name } = &address.tls else { return Ok(None) };
     if address.tls_config.get().is_none() {
         let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        let mut config = client_config(ca.as_deref(), client, CA_HINT).map_err(|error| error.to_string())?;
-        if let Some(file) = ca {
-            let trusted = Authorities::watch(file).map_err(|error| error.to_string())?;
-            let algorithms = config.crypto_provider().signature_verification_algorithms;
-            config.dangerous().set_certificate_verifier(Arc::new(RootFile {
-                trusted,
-                checks_name: *checks_name,
-                algorithms,
-            }));
-        }
+        let config = match ca {
+            Some(file) => libpq_client_config(file, *checks_name, client).map_err(|error| error.to_string())?,
+            None => client_config(None, client, CA_HINT).map_err(|error| error.to_string())?,
+        };
         address.tls_config.get_or_init(|| Arc::new(config));
     }
     Ok(address.tls_config.get().cloned())
-}
-
-/// Verifies with `sslrootcert` as libpq does: the file may have the server's own certificate, and the name may not matter.
-#[derive(Debug)]
-struct RootFile {
-    trusted: Reloading<Authorities>,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for RootFile {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let (trusted, parsed) = (self.trusted.current(), ParsedCertificate::try_from(certificate)?);
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.certificates.iter().cloned());
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all) {
-            // OpenSSL marks a self-signed certificate as a CA, which webpki refuses once it has checked the dates.
-            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
-                if trusted.certificates.contains(certificate) => {}
-            verified => verified?,
-        }
-        if self.checks_name {
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
