@@ -1,6 +1,7 @@
 //! The idempotency key of a write: with it, the write takes effect once, however often it is sent.
 
-use quorate_client::internal::{random_idempotency_key, to_metadata};
+pub use quorate_client::internal::random_idempotency_key;
+use quorate_client::internal::to_metadata;
 use quorate_core::model::IdempotencyKey;
 use tonic::metadata::{Ascii, MetadataValue};
 

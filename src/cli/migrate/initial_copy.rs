@@ -48,6 +48,7 @@ pub(super) async fn copy(
     // Under a floor, the pages are of a later state. All changes since the start follow, so both sides still end up equal.
     let mut pages = prefetch(source.export(&saved.start, types, saved.position.clone()).or_later(), retry_timeout);
     let attributes = SingleAttributes::new(&saved.schema, source, retry_timeout)?;
+    let copy_id = format!("{}{}", saved.start, saved.salt);
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
     let bar = progress(source.size);
@@ -83,7 +84,7 @@ pub(super) async fn copy(
             }
             page = pages.recv(), if !ended && on_their_way.len() < IN_FLIGHT => match page {
                 None => ended = true,
-                Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, saved.start.clone(), page)),
+                Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, copy_id.clone(), page)),
                 Some(Err(error)) => {
                     bar.finish_and_clear();
                     file.save(saved)?;
@@ -104,12 +105,12 @@ pub(super) async fn copy(
 pub(super) async fn write(
     destination: &Destination,
     attributes: &SingleAttributes,
-    start: String,
+    copy_id: String,
     page: Page,
 ) -> Result<(Page, u64), Failure> {
     let mut retries = 0;
     for request in touches(attributes.resolve_page(page.relationships.clone()).await?) {
-        let key = WriteKey::from_parts(&[b"copy", start.as_bytes(), &prost::Message::encode_to_vec(&request)]);
+        let key = WriteKey::from_parts(&[b"copy", copy_id.as_bytes(), &prost::Message::encode_to_vec(&request)]);
         destination.write(&key, &request, &mut retries).await?;
     }
     Ok((page, retries))

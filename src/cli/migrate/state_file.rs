@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::file_permissions;
+use quorate_cli_common::idempotency_key::random_idempotency_key;
 use serde::{Deserialize, Serialize};
 
 use super::source::ExportPosition;
@@ -33,6 +34,9 @@ pub(super) struct MigrationProgress {
     pub(super) schema: String,
     /// The token of the source's state that is copied.
     pub(super) start: String,
+    /// Part of the pages' idempotency keys, so that a new copy of the same state is not skipped as a repetition.
+    #[serde(default)]
+    pub(super) salt: String,
     /// The position after the last written page; absent before the first one.
     #[serde(rename = "place")]
     pub(super) position: Option<ExportPosition>,
@@ -53,6 +57,7 @@ impl MigrationProgress {
             destination: destination.to_owned(),
             schema: schema.to_owned(),
             start: start.to_owned(),
+            salt: random_idempotency_key().to_string(),
             position: None,
             copied: 0,
             through: None,
@@ -155,6 +160,9 @@ mod tests {
         file.save(&saved).expect("writable");
         drop(file);
         assert_eq!(StateFile::open(&path).expect("free").1, Some(saved));
+        let unsalted = r#"{"format": 1, "source": "a:1", "destination": "0a", "schema": "", "start": "t0", "place": null,
+            "copied": 7, "through": null, "transactions": 0, "changes": 0}"#;
+        assert_eq!(parse(unsalted.as_bytes(), &path).expect("a file of 1.2.0").salt, "");
         fs::write(&path, "{}").expect("writable");
         assert!(StateFile::open(&path).err().expect("no state").message().contains("not the state file"));
     }
