@@ -111,9 +111,9 @@ class Store:
         status, answer = self.post(port, "/access/v1/evaluation", query | {"action": {"name": "viewer"}})
         return bool(answer["decision"]) if status == 200 else None
 
-    def hand_over(self, port: int, document: int) -> int | None:
+    def hand_over(self, port: int, document: int, metadata: dict[str, str] | None = None) -> int | None:
         """Takes a document from ann and gives it to bob, in one awaited write. Returns the HTTP status."""
-        awaited = {"quorate-await": "required"}
+        awaited = {"quorate-await": "required"} | (metadata or {})
         if self.language == "openfga":
             ann, bob = ([{"user": f"user:{user}", "relation": "viewer", "object": f"doc:{document}"}] for user in ["ann", "bob"])
             body = {"deletes": {"tuple_keys": ann, "on_missing": "ignore"}, "writes": {"tuple_keys": bob, "on_duplicate": "ignore"}}

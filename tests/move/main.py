@@ -3,6 +3,7 @@
 import argparse
 import json
 import os
+import re
 import signal
 import subprocess
 import time
@@ -12,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from deployment import Deployment, Store
-from harness import Cluster, end_on_signals, wait_for
+from harness import KEY, Cluster, end_on_signals, wait_for
 from workload import Workload
 
 SIZE = 2000
@@ -104,6 +105,32 @@ def a_move_is_switched_by_hand_or_abandoned(deployment: Deployment) -> None:
     workload.verify()
 
 
+def a_later_run_fences_an_earlier_one(deployment: Deployment, language: str) -> None:
+    store = Store(deployment, f"twice-{language}", language, 2)
+
+    def take_over() -> None:
+        [earlier_run] = set(re.findall(r"store-move:[\w-]+", store.run(store.two, "relationship log doc:0 --json")))
+        as_earlier_run = {"quorate-reason": earlier_run, "quorate-operation": "f" * 16}
+        assert store.hand_over(store.two.gateways[0], 0, as_earlier_run) == 200
+        store.run(store.one, store.move("--abandon"))
+        assert "--switched" in store.run(store.one, store.move("--yes"))
+        assert store.hand_over(store.two.gateways[0], 1, as_earlier_run) == 400
+
+    assert move(store, hooks={"switching": take_over}) != 0
+    assert all("(paused)" in store.run(cluster, "store list") for cluster in [store.one, store.two])
+    store.run(store.one, store.move("--switched"))
+    assert [store.check(store.two.gateways[0], 1, user) for user in ["ann", "bob"]] == [True, False]
+
+
+def a_migration_from_an_idle_source_can_start_again(deployment: Deployment) -> None:
+    store = Store(deployment, "again", "spicedb", 2)
+    store.run(store.two, "store create again")
+    source = f"--from 127.0.0.1:{store.one.clients[0]} --from-key {KEY} --from-store again"
+    for attempt in range(3):
+        store.run(store.two, f"migrate from-spicedb {source} --replace --state again-{attempt}.json")
+        assert len(store.run(store.two, "relationship read --all --consistency full").split()) == 6, attempt
+
+
 def a_sealed_store_refuses_until_it_is_unsealed(deployment: Deployment) -> None:
     store = Store(deployment, "default", "spicedb", 1)
     edge = store.start_edge(store.one, "lenient", "--max-staleness 1h")
@@ -186,6 +213,9 @@ def main() -> None:
         "spicedb": partial(checks_keep_working_and_restrictions_arrive, language="spicedb"),
         "openfga": partial(checks_keep_working_and_restrictions_arrive, language="openfga"),
         "manual": a_move_is_switched_by_hand_or_abandoned,
+        "fence-spicedb": partial(a_later_run_fences_an_earlier_one, language="spicedb"),
+        "fence-openfga": partial(a_later_run_fences_an_earlier_one, language="openfga"),
+        "again": a_migration_from_an_idle_source_can_start_again,
         "seal": a_sealed_store_refuses_until_it_is_unsealed,
         "mutant": a_move_without_the_seal_is_caught,
         "kills": the_command_and_leaders_are_killed,

@@ -203,7 +203,8 @@ impl StoreService for Handlers {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         };
         note_request(|| AdminRequest::StoreState { store: called.to_string(), store_state: new.name().to_owned() });
-        let status = StoreStatus { state: new, peer: move_peer.clone(), version: Revision::new(expected_version) };
+        let version = Revision::new(expected_version);
+        let status = StoreStatus { state: new, peer: move_peer.clone(), version, run: String::new() };
         let (store, zookie) = self.services.stores.set_status(call, &called, status).await.map_err(to_status)?;
         call.store = store.id;
         // This node may not have applied the change yet.

@@ -10,7 +10,7 @@
 //!
 //! Invariant: neither side answers once the other has accepted a client's write. The clusters hold these states, and change them
 //! by compare-and-set. So a repeated command finds its step, and a killed command's delayed change of state has no effect.
-//! Writes of relationships are not fenced, so only one command may run at a time.
+//! Each run gives a unique reason for its calls, and the target takes writes only from the run that last set its state.
 
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
@@ -20,9 +20,10 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, parse_endpoint};
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::random_idempotency_key;
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{confirm, note};
-use quorate_core::model::{Language, StoreName, StoreRef};
+use quorate_core::model::{Author, Language, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
 use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
@@ -75,6 +76,8 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub async fn run(self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
+        let run = format!("{}{}", Author::MOVE_RUN_PREFIX, random_idempotency_key());
+        let connection = &connection.with_metadata("quorate-reason", &run);
         let mut source = StoreHandle::open(connection, &self.which.to_string()).await?;
         let target = self.target(&connection.at_cluster(self.to.clone(), self.to_key.clone()), &mut source).await?;
         let (mut moving, mut interrupt) = (StoreMove { source, target }, Interrupt::listen()?);
@@ -123,6 +126,8 @@ impl MoveArgs {
             calls.write(async |node| node.stores().create_store(request.clone()).await).await?;
         }
         let mut target = StoreHandle::open(cluster, &id).await?;
+        // Another run may have filled the store since it was found empty or missing.
+        target.store.state_version = found.map_or(0, |empty| empty.store.state_version);
         target.set(Receiving, &source.identity).await?;
         Ok(target)
     }

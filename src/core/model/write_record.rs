@@ -19,6 +19,8 @@ pub struct Author {
 impl Author {
     /// The operation of the writes that a migration copies from another system, whose no-op writes are unknown.
     pub const MOVE: u64 = u64::MAX;
+    /// With that operation, a reason that begins so is the fencing token of one run of `quorate store move`.
+    pub const MOVE_RUN_PREFIX: &str = "store-move:";
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

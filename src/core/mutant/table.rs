@@ -219,6 +219,8 @@ mutants! {
         MoveIgnoresRollout,
         /// A move opens its target without sealing its source.
         MoveSkipsSeal,
+        /// The target of a move takes the delayed writes of an earlier run.
+        MoveUnfenced,
         /// A read-only store lets everybody delete objects.
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.

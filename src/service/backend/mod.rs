@@ -191,6 +191,7 @@ fn read_only_error(applied: &Applied) -> Option<Error> {
             "the store was promoted, so its migration must stop; to migrate into the store again, run `quorate store read-only`"
                 .to_owned(),
         ),
+        quorate_state_machine::Refusal::MoveSuperseded => ("read_only", "a later run of the move has taken over".to_owned()),
         quorate_state_machine::Refusal::StoreNotOpen(state) => return Some(store_state::not_open(*state)),
         _ => return None,
     };

@@ -80,7 +80,12 @@ pub(super) fn refuse<B: StateBatch>(
     let target = MigrationTarget::decode(batch.cached_value(store, KEY)?)?;
     let migration = context.author.filter(|author| author.operation == Author::MOVE);
     let is_migration = migration.zip(target.as_ref()).is_some_and(|(author, target)| author.key == target.writer);
-    match StoreStatus::decode(batch.cached_value(store, store_states::KEY)?)?.state {
+    let StoreStatus { state, run, .. } = StoreStatus::decode(batch.cached_value(store, store_states::KEY)?)?;
+    let is_other_run = migration.is_some_and(|it| it.reason.starts_with(Author::MOVE_RUN_PREFIX) && it.reason != run);
+    if is_other_run && context.level >= FeatureLevel::STORE_STATES && !Mutant::MoveUnfenced.is_on() {
+        return Ok(Some(Refusal::MoveSuperseded));
+    }
+    match state {
         StoreState::Open => {}
         StoreState::Receiving | StoreState::Sealed if matches!(change, CommandBody::DeleteStore(_)) => return Ok(None),
         StoreState::Receiving | StoreState::Paused if is_migration => {}

@@ -1,7 +1,7 @@
 //! The states that a store passes through when it moves to another cluster: the source is paused, and then sealed; the target
 //! is receiving, paused, and then open. The status is a record in the store's key-value table, under the key `Z`.
 
-use quorate_core::model::{Revision, StoreId, StoreUlid};
+use quorate_core::model::{Author, Revision, StoreId, StoreUlid};
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,8 @@ pub struct StoreStatus {
     pub peer: String,
     /// The entry that wrote the status.
     pub version: Revision,
+    /// The fencing token of a move: the reason that the author of that entry gave. Empty in a command.
+    pub run: String,
 }
 
 impl StoreStatus {
@@ -56,7 +58,7 @@ impl StoreStatus {
     }
 }
 
-/// A repetition succeeds too. It gets a new version, so that no delayed command can take effect afterwards.
+/// A repetition by the same run succeeds too. It gets a new version, so that no delayed command can take effect afterwards.
 pub(super) fn set<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
@@ -64,11 +66,12 @@ pub(super) fn set<B: StateBatch>(
     new: &StoreStatus,
 ) -> Result<Outcome, StoreError> {
     let old = StoreStatus::decode(batch.cached_value(store, KEY)?)?;
-    if old.version != new.version && (old.state, &old.peer) != (new.state, &new.peer) {
+    let Author { key, reason: run, .. } = context.author.cloned().unwrap_or_default();
+    if old.version != new.version && (old.state, &old.peer, &old.run) != (new.state, &new.peer, &run) {
         return Ok(Outcome::Refused(Refusal::ValidationOutdated));
     }
     if new.state == StoreState::Receiving {
-        read_only_stores::make_read_only(batch, store, context.author.map_or("", |author| &author.key))?;
+        read_only_stores::make_read_only(batch, store, &key)?;
     } else if new.state == StoreState::Open && !old.peer.is_empty() {
         read_only_stores::promote(batch, store)?;
     }
@@ -79,7 +82,7 @@ pub(super) fn set<B: StateBatch>(
         // Watches and the feeds of edges check their store at such a record, and no edge is confirmed past it.
         batch.put_change(store, context.at, &context.schema_change(String::new()))?;
     }
-    batch.put_value(store, &[KEY], Some(&codec::encode(&StoreStatus { version: context.at, ..new.clone() })))?;
+    batch.put_value(store, &[KEY], Some(&codec::encode(&StoreStatus { version: context.at, run, ..new.clone() })))?;
     Ok(Outcome::Done)
 }
 

@@ -618,4 +618,6 @@ pub enum Refusal {
     StorePromoted,
     /// The store takes no writes in this state.
     StoreNotOpen(crate::StoreState),
+    /// A later run of the store's move has taken over.
+    MoveSuperseded,
 }

@@ -139,7 +139,12 @@ fn read_only_stores_keep_their_bytes() {
 }
 
 fn set_state(state: StoreState, version: u64) -> StoreAlteration {
-    StoreAlteration::SetState(StoreStatus { state, peer: "p".to_owned(), version: Revision::new(version) })
+    StoreAlteration::SetState(StoreStatus {
+        state,
+        peer: "p".to_owned(),
+        version: Revision::new(version),
+        run: String::new(),
+    })
 }
 
 #[test]
@@ -174,7 +179,40 @@ fn a_moving_store_takes_no_write_of_a_client_and_no_delayed_step() {
 }
 
 #[test]
+fn a_later_run_of_a_move_fences_the_earlier_one() {
+    use StoreState::{Open, Paused, Receiving};
+
+    // The first letter of a run names its API key.
+    let in_run = |run: &str, operation, change| {
+        let author = Author { key: run[..1].to_owned(), reason: format!("store-move:{run}"), operation };
+        CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
+    };
+    let set =
+        |run, state, version| in_run(run, 0, AlterStore { store: STORE, change: set_state(state, version) }.into());
+    let grant = |run| in_run(run, Author::MOVE, write(2, vec![], vec![(UpdateKind::Touch, key(1, 1))]));
+    let cases = |delayed: Outcome| {
+        vec![
+            (raise(14, &[]), Outcome::Done),
+            (schema(None, vec![]), Outcome::Done),
+            (set("a1", Receiving, 0), Outcome::Done),
+            (grant("a1"), Outcome::Done),
+            (set("a2", Receiving, 3), Outcome::Done),
+            (set("a1", Receiving, 3), Outcome::Refused(Refusal::ValidationOutdated)),
+            (grant("a1"), delayed.clone()),
+            (grant("a2"), Outcome::Done),
+            (set("a2", Paused, 5), Outcome::Done),
+            (grant("a1"), delayed.clone()),
+            (set("b3", Receiving, 9), Outcome::Done),
+            (set("b3", Open, 11), Outcome::Done),
+            (grant("a2"), delayed),
+        ]
+    };
+    assert_outcomes(cases(Outcome::Refused(Refusal::MoveSuperseded)));
+    quorate_core::mutant::Mutant::MoveUnfenced.during(|| assert_outcomes(cases(Outcome::Done)));
+}
+
+#[test]
 fn the_states_of_stores_keep_their_bytes() {
-    let bytes = b"\x02\x06\0\0\0\x03\0\0\0\x01\0\0\0\0\0\0\0p\x07\0\0\0\0\0\0\0";
+    let bytes = b"\x02\x06\0\0\0\x03\0\0\0\x01\0\0\0\0\0\0\0p\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
     assert_eq!(crate::codec::encode(&set_state(StoreState::Sealed, 7)), bytes);
 }
