@@ -88,7 +88,7 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
 def a_move_is_switched_by_hand_or_abandoned(deployment: Deployment) -> None:
     store = Store(deployment, "manual", "spicedb", SIZE)
     with Workload(store, {}) as workload:
-        store.refuses(store.one, store.move("--yes --switch false"), "takes no writes")
+        store.refuses(store.one, store.move("--yes --switch false"), "may still be paused")
         for cluster in store.one, store.two:
             assert store.check(cluster.gateways[0], "shared") and store.hand_over(cluster.gateways[0], SIZE - 1) == 503
             store.refuses(cluster, "subject suspend user:ann --reason test", "paused")
@@ -120,6 +120,21 @@ def a_later_run_fences_an_earlier_one(deployment: Deployment, language: str) -> 
     assert all("(paused)" in store.run(cluster, "store list") for cluster in [store.one, store.two])
     store.run(store.one, store.move("--switched"))
     assert [store.check(store.two.gateways[0], 1, user) for user in ["ann", "bob"]] == [True, False]
+
+
+def progress_counts_until_a_run_elsewhere_takes_over(deployment: Deployment, key_without_audit: str) -> None:
+    store = Store(deployment, "progress", "spicedb", 2)
+
+    def copies_from_start(directory: str) -> bool:
+        folder = deployment.folder / directory
+        folder.mkdir(exist_ok=True)
+        # Without the scope `audit`, a run fails after its copy.
+        words = store.words(store.one, store.move(f"--yes --to-key={key_without_audit}"))
+        ran = subprocess.run(words, env=deployment.environment, cwd=folder, capture_output=True, text=True, check=False)
+        assert "comparing both sides" in ran.stderr and ran.returncode != 0, ran
+        return "copied 6 relationships" in ran.stderr
+
+    assert [copies_from_start(directory) for directory in "aaba"] == [True, False, True, True]
 
 
 def a_migration_from_an_idle_source_can_start_again(deployment: Deployment) -> None:
@@ -209,12 +224,17 @@ def main() -> None:
     parser.add_argument("--only", default="", help="a part of the names of the tests to run")
     parser.add_argument("--measure", type=int, metavar="SIZE", help="only time the move of so many relationships")
     options = parser.parse_args()
+    folder = Path(options.folder)
+    create_key = [options.binary, "key", "create", "copier", "--scope=read,write,schema,suspend,admin"]
+    key = subprocess.check_output([*create_key, f"--append-to={folder}/keys.toml"], text=True).strip()
+    flags = [f"--key-file={folder}/keys.toml"]
     tests: dict[str, Callable[[Deployment], None]] = {
         "spicedb": partial(checks_keep_working_and_restrictions_arrive, language="spicedb"),
         "openfga": partial(checks_keep_working_and_restrictions_arrive, language="openfga"),
         "manual": a_move_is_switched_by_hand_or_abandoned,
         "fence-spicedb": partial(a_later_run_fences_an_earlier_one, language="spicedb"),
         "fence-openfga": partial(a_later_run_fences_an_earlier_one, language="openfga"),
+        "progress": partial(progress_counts_until_a_run_elsewhere_takes_over, key_without_audit=key),
         "again": a_migration_from_an_idle_source_can_start_again,
         "seal": a_sealed_store_refuses_until_it_is_unsealed,
         "mutant": a_move_without_the_seal_is_caught,
@@ -224,8 +244,7 @@ def main() -> None:
     tests = {name: test for name, test in tests.items() if options.only in name}
     assert tests, "no test has such a name"
     end_on_signals()
-    folder = Path(options.folder)
-    with Cluster(folder, options.binary, name="one") as one, Cluster(folder, options.binary, name="two") as two:
+    with Cluster(folder, options.binary, name="one") as one, Cluster(folder, options.binary, flags=flags, name="two") as two:
         one.form()
         two.form()
         with Deployment(one, two, options.nginx) as deployment:

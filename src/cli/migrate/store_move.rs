@@ -86,7 +86,7 @@ impl MoveArgs {
         {
             Ok(outcome) => moving.source.print(outcome),
             Err(failure) if moving.source.store.state() == Open || moving.target.store.state() == Open => Err(failure),
-            Err(failure) => Err(failure.and("the store takes no writes now").hint(REPEAT)),
+            Err(failure) => Err(failure.and("the store's writes may still be paused").hint(REPEAT)),
         }
     }
 
@@ -147,7 +147,10 @@ impl StoreMove {
             (Sealed, Open) if is_ours && !args.abandon => return Ok("has moved"),
             (Paused | Sealed, Paused) if is_ours && !args.abandon => {}
             (source, Receiving | Paused) if is_ours || source == Open => {
-                self.target.enforce(Receiving, &self.source.identity).await?;
+                let progress = self.state_file();
+                let claimed = self.target.enforce(Receiving, &self.source.identity).await;
+                let _ = std::fs::rename(progress, self.state_file()); // Without the file, the copy starts again.
+                claimed?;
                 self.source.enforce(Open, "").await?;
                 if args.abandon {
                     return self.delete_copy().await.map(|()| "stays here, and is open");
@@ -160,7 +163,9 @@ impl StoreMove {
                     .hint("before a new move, unseal the current copy if it is sealed, and delete the outdated one"));
             }
         }
+        let progress = self.state_file();
         self.target.enforce(Paused, &self.source.identity).await?;
+        let _ = std::fs::remove_file(progress); // There may be none.
         if self.source.store.state() == Paused && (paused_at.is_some() || !args.switched) {
             let Some(command) = &args.switch else {
                 return Ok("is copied, and its writes are paused; switch the route, and repeat with --switched");
@@ -181,7 +186,6 @@ impl StoreMove {
         self.copy_settings().await?;
         self.target.enforce(Open, &self.source.identity).await?;
         paused_at.inspect(|at| note(format_args!("writes were paused for {:.1?}", at.elapsed())));
-        let _ = std::fs::remove_file(self.state_file()); // There may be none.
         Ok("has moved")
     }
 
@@ -196,8 +200,6 @@ impl StoreMove {
             self.copy_relationships().await.map_err(|failure| failure.hint(REPEAT))?
         };
         note("pausing writes");
-        // Fails if another command has moved the target on.
-        self.target.set(Receiving, &self.source.identity).await?;
         let paused_at = Instant::now();
         self.source.set(Paused, &self.target.identity).await?;
         note("copying the last changes");
@@ -287,8 +289,9 @@ impl StoreMove {
         Ok(self.target.calls.write(async |node| node.stores().delete_store(request.clone()).await).await.map(drop)?)
     }
 
-    /// Records the progress of the copy.
+    /// Records the progress of the copy. The name has the target's version, so the file is not found once a run in another
+    /// directory has taken over, which may have emptied the target.
     fn state_file(&self) -> PathBuf {
-        format!("quorate-move-{}-{}.json", self.target.identity, self.target.store.created_at).into()
+        format!("quorate-move-{}-{}.json", self.target.identity, self.target.store.state_version).into()
     }
 }
