@@ -28,6 +28,8 @@ const BATCH_BYTES: u64 = 30_000;
 const CATCH_UP_MS: u64 = 600_000;
 /// The time that the manual promises for a leader that becomes slow during a large transfer.
 const HANDOVER_MS: u64 = 30_000;
+/// How long writes may wait, by the manual, while a leader pauses its large transfers.
+const PAUSE_MS: u64 = 4_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
@@ -108,7 +110,7 @@ impl Run<'_> {
         match operation {
             Operation::RollingRestart => self.restart_followers(voter)?,
             Operation::Maintenance => self.maintain(voter)?,
-            Operation::Import => self.import(seconds / (self.world.nodes.len() as u64 - 1), 2)?,
+            Operation::Import => self.import_over_narrow_uplink(seconds)?,
             Operation::ShortAbsence => {
                 self.world.nodes[member - 1].crash(false);
                 self.load_quickly(seconds)?;
@@ -201,7 +203,17 @@ impl Run<'_> {
         self.watch(CATCH_UP_MS, |_| importing.is_finished())
     }
 
-    /// The same over wide uplinks.
+    /// A write waits for the batches before it, and perhaps for a pause. With six followers, the batches alone can take 4.5 s.
+    fn import_over_narrow_uplink(&mut self, seconds: u64) -> Option<()> {
+        let (followers, writers) = (self.world.nodes.len() as u64 - 1, 2);
+        let sending_ms = writers * followers * BATCH_BYTES * 1000 / self.uplinks.bytes_per_second;
+        self.clients.deadline = DEADLINE.max(Duration::from_millis(sending_ms + PAUSE_MS));
+        self.import(seconds / followers, writers)?;
+        self.clients.deadline = DEADLINE;
+        Some(())
+    }
+
+    /// An import over wide uplinks.
     fn load_quickly(&mut self, seconds: u64) -> Option<()> {
         self.world.net.conditions(|conditions| conditions.uplinks = None);
         self.import(seconds, 20)?;
