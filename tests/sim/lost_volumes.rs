@@ -32,7 +32,7 @@ impl World {
             let node = &mut self.nodes[host - 1];
             node.crash(true);
             node.wipe();
-            node.list_voters(voters);
+            node.list_voters(1..=voters);
             node.boot();
             let others = (1..=count).filter(|other| !lost.contains(other));
             self.net.conditions(|conditions| {

@@ -84,7 +84,7 @@ struct Running {
 pub struct Node {
     pub id: usize,
     /// Whether it becomes a voter; else it stays a learner.
-    voter: bool,
+    pub voter: bool,
     /// Its `cluster.peers`; without them, it does what an operator would tell it.
     listed: Vec<String>,
     net: Net,
@@ -147,9 +147,9 @@ impl Node {
         }
     }
 
-    /// Gives its next processes the addresses of the first `voters` hosts.
-    pub fn list_voters(&mut self, voters: usize) {
-        self.listed = (1..=voters).map(address_of).collect();
+    /// Gives its next processes the addresses of the hosts `voters`.
+    pub fn list_voters(&mut self, voters: impl IntoIterator<Item = usize>) {
+        self.listed = voters.into_iter().map(address_of).collect();
     }
 
     /// An empty node on another host that belongs to no cluster of this run, with the hosts `listed` as its `cluster.peers`.

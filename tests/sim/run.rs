@@ -102,7 +102,7 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         World { net: net.clone(), voters, nodes, outsiders: Vec::new(), has_stale_names, has_bursts, clients, begun };
     if scenario.is_none() && seed % LISTED_ONE_IN == 1 {
         net.count("clusters that formed by themselves", 1);
-        world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
+        world.nodes.iter_mut().for_each(|node| node.list_voters(1..=voters));
     }
     world.run(scenario, mode);
     if settings.raise_at.is_none() && world.try_switch(&["west"]) {

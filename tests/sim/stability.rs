@@ -129,10 +129,11 @@ impl Run<'_> {
             }
             Operation::Replacement => {
                 self.load_quickly(seconds)?;
+                let voters: Vec<usize> = self.world.nodes.iter().filter(|it| it.voter).map(|it| it.id).collect();
                 let node = &mut self.world.nodes[member - 1];
                 node.crash(true);
                 node.wipe();
-                node.list_voters(self.world.voters);
+                node.list_voters(voters);
                 self.start(member)?;
             }
         }
