@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::trace::Tracing;
 use crate::{liveness, run, stability};
@@ -50,7 +52,11 @@ pub fn child(dir: &Path) -> ExitCode {
         Err(_) => Tracing::Off,
     };
     if tracing == Tracing::Print {
-        tracing_subscriber::fmt().without_time().with_writer(std::io::stderr).init();
+        // The debug lines say why leadership does not move. `EnvFilter` would change the run, since it creates hash maps.
+        let targets: Targets =
+            "info,quorate::raft::election=debug,quorate::raft::members=debug".parse().expect("targets");
+        let lines = tracing_subscriber::fmt::layer().without_time().with_writer(std::io::stderr);
+        tracing_subscriber::registry().with(lines).with(targets).init();
     }
     // Tasks swallow panics, but none is expected here.
     let default = std::panic::take_hook();
