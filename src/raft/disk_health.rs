@@ -23,6 +23,9 @@ const SLOW: Duration = Duration::from_secs(1);
 const SLOW_OPERATIONS: usize = 3;
 /// How long a slow operation counts.
 const SLOW_WINDOW: Duration = Duration::from_secs(20);
+/// How long a slow operation keeps a voter from becoming the successor. The handover must still fit into the 20 s in which a
+/// healthy quorum serves.
+const PROMPT_AFTER: Duration = Duration::from_secs(15);
 /// A disk stalls if it has finished no operation of some kind for this long, although one is pending.
 const STALL: Duration = Duration::from_secs(3);
 /// The time between two looks at the disk.
@@ -80,10 +83,10 @@ impl DiskTimer {
         self.0.lock().waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// The times of the slow operations that still count.
-    fn slow_operations(&self, now: Instant) -> Vec<Duration> {
+    /// The times of the slow operations that ended within `window`.
+    fn slow_operations(&self, now: Instant, window: Duration) -> Vec<Duration> {
         let timings = self.0.lock();
-        let recent = timings.slow.iter().filter(|slow| now.saturating_duration_since(slow.ended) < SLOW_WINDOW);
+        let recent = timings.slow.iter().filter(|slow| now.saturating_duration_since(slow.ended) < window);
         recent.map(|slow| slow.took).collect()
     }
 }
@@ -128,7 +131,10 @@ impl DiskHealth {
     /// The warning that the disk stalls, or else that it is slow.
     pub(crate) fn warning(&self, now: Instant) -> Option<Warning> {
         self.stall(now).or_else(|| {
-            let mut times = self.timers().into_iter().map(|(operation, timer)| (operation, timer.slow_operations(now)));
+            let mut times = self
+                .timers()
+                .into_iter()
+                .map(|(operation, timer)| (operation, timer.slow_operations(now, SLOW_WINDOW)));
             let (operation, times) = times.find(|(_, times)| times.len() == SLOW_OPERATIONS)?;
             Some(WarningKind::DiskSlow.says(format_args!(
                 "the disk with {} is slow: {operation} takes up to {:.1} s. Check the disk, and what else uses it",
@@ -140,7 +146,9 @@ impl DiskHealth {
 
     /// Whether no operation is slow, or was lately.
     pub(crate) fn is_prompt(&self, now: Instant) -> bool {
-        self.timers().into_iter().all(|(_, timer)| timer.waited(now) < SLOW && timer.slow_operations(now).is_empty())
+        self.timers()
+            .into_iter()
+            .all(|(_, timer)| timer.waited(now) < SLOW && timer.slow_operations(now, PROMPT_AFTER).is_empty())
     }
 
     /// Reports the condition of the disk, which also has `state`, in the log and the metrics.
@@ -203,7 +211,7 @@ mod tests {
         syncs.end(at(4500));
         assert!(disk.warning(at(4500)).unwrap().text.contains("/data is slow: an fsync of the log takes up to 1.5 s"));
         assert_eq!(kind(22_000), None);
-        assert!(!disk.is_prompt(at(22_000)) && disk.is_prompt(at(25_000)));
+        assert!(!disk.is_prompt(at(19_000)) && disk.is_prompt(at(20_000)));
 
         disk.state_writes.begin(at(30_000));
         assert_eq!((kind(32_000), kind(33_000)), (None, Some(WarningKind::DiskStalled)));
