@@ -338,11 +338,13 @@ impl Clients {
 
     /// Writes and reads at each of `nodes` until the time `end`, and returns the failures.
     pub async fn use_nodes(self, nodes: Vec<usize>, end: u64) -> Vec<String> {
+        // Only writes may have a longer deadline.
+        let reader = Self { deadline: self.deadline.min(DEADLINE), ..self.clone() };
         let use_node = async |node: usize| {
             let mut failures = Vec::new();
             while self.net.now() < end {
                 failures.extend(self.clone().write_at(node).await);
-                let read = self.check(Some(Mode::Full), self.net.random(Query::any), node).await;
+                let read = reader.check(Some(Mode::Full), self.net.random(Query::any), node).await;
                 failures.extend(read.err().map(|code| format!("a read at node {node} ended with {code:?}")));
                 tokio::time::sleep(CLIENT_PAUSE).await;
             }
