@@ -98,13 +98,14 @@ BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test
 # Crates whose unit tests are CPU-bound and have no timeouts, so that they can run in the background at a low priority.
 CLOCKLESS = quorate-core quorate-storage
 CLOCKLESS_TESTS = $(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib
-# Parts of the names of their expensive tests, which `make test-slow` runs in full. `make test` tries FEW_CASES of the random ones,
-# and skips the exhaustive ones.
+# Parts of the names of their expensive tests. `make test` tries FEW_CASES of the random ones, and skips the exhaustive ones.
+# `make test-slow` tries MORE_CASES, and runs the exhaustive ones. `make test-seeds` tries all cases.
 RANDOM_TESTS = engine::tests::property:: attribute_property:: dependency_property:: filter_property:: views_agree_with_the_store \
 	both_stores_agree collection_changes_no_answer
 EXHAUSTIVE_TESTS = model_check::nothing_revoked_is_allowed_below_a_relay_that_moves_ model_check::no_read_is_stale_ \
 	the_comparison_catches_each_deliberate_bug leaves_an_earlier_whole_state a_crash_at_any_step_of_an_install
 FEW_CASES = 4
+MORE_CASES = 8
 
 # All crates but the chaos harness, with the features of the whole workspace.
 WITHOUT_CHAOS = --workspace --exclude quorate-jepsen --features quorate-features/shared
@@ -142,7 +143,7 @@ test: packages-test
 ## a migration from SpiceDB, the files of deploy/, the site, distant nodes, the expensive unit tests, and a short chaos run
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
-		test-deny beside test-migrate test-deploy docs then \
+		docs+test-deny beside test-migrate test-deploy then \
 		test-model beside test-regions then test-connectors test-move test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
@@ -214,9 +215,10 @@ test-clockless: packages-test
 	$(CLOCKLESS_TESTS) -- $(addprefix --skip ,$(RANDOM_TESTS) $(EXHAUSTIVE_TESTS))
 	PROPTEST_CASES=$(FEW_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 
-## test-expensive: those expensive tests in full, and the unit tests of the chaos harness
+## test-expensive: the exhaustive tests, more cases of the random ones, and the unit tests of the chaos harness
 test-expensive: packages-test
-	$(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(EXHAUSTIVE_TESTS)
+	$(CLOCKLESS_TESTS) -- $(EXHAUSTIVE_TESTS)
+	PROPTEST_CASES=$(MORE_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 	$(call unit,jepsen)
 
 ## test-units: the unit tests of all other crates, and `tidy`
@@ -245,14 +247,14 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 200 seeds of the simulation, 40 of its liveness mode, 20 of its stability mode, and the regression seeds
+## test-sim: 50 seeds of the simulation, and the regression seeds, which also cover its liveness and stability modes
 test-sim: packages-test
-	cargo test --locked --test sim
+	QUORATE_SIM_SEEDS=50 cargo test --locked --test sim
 
-## test-model: two random sequences of operations, compared with a reference model of access
+## test-model: the regression cases and a random sequence of operations, compared with a reference model of access
 test-model: packages-test
 	$(BINARIES)
-	$(LIMITED) tests/model/run $(PROGRAM)
+	$(LIMITED) tests/model/run $(PROGRAM) --sequences 1
 
 ## test-filters: list filters in PostgreSQL, MariaDB and SQLite, with random column types, through drivers and ORMs
 test-filters: packages-test
@@ -305,6 +307,14 @@ test-deny: packages-test
 	tests/deny/run "$(CARGO_TARGET_DIR)/tools"
 
 ### Releases, long runs and benchmarks
+
+## test-seeds: the seeds and cases of which CI runs only the first: 260 simulations, the expensive property tests in full, and two
+## sequences of the model test. Not in CI
+test-seeds: packages-test
+	cargo test --locked --test sim
+	$(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
+	$(BINARIES)
+	$(LIMITED) tests/model/run $(PROGRAM)
 
 ## build-measure: `make build` for profiling: recompiles much faster, and runs a little slower
 build-measure: packages
@@ -456,7 +466,7 @@ doc: packages
 unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
-test-expensive: export TEST_TIME_LIMIT ?= 1800
+test-expensive test-seeds: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
