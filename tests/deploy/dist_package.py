@@ -5,6 +5,7 @@ and runs the packages.
 import os
 import platform
 import re
+import shutil
 import tarfile
 import tempfile
 from pathlib import Path
@@ -55,6 +56,38 @@ def check_packages(product):
         names = {line.split()[5] for line in succeed("dpkg-deb", "--contents", str(package)).splitlines()}
         wanted = {f"./usr/{name}".replace("/site-functions/", "/vendor-completions/") for name in WANTED}
         assert names >= wanted | {"./etc/quorate.toml"}, names
+
+
+def check_only_a_tagged_commit_gets_the_plain_version(*_: object) -> None:
+    """The tag has no annotation, as in the checkout of the release workflow. A small program stands in for the binary."""
+    need("cc")
+    need("objcopy")
+    with tempfile.TemporaryDirectory() as folder:
+        root = Path(folder)
+        shutil.copytree("deploy", root / "deploy")
+        for name in ("README.md", "LICENSE"):
+            shutil.copy(name, root)
+        (root / "deploy/dist/licences").write_text("#!/bin/sh\n")
+        git = ["git", "-C", folder, "-c", "user.name=test", "-c", "user.email=test@example.invalid"]
+        env = os.environ | {"GIT_CONFIG_GLOBAL": os.devnull, "QUICK": "yes", "GLIBC": platform.libc_ver()[1]}
+        succeed(*git, "init", env=env)
+        succeed(*git, "commit", "--allow-empty", "--message=release", env=env)
+        commit = succeed(*git, "rev-parse", "--short", "HEAD").strip()
+        program = f"""#include <stdio.h>
+            #include <unistd.h>
+            int main(int count, char **words) {{
+                return count > 3 ? chdir(words[3]) || !fopen("quorate.1", "w") : puts("quorate 1.2.3 ({commit})") < 0;
+            }}"""
+        succeed("cc", "-x", "c", "-", "-o", f"{folder}/program", stdin=program)
+
+        def version() -> str:
+            succeed(f"{folder}/deploy/dist/make", f"{folder}/program", "dist", env=env)
+            [symbols] = (root / "dist").glob("*-debug.tar.gz")
+            return symbols.name.split("-")[1]
+
+        assert re.fullmatch(rf"1\.2\.3\+\d{{12}}\.{commit}", untagged := version()), untagged
+        succeed(*git, "tag", "v1.2.3", env=env)
+        assert (tagged := version()) == "1.2.3", tagged
 
 
 def check_binary_that_needs_a_later_glibc_is_not_packed(*_: object) -> None:
