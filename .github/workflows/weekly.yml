@@ -12,7 +12,7 @@ permissions:
 jobs:
   make-test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
       options: --init
@@ -21,3 +21,5 @@ jobs:
         with: { persist-credentials: false }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
       - run: make test
+      # All cases and seeds, of which `.ci/run` tries only some.
+      - run: make test-seeds TEST_PROFILE=dev

@@ -13,8 +13,6 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    ulimits:
-      nofile: 65536
   operator:
     image: quorate
     # QUORATE_KEY comes from the shell that calls.

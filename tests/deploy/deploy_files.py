@@ -17,6 +17,7 @@ from tools import Skip, need, run, succeed
 
 DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
+ONE_NODE = DEPLOY / "compose/one-node.yaml"
 KUBERNETES = DEPLOY / "kubernetes"
 GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md"), Path("deploy/kubernetes/README.md")]
 GUIDES += [Path("docs/operate/kubernetes.md"), Path("docs/operate/compromised-account.md")]
@@ -188,6 +189,7 @@ def check_variables_exist(product):
     known = set(re.findall(r"QUORATE_[A-Z_]+", "".join(map(product.help, ("serve", "cluster", "restore")))))
     known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("connect", "run") + product.help("connect", "out", "run")))
     known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("cluster", "replace-pods")))
+    known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("edge", "run")))
     assert "QUORATE_CONFIG" in known and "QUORATE_CA" in known, known
     # What building asks for.
     known |= set(re.findall(r"QUORATE_[A-Z_]+", Path("build/commit.rs").read_text()))
@@ -280,6 +282,8 @@ def check_image(_):
     assert "ca-certificates" in last, "without authorities, the client of a bucket does not even start"
     user = re.search(r"^USER (\d+):(\d+)$", last, re.M)
     assert user and int(user[1]) > 0, "the image runs as root"
+    directory = re.search(r"^WORKDIR (\S+)$", last, re.M)
+    assert directory and re.search(rf"install -d -o {user[1]} .* {directory[1]}\s", last), "the working directory is read-only"
     security = pod()["securityContext"]
     ids = {security[key] for key in ("runAsUser", "runAsGroup", "fsGroup")}
     assert ids == {int(user[1])} == {int(user[2])}, f"the pod runs as {ids}, the image as {user[0]}"
@@ -379,6 +383,11 @@ def check_scripts_by_shellcheck(_):
     succeed("shellcheck", str(DEPLOY / "form-cluster"), str(DEPLOY / "make-certificates"))
 
 
+def check_workflows_by_actionlint(_: Product) -> None:
+    need("actionlint")
+    succeed("actionlint", *map(str, Path(".github/workflows").glob("*.yml")))
+
+
 def check_unit_by_systemd(product):
     need("systemd-analyze")
     with tempfile.TemporaryDirectory() as folder:
@@ -443,5 +452,5 @@ def check_compose_by_docker(_):
     need("docker")
     if run("docker", "compose", "version")[0] != 0:
         raise Skip("docker has no compose on this machine")
-    for path in COMPOSE:
+    for path in [*COMPOSE, ONE_NODE]:
         succeed("docker", "compose", "--file", str(path), "config", "--quiet")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import deploy_files
 from harness import Processes, call, wait_for
-from tools import run, succeed
+from tools import Skip, need, run, succeed
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 
@@ -96,6 +96,22 @@ def check_live(binary, base):
         steps(cluster)
 
 
+def check_form_cluster_stops_as_the_first_process(binary: str, base: int) -> None:
+    """As in a container, where the first process ignores the signals that it does not trap."""
+    unshare = ["unshare", "--pid", "--fork", "--kill-child"]
+    need("unshare")
+    if run(*unshare, "true")[0] != 0:
+        raise Skip("this user cannot create a PID namespace")
+    with tempfile.TemporaryDirectory() as folder, Cluster(binary, base, Path(folder)) as cluster:
+        code, _, err = run(*unshare, "deploy/form-cluster", HOSTS[0], env=cluster.env | {"PATIENCE": "0"})
+        assert code == 1 and "gave up waiting" in err, f"{code}: {err}"
+        cluster.spawn("form", [*unshare, "deploy/form-cluster", HOSTS[0]], env=cluster.env | {"PATIENCE": "3600"})
+        cluster.await_output("form", "waiting up to")
+        parent = cluster.processes["form"]
+        os.kill(int(Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text()), signal.SIGTERM)
+        assert parent.wait(30) == 128 + signal.SIGTERM
+
+
 def says_why_it_waits(cluster: Cluster, name: str, host: str, variables: dict[str, str], cause: str) -> None:
     """form-cluster names the cause long before it gives up, and again when it does."""
     cluster.spawn(name, ["deploy/form-cluster", host], env=cluster.env | variables | {"PATIENCE": "3600"})
@@ -103,6 +119,7 @@ def says_why_it_waits(cluster: Cluster, name: str, host: str, variables: dict[st
     cluster.stop(name)
     code, _, err = run("deploy/form-cluster", host, env=cluster.env | variables | {"PATIENCE": "0"})
     assert code == 1 and f"gave up waiting for {host}" in err and cause in err, err
+    assert '{"error"' not in err, f"the error is raw JSON: {err}"
 
 
 def steps(cluster):

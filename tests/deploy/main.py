@@ -12,9 +12,26 @@ import deploy_files
 import dist_package
 import live
 import monitoring
+import one_node
+import operator_key
 import rotation
 from harness import claim_block
 from tools import Skip
+
+# The slow checks of the packages and the chart. They run only with --all, or if they are named.
+BEFORE_RELEASES = {
+    dist_package.check_packages,
+    chart_api.check_only_an_unfinished_install_may_form_a_cluster,
+    chart_api.check_certificate_follows_its_names_and_can_be_switched,
+    chart_api.check_voters_and_volumes_can_be_resized,
+    chart_api.check_job_stops_no_voter_while_one_without_a_pod_is_down,
+    chart_regions.check_releases_form_one_cluster,
+}
+
+
+def is_selected(name: str, check: object) -> bool:
+    word = "".join(sys.argv[2:])
+    return (word == "--all" or word in name) if word else check not in BEFORE_RELEASES
 
 
 def main(stack):
@@ -23,9 +40,10 @@ def main(stack):
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
                  live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),
+                 one_node: lambda: (product,), operator_key: lambda: (sys.argv[1],),
                  monitoring: lambda: (sys.argv[1],), rotation: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
-              for name, check in vars(module).items() if name.startswith("check_") and "".join(sys.argv[2:]) in name]
+              for name, check in vars(module).items() if name.startswith("check_") and is_selected(name, check)]
     passed = failed = 0
     for name, check, given in checks:
         name = name.removeprefix("check_").replace("_", " ")
