@@ -1,0 +1,445 @@
+// The client: each call that an application makes, as a request and a result. Retries are in transport.ts.
+
+import { randomBytes, randomUUID } from 'node:crypto';
+import { type DescMessage, type JsonObject, type MessageInitShape, type MessageShape } from '@bufbuild/protobuf';
+import { create, fromJson, toJson } from '@bufbuild/protobuf';
+import type { Cursor } from '../generated/authzed/api/v1/core_pb.js';
+import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
+import { SchemaService } from '../generated/authzed/api/v1/schema_service_pb.js';
+import { ConsistencyService } from '../generated/quorate/v1/consistency_pb.js';
+import { type FilterResourcesResponse, FilterService } from '../generated/quorate/v1/filter_pb.js';
+import { ObjectService } from '../generated/quorate/v1/object_pb.js';
+import { StoreService } from '../generated/quorate/v1/store_pb.js';
+import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
+import { AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
+import { Failure } from './failure.js';
+import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
+import { describe, toQueryPlan } from './filters.js';
+import { findMethod } from './methods.js';
+import type { CallOptions, CheckOptions, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
+import { CHECK_OPTIONS, READ_OPTIONS, WRITE_OPTIONS, invalid, optionalText, requireArray, requireObject } from './options.js';
+import { requireOptions, requireText, toContext, toFlag, toTimeoutMs, toTimestamp } from './options.js';
+import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
+import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
+import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships.js';
+import { type Decision, type DeletedObject, type List, type Resumed, type Suspended, type Written, toList } from './results.js';
+import { Session, toZookie } from './session.js';
+import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
+import { AWAIT, type Call, IDEMPOTENCY_KEY, type Method } from './transport.js';
+import { type Change, type WatchOptions, watch } from './watch.js';
+
+type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
+type Answer = Pick<permissions.CheckPermissionResponse, 'permissionship' | 'partialCaveatInfo'>;
+
+const PERMISSIONS = permissions.PermissionsService.method;
+const ALLOWED = permissions.CheckPermissionResponse_Permissionship.HAS_PERMISSION;
+const FOUND = permissions.LookupPermissionship.HAS_PERMISSION;
+const CHECKS_PER_CALL = 10_000;
+const PAGE_SIZE = 1_000;
+
+/** A client of one store. Make one for the whole process: it connects when it is first used. */
+export class Client {
+  readonly #session: Session;
+
+  constructor(settings: Settings);
+  /** @internal */
+  constructor(session: Session);
+  constructor(settings: Settings | Session) {
+    this.#session = settings instanceof Session ? settings : new Session(settings);
+  }
+
+  /** Takes the settings from `QUORATE_ENDPOINT`, `QUORATE_KEY` and the other variables of the `quorate` command. */
+  static fromEnv(overrides: Partial<Settings> = {}): Client {
+    requireOptions(overrides, SETTINGS, 'the settings');
+    return new Client(fromEnvironment(overrides));
+  }
+
+  /** A client of another store. It shares this client's connections, so it is cheap. */
+  withStore(store: string): Client {
+    return new Client(this.#session.inStore(store));
+  }
+
+  /** Ends all watches and closes the connections, also for the clients of `withStore`. */
+  close(): void {
+    this.#session.transport.close();
+  }
+
+  /** Throws `Denied` unless the subject has the permission. */
+  async authorize(resource: ObjectName, permission: string, subject: SubjectName, options?: CheckOptions): Promise<void> {
+    this.#requireAllowed(await this.decide(resource, permission, subject, options), [resource, permission, subject]);
+  }
+
+  /** Whether the subject has the permission. Without `await`, the result is a promise, which is truthy. */
+  async check(resource: ObjectName, permission: string, subject: SubjectName, options?: CheckOptions): Promise<boolean> {
+    return (await this.decide(resource, permission, subject, options)).allowed;
+  }
+
+  /** A check with its details. Test `allowed`: the result itself is truthy. */
+  async decide(resource: ObjectName, permission: string, subject: SubjectName, options: CheckOptions = {}): Promise<Decision> {
+    requireOptions(options, CHECK_OPTIONS);
+    const call = this.#session.read(options, 'check');
+    const request = { ...this.#item([resource, permission, subject], options), consistency: call.consistency };
+    const { response } = await this.#session.unary(PERMISSIONS.checkPermission, request, call);
+    return toDecision(response, response.checkedAt?.token);
+  }
+
+  /** The answers to many checks, in their order. Throws if one of them fails. */
+  async checkMany(checks: readonly Check[], options: CheckOptions = {}): Promise<boolean[]> {
+    requireOptions(options, CHECK_OPTIONS);
+    const call = this.#session.read(options, 'check');
+    const items = requireArray('the checks', checks).map((check) => {
+      if (!Array.isArray(check) || check.length !== 3) throw invalid('each check', '[resource, permission, subject]', check);
+      return this.#item(check, options);
+    });
+    const answers: boolean[] = [];
+    while (answers.length < items.length) {
+      const request = { items: items.slice(answers.length, answers.length + CHECKS_PER_CALL), consistency: call.consistency };
+      const { pairs } = (await this.#session.unary(PERMISSIONS.checkBulkPermissions, request, call)).response;
+      if (pairs.length !== request.items.length) throw new QuorateError('the answer has another number of results than checks');
+      for (const { response } of pairs) {
+        if (response.case === 'error') {
+          const { code, message, details } = response.value;
+          throw new Failure(code, `check ${answers.length}: ${message}`, details).toError();
+        }
+        answers.push(response.value?.permissionship === ALLOWED);
+      }
+    }
+    return answers;
+  }
+
+  /** Like `authorize`, right before you save a change of content. Returns the zookie to store with that content. */
+  async authorizeChange(
+    resource: ObjectName,
+    permission: string,
+    subject: SubjectName,
+    options: Omit<CheckOptions, 'atLeast'> = {},
+  ): Promise<string> {
+    requireOptions(options, ['context', 'timeoutMs']);
+    const check: Check = [resource, permission, subject];
+    const method = ConsistencyService.method.contentChangeCheck;
+    const { response } = await this.#session.unary(method, this.#item(check, options), this.#session.read(options));
+    return this.#requireAllowed(toDecision(response, response.zookie?.token), check).zookie;
+  }
+
+  /** The ids of the objects of `type` on which the subject has the permission. Conditional results are left out. */
+  lookupResources(type: string, permission: string, subject: SubjectName, options?: CheckOptions): List<string> {
+    return toList(this.#lookupResources(type, permission, subject, options));
+  }
+
+  /** The ids of the subjects of `type` that have the permission, and an `Everyone` for a wildcard. */
+  lookupSubjects(resource: ObjectName, permission: string, type: string, options?: CheckOptions): List<string | Everyone> {
+    return toList(this.#lookupSubjects(resource, permission, type, options));
+  }
+
+  /** The stored relationships that match. */
+  relationships(pattern: Matching, options?: ReadOptions): List<Relationship> {
+    return toList(this.#relationships(pattern, options));
+  }
+
+  /** A condition for your database that selects the objects of `type` on which the subject has the permission. */
+  async filter(type: string, permission: string, subject: SubjectName, options: FilterOptions = {}): Promise<Filter> {
+    requireOptions(options, [...TABLE_OPTIONS, ...SQL_OPTIONS, ...CHECK_OPTIONS]);
+    return new Filter(await this.#filter(type, permission, subject, options, false), options);
+  }
+
+  /** The same as a tree, for Prisma. */
+  async queryPlan(
+    type: string,
+    permission: string,
+    subject: SubjectName,
+    options: Table & CheckOptions = {},
+  ): Promise<QueryPlan> {
+    requireOptions(options, [...TABLE_OPTIONS, ...CHECK_OPTIONS]);
+    return toQueryPlan(await this.#filter(type, permission, subject, options, true));
+  }
+
+  /** Every change of relationships, once and in order. The watch starts with the first iteration, and resumes at any node. */
+  async *watch(options: WatchOptions = {}): AsyncGenerator<Change, void, undefined> {
+    requireOptions(options, ['after', 'existing', 'types', 'timeoutMs', 'signal']);
+    const session = this.#session;
+    const types = requireArray('types', options.types ?? []).map((type) => requireText('each of the types', type));
+    const call = session.read({ timeoutMs: options.timeoutMs ?? session.waitTimeoutMs });
+    const existing = toFlag('existing', options.existing);
+    let after = toZookie('after', options.after);
+    if (existing && after)
+      throw new InvalidRequest('a watch starts either `after` a zookie or with the `existing` relationships');
+    if (!existing && !after) {
+      // A node sends no zookie until something changes. Without one, a watch that broke early would resume with a gap.
+      after = (await session.unary(ConsistencyService.method.getFloors, {}, call)).response.readAt?.token ?? '';
+      yield { updates: [], zookie: after };
+    }
+    yield* watch(session.transport, session.names, { ...call, after, types, signal: options.signal });
+  }
+
+  /** Writes one relationship. For a ban, set `wait`. */
+  async grant(
+    resource: ObjectName,
+    relation: string,
+    subject: SubjectName,
+    options: Qualifiers & WriteOptions = {},
+  ): Promise<Written> {
+    requireOptions(options, [...QUALIFIERS, ...WRITE_OPTIONS]);
+    const { caveat, caveatContext, expiresAt, ...rest } = options;
+    return this.write([touch(resource, relation, subject, { caveat, caveatContext, expiresAt })], rest);
+  }
+
+  /** Deletes one relationship, if it exists, and waits until that is enforced. The subject may still have access by others. */
+  async revoke(resource: ObjectName, relation: string, subject: SubjectName, options: WriteOptions = {}): Promise<Written> {
+    requireOptions(options, WRITE_OPTIONS);
+    return this.write([remove(resource, relation, subject)], { ...options, wait: toFlag('wait', options.wait, true) });
+  }
+
+  /** Replaces the value of an attribute; for a set, adds the value. */
+  async setAttribute(object: ObjectName, name: string, given: Value | Reference, options: WriteOptions = {}): Promise<Written> {
+    requireOptions(options, WRITE_OPTIONS);
+    return this.write([touch(object, name, given instanceof Reference ? given : value(given))], options);
+  }
+
+  /** Applies all updates or none. */
+  async write(
+    updates: readonly Update[],
+    options: WriteOptions & { preconditions?: readonly Precondition[] } = {},
+  ): Promise<Written> {
+    requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
+    const session = this.#session;
+    const preconditions = requireArray('preconditions', options.preconditions ?? []);
+    const request = {
+      updates: requireArray('the updates', updates).map((it) => Part.toWire('update', it, session.names)),
+      optionalPreconditions: preconditions.map((it) => Part.toWire('precondition', it, session.names)),
+    };
+    const { response, ...edges } = await session.unary(PERMISSIONS.writeRelationships, request, session.write(options, false));
+    return { zookie: response.writtenAt?.token ?? '', ...edges };
+  }
+
+  /** Deletes all relationships that match, and waits until that is enforced. */
+  async deleteRelationships(pattern: Matching, options: WriteOptions = {}): Promise<Written & { readonly deleted: number }> {
+    requireOptions(options, WRITE_OPTIONS);
+    const session = this.#session;
+    const request = { relationshipFilter: Part.toWire('pattern', pattern, session.names) };
+    const { response, ...edges } = await session.unary(PERMISSIONS.deleteRelationships, request, session.write(options, true));
+    return { zookie: response.deletedAt?.token ?? '', ...edges, deleted: Number(response.relationshipsDeletedCount) };
+  }
+
+  /** Deletes every relationship of the object, as resource or subject, and waits until that is enforced. Bans go too. */
+  async deleteObject(object: ObjectName, options: WriteOptions = {}): Promise<DeletedObject> {
+    requireOptions(options, WRITE_OPTIONS);
+    const session = this.#session;
+    const request = { object: session.names.object(object) };
+    const { response, ...edges } = await session.unary(
+      ObjectService.method.deleteObject,
+      request,
+      session.write(options, true),
+    );
+    const { zookie, deleted, restrictionsUnknown } = response;
+    const liftedRestrictions = Object.fromEntries(response.liftedRestrictions.map((it) => [it.relation, Number(it.count)]));
+    return { zookie, ...edges, deleted: Number(deleted), liftedRestrictions, restrictionsUnknown };
+  }
+
+  /** Denies every check of a subject, or of several, and waits until that is enforced. */
+  async suspend(subjects: ObjectName | readonly ObjectName[], options: SuspendOptions): Promise<Suspended> {
+    requireOptions(options, [...WRITE_OPTIONS, 'until', 'allStores', 'origin']);
+    const session = this.#session;
+    const reason = requireText('reason', options.reason);
+    const request = { ...this.#suspension(subjects, options), reason, until: toTimestamp('until', options.until) };
+    const { response, ...edges } = await session.unary(SuspensionService.method.suspend, request, session.write(options, true));
+    const spell = (objects: WireObject[]): string[] => objects.map((it) => String(session.names.reference(it)));
+    const { zookie, unknownSubjects, longerSuspended } = response;
+    return { zookie, ...edges, unknownSubjects: spell(unknownSubjects), longerSuspended: spell(longerSuspended) };
+  }
+
+  /** Ends suspensions. After an unknown outcome this is not retried, since a late attempt could end a newer suspension. */
+  async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
+    requireOptions(options, ['wait', 'reason', 'timeoutMs', 'allStores', 'origin']);
+    const call = this.#session.write(options, false, 'write');
+    const { response, ...edges } = await this.#session.unary(
+      SuspensionService.method.resume,
+      this.#suspension(subjects, options),
+      call,
+    );
+    return { zookie: response.zookie, ...edges, ended: response.ended, remaining: response.remaining.length };
+  }
+
+  /** Replaces the store's schema. */
+  async writeSchema(schema: string, options: WriteOptions = {}): Promise<Written> {
+    requireOptions(options, WRITE_OPTIONS);
+    const request = { schema: requireText('the schema', schema) };
+    const call = this.#session.write(options, false);
+    const { response, ...edges } = await this.#session.unary(SchemaService.method.writeSchema, request, call);
+    return { zookie: response.writtenAt?.token ?? '', ...edges };
+  }
+
+  /** Creates a store with a schema, and returns its client. If the schema is refused, the store stays: the effect is `partial`. */
+  async createStore(name: string, schema: string, options: Pick<WriteOptions, 'reason' | 'timeoutMs'> = {}): Promise<Client> {
+    requireOptions(options, ['reason', 'timeoutMs']);
+    requireText('the schema', schema);
+    // The id tells this call's store from another one of the same name, if an answer is lost.
+    const id = newUlid();
+    const store = this.withStore(id);
+    const call = this.#session.write(options, false);
+    call.metadata.set('quorate-new-id', id);
+    const end = performance.now() + call.timeoutMs;
+    const leftMs = (): number => Math.max(end - performance.now(), 1);
+    try {
+      await this.#session.unary(StoreService.method.createStore, { name: requireText('the name', name) }, call);
+    } catch (error) {
+      if (!(error instanceof AlreadyExists && error.effect === 'unknown')) throw error;
+      const read = { metadata: { 'quorate-consistency': 'full' }, timeoutMs: leftMs() };
+      await store.call('GetStore', {}, read).catch(() => Promise.reject(error));
+    }
+    await store.writeSchema(schema, { ...options, timeoutMs: leftMs() }).catch((error: QuorateError) => {
+      const message = `the store ${name} was created, but writing its schema failed: ${error.message}`;
+      throw new (error.constructor as typeof QuorateError)(message, { ...error, effect: 'partial' });
+    });
+    return store;
+  }
+
+  /** Any other method of `authzed.api.v1` or `quorate.v1`, with messages as JSON. A stream of responses becomes an array. */
+  async call<Result = JsonObject>(name: string, request: JsonObject = {}, options: CallOptions = {}): Promise<Result> {
+    requireOptions(options, ['metadata', 'timeoutMs']);
+    const session = this.#session;
+    const { method, kind } = findMethod(name);
+    const metadata = session.metadata(requireObject('metadata', options.metadata ?? {}));
+    if (kind === 'keyed write' && metadata.get(IDEMPOTENCY_KEY).length === 0) metadata.set(IDEMPOTENCY_KEY, randomUUID());
+    const byDefault = metadata.get(AWAIT).length > 0 ? session.waitTimeoutMs : session.timeoutMs;
+    const call = { kind, metadata, timeoutMs: toTimeoutMs('timeoutMs', options.timeoutMs, byDefault) };
+    const message: Record<string, unknown> = parse(method.input, requireObject('the request', request));
+    // A point in time replaces the consistency.
+    if (method.input.field.consistency?.message?.name === 'Consistency' && metadata.get('quorate-at').length === 0) {
+      message.consistency ??= create(permissions.ConsistencySchema, session.consistency);
+    }
+    const { messages } = await session.transport.send(method, message, call);
+    const responses = messages.map((response) => toJson(method.output, response));
+    return (method.methodKind === 'unary' ? responses[0] : responses) as Result;
+  }
+
+  #item([resource, permission, subject]: Check, options: CheckOptions) {
+    const { names } = this.#session;
+    return {
+      resource: names.object(resource),
+      permission: requireText('the permission', permission),
+      subject: names.subject(subject),
+      context: toContext('context', options.context),
+    };
+  }
+
+  #requireAllowed(decision: Decision, check: Check): Decision {
+    if (decision.allowed) return decision;
+    const { missingContext, zookie } = decision;
+    const { names } = this.#session;
+    const { resource, permission, subject } = this.#item(check, {});
+    const lack = missingContext.length > 0 ? `; the context lacks ${missingContext.join(', ')}` : '';
+    const who = names.reference(subject.object, subject.optionalRelation);
+    throw new Denied(`${who} does not have ${permission} on ${names.reference(resource)}${lack}`, { missingContext, zookie });
+  }
+
+  #resourceQuery(type: string, permission: string, subject: SubjectName, options: CheckOptions) {
+    return {
+      resourceObjectType: requireText('the type', type),
+      permission: requireText('the permission', permission),
+      subject: this.#session.names.subject(subject),
+      context: toContext('context', options.context),
+    };
+  }
+
+  async #filter(
+    type: string,
+    permission: string,
+    subject: SubjectName,
+    options: FilterOptions,
+    isPlan: boolean,
+  ): Promise<FilterResourcesResponse> {
+    const call = this.#session.read(options);
+    const query = this.#resourceQuery(type, permission, subject, options);
+    const request = { ...describe(options, this.#session.names, isPlan), ...query, consistency: call.consistency };
+    return (await this.#session.unary(FilterService.method.filterResources, request, call)).response;
+  }
+
+  async *#lookupResources(type: string, permission: string, subject: SubjectName, options: CheckOptions = {}) {
+    requireOptions(options, CHECK_OPTIONS);
+    const call = this.#session.read(options);
+    const request = { ...this.#resourceQuery(type, permission, subject, options), consistency: call.consistency };
+    for await (const found of this.#pages(PERMISSIONS.lookupResources, request, call)) {
+      const id = this.#session.names.id(found.resourceObjectId);
+      if (found.permissionship === FOUND && id !== undefined) yield id;
+    }
+  }
+
+  async *#lookupSubjects(resource: ObjectName, permission: string, type: string, options: CheckOptions = {}) {
+    requireOptions(options, CHECK_OPTIONS);
+    const { names, transport } = this.#session;
+    const call = this.#session.read(options);
+    const request = {
+      resource: names.object(resource),
+      permission: requireText('the permission', permission),
+      subjectObjectType: requireText('the type', type),
+      context: toContext('context', options.context),
+      consistency: call.consistency,
+    };
+    const ids = (subjects: permissions.ResolvedSubject[]): string[] =>
+      subjects.flatMap((it) => names.id(it.subjectObjectId) ?? []);
+    for (const { subject, excludedSubjects } of (await transport.send(PERMISSIONS.lookupSubjects, request, call)).messages) {
+      if (subject?.permissionship !== FOUND) continue;
+      // An exclusion that is conditional counts too.
+      yield* subject.subjectObjectId === '*' ? [new Everyone(ids(excludedSubjects))] : ids([subject]);
+    }
+  }
+
+  async *#relationships(pattern: Matching, options: ReadOptions = {}) {
+    requireOptions(options, READ_OPTIONS);
+    const { names } = this.#session;
+    const call = this.#session.read(options);
+    const request = { relationshipFilter: Part.toWire('pattern', pattern, names), consistency: call.consistency };
+    for await (const found of this.#pages(PERMISSIONS.readRelationships, request, call)) {
+      yield toRelationship(found.relationship, names);
+    }
+  }
+
+  /** Reads each page whole, so that a list that nobody reads holds no stream, and any node can serve the next page. */
+  async *#pages<Input extends DescMessage, Output extends DescMessage>(
+    method: Method<Input, Output>,
+    request: MessageInitShape<Input>,
+    call: Call,
+  ): AsyncGenerator<MessageShape<Output>, void, undefined> {
+    let optionalCursor: Cursor | undefined;
+    for (;;) {
+      const { messages } = await this.#session.transport.send(
+        method,
+        { ...request, optionalLimit: PAGE_SIZE, optionalCursor },
+        call,
+      );
+      yield* messages;
+      if (messages.length < PAGE_SIZE) return;
+      optionalCursor = (messages.at(-1) as { afterResultCursor?: Cursor }).afterResultCursor;
+      if (!optionalCursor) throw new QuorateError('the list broke off: a full page has no cursor');
+    }
+  }
+
+  #suspension(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions) {
+    // A pair begins with a type, which has no colon.
+    const isList = Array.isArray(subjects) && !(typeof subjects[0] === 'string' && !subjects[0].includes(':'));
+    return {
+      subjects: ((isList ? subjects : [subjects]) as ObjectName[]).map((it) => this.#session.names.object(it)),
+      allStores: toFlag('allStores', options.allStores),
+      origin: optionalText('origin', options.origin),
+    };
+  }
+}
+
+function toDecision({ permissionship, partialCaveatInfo }: Answer, zookie = ''): Decision {
+  return { allowed: permissionship === ALLOWED, missingContext: partialCaveatInfo?.missingRequiredContext ?? [], zookie };
+}
+
+/** Unlike `create`, `fromJson` refuses a misspelled field. */
+function parse(schema: DescMessage, request: JsonObject): MessageShape<DescMessage> {
+  try {
+    return fromJson(schema, request);
+  } catch (error) {
+    throw new InvalidRequest((error as Error).message);
+  }
+}
+
+function newUlid(): string {
+  const number = (BigInt(Date.now()) << 80n) | BigInt(`0x${randomBytes(10).toString('hex')}`);
+  const digits = [...number.toString(32).padStart(26, '0')];
+  return digits.map((digit) => '0123456789ABCDEFGHJKMNPQRSTVWXYZ'[parseInt(digit, 32)]).join('');
+}

@@ -1,0 +1,36 @@
+// The public interface of quorate-client. The manual is docs/develop/typescript.md.
+
+export { Client } from './client.js';
+export type { Decision, DeletedObject, List, Resumed, Suspended, Written } from './results.js';
+export type {
+  CallOptions,
+  CheckOptions,
+  Consistency,
+  Context,
+  ReadOptions,
+  ResumeOptions,
+  SuspendOptions,
+  WriteOptions,
+  Zookie,
+} from './options.js';
+export type { Settings } from './settings.js';
+export { Everyone, everyone, members, value } from './references.js';
+export type { Id, ObjectName, Reference, SubjectName, Value, ValueType } from './references.js';
+export { create, matching, mustExist, mustNotExist, remove, touch } from './relationships.js';
+export type { Matching, Pattern, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
+export { sql } from './filters.js';
+export type { Column, ColumnType, Filter, FilterOptions, PlanOperand, QueryPlan, Table } from './filters.js';
+export type { Change, WatchOptions } from './watch.js';
+export {
+  AlreadyExists,
+  Denied,
+  InvalidRequest,
+  KeyRefused,
+  NotEnforced,
+  NotFound,
+  PreconditionFailed,
+  QuorateError,
+  Unavailable,
+  ZookieRefused,
+} from './errors.js';
+export type { Effect } from './errors.js';

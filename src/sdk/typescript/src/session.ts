@@ -1,0 +1,126 @@
+// Turns a client's settings and a call's options into the metadata, the consistency and the deadline of a request.
+
+import { randomUUID } from 'node:crypto';
+import type { DescMessage, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
+import { Metadata } from '@grpc/grpc-js';
+import type { ConsistencySchema } from '../generated/authzed/api/v1/permission_service_pb.js';
+import { Endpoint } from './endpoint.js';
+import { InvalidRequest } from './errors.js';
+import { type ReadOptions, type WriteOptions, type Zookie } from './options.js';
+import { invalid, requireOptions, requireText, toFlag, toHeader, toTimeoutMs } from './options.js';
+import { Names } from './references.js';
+import { SETTINGS, type Settings } from './settings.js';
+import { AWAIT, type Call, IDEMPOTENCY_KEY, type Method, Transport } from './transport.js';
+
+type WireConsistency = MessageInitShape<typeof ConsistencySchema>;
+
+const FULL: WireConsistency = { requirement: { case: 'fullyConsistent', value: true } };
+const FAST: WireConsistency = { requirement: { case: 'minimizeLatency', value: true } };
+/** As many as the metadata `quorate-zookie` takes. */
+const MAX_ZOOKIES = 1_000;
+
+export interface Read extends Call {
+  consistency: WireConsistency;
+}
+
+export class Session {
+  readonly names: Names;
+  readonly timeoutMs: number;
+  readonly waitTimeoutMs: number;
+  readonly consistency: WireConsistency;
+  readonly transport: Transport;
+  readonly #settings: Settings;
+  /** Never changed: calls that need more make a copy. */
+  readonly #metadata = new Metadata();
+
+  constructor(settings: Settings, transport?: Transport) {
+    requireOptions(settings, SETTINGS, 'the settings');
+    const { key, store, actor, consistency = 'full' } = settings;
+    if (consistency !== 'full' && consistency !== 'fast') throw invalid('consistency', "'full' or 'fast'", consistency);
+    this.consistency = consistency === 'full' ? FULL : FAST;
+    this.names = new Names(toFlag('escapeIds', settings.escapeIds));
+    this.timeoutMs = toTimeoutMs('timeoutMs', settings.timeoutMs, 10_000);
+    this.waitTimeoutMs = toTimeoutMs('waitTimeoutMs', settings.waitTimeoutMs, 60_000);
+    // A key from a file ends with a line break.
+    if (key !== undefined) this.#metadata.set('authorization', `Bearer ${toHeader('key', key?.trimEnd?.())}`);
+    if (store !== undefined) this.#metadata.set('quorate-store', toHeader('store', store));
+    // grpc-js sends only ASCII.
+    if (actor !== undefined) this.#metadata.set('quorate-actor', requireText('actor', actor).replace(/[^ -~]+/g, encodeURI));
+    this.#settings = { ...settings };
+    this.transport =
+      transport ??
+      new Transport(
+        Endpoint.parseList('endpoints', settings.endpoints, settings),
+        Endpoint.parseList('edges', settings.edges ?? [], settings),
+      );
+  }
+
+  inStore(store: string): Session {
+    return new Session({ ...this.#settings, store: toHeader('the store', store) }, this.transport);
+  }
+
+  read(options: ReadOptions, kind: 'check' | 'read' = 'read'): Read {
+    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, this.timeoutMs);
+    const read = { kind, timeoutMs, metadata: this.#metadata, consistency: this.consistency };
+    if (options.atLeast === undefined) return read;
+    const given = new Set([options.atLeast].flat().map((zookie) => toZookie('atLeast', zookie)));
+    const zookies = [...given].filter((zookie) => zookie !== undefined);
+    const [first] = zookies;
+    if (first === undefined) return read;
+    if (zookies.length > MAX_ZOOKIES) return { ...read, consistency: FULL };
+    // If one row of a list has no zookie, that row needs the client's consistency.
+    if (!given.has(undefined)) read.consistency = { requirement: { case: 'atLeastAsFresh', value: { token: first } } };
+    if (given.size > 1) read.metadata = this.metadata({ 'quorate-zookie': toHeader('atLeast', zookies.join(',')) });
+    return read;
+  }
+
+  write(options: WriteOptions, waitsByDefault: boolean, kind: 'keyed write' | 'write' = 'keyed write'): Call {
+    const waits = toFlag('wait', options.wait, waitsByDefault);
+    const { idempotencyKey = randomUUID(), reason } = options;
+    const metadata = this.#metadata.clone();
+    if (waits) metadata.set(AWAIT, 'required');
+    if (kind === 'keyed write') metadata.set(IDEMPOTENCY_KEY, toHeader('idempotencyKey', idempotencyKey));
+    if (reason !== undefined) metadata.set('quorate-reason', encodeURIComponent(requireText('reason', reason)));
+    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, waits ? this.waitTimeoutMs : this.timeoutMs);
+    return { kind, metadata, timeoutMs };
+  }
+
+  /** The client's metadata, with more. */
+  metadata(more: Readonly<Record<string, string>> = {}): Metadata {
+    const metadata = this.#metadata.clone();
+    for (const [name, value] of Object.entries(more)) {
+      try {
+        metadata.set(name, name.endsWith('-bin') ? Buffer.from(value, 'base64') : value);
+      } catch {
+        throw new InvalidRequest(`the metadata ${JSON.stringify(name)} needs a valid name, and a value of printable ASCII`);
+      }
+    }
+    return metadata;
+  }
+
+  /** Makes a call that has one response. */
+  async unary<Input extends DescMessage, Output extends DescMessage>(
+    method: Method<Input, Output>,
+    request: MessageInitShape<Input>,
+    call: Call,
+  ): Promise<{ response: MessageShape<Output>; unawaitedEdges: string[] }> {
+    const { messages, headers } = await this.transport.send(method, request, call);
+    // The value is a count and names: `2: gateway-1,gateway-7`.
+    const [points = ''] = headers?.get('quorate-unawaited-points') ?? [];
+    const unawaitedEdges = points
+      ? points
+          .toString()
+          .replace(/^\d+: /, '')
+          .split(',')
+      : [];
+    // grpc-js fails a unary call that has no response.
+    return { response: messages[0] as MessageShape<Output>, unawaitedEdges };
+  }
+}
+
+export function toZookie(what: string, given: Zookie): string | undefined {
+  if (given === undefined || given === null || given === '') return undefined;
+  const zookie: unknown = typeof given === 'string' ? given : given.zookie;
+  if (typeof zookie !== 'string' || !zookie) throw invalid(what, 'a zookie, or a result that has one', given);
+  return zookie;
+}

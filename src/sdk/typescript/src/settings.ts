@@ -1,0 +1,49 @@
+// The settings of a client, and the environment variables that it shares with the `quorate` command.
+
+import type { Consistency } from './options.js';
+
+export interface Settings {
+  /** The nodes, as a list or with commas: `https://HOST:PORT`, `http://HOST:PORT`, or `HOST:PORT`. */
+  endpoints: string | readonly string[];
+  /** Edges, in the same form. Checks go there first. */
+  edges?: string | readonly string[] | undefined;
+  /** The API key, or a token. */
+  key?: string | undefined;
+  /** By name or id. The default is the store that the key is bound to, else `default`. */
+  store?: string | undefined;
+  /** On whose behalf the client acts, for the audit log. */
+  actor?: string | undefined;
+  /** The path of a PEM file with the CAs to trust, instead of Node's. */
+  ca?: string | undefined;
+  /** The path of a PEM file with the client's certificate, for mTLS. */
+  certificate?: string | undefined;
+  /** The path of a PEM file with the private key of that certificate. */
+  certificateKey?: string | undefined;
+  /** For reads without a zookie. The default is `full`. */
+  consistency?: Consistency | undefined;
+  /** Whether relationships have escaped ids: `ann=40example=2Ecom` for `ann@example.com`. */
+  escapeIds?: boolean | undefined;
+  /** The deadline of a call with all of its attempts. The default is 10 seconds. */
+  timeoutMs?: number | undefined;
+  /** The same for a write that waits until it is enforced. The default is 60 seconds. */
+  waitTimeoutMs?: number | undefined;
+}
+
+const VARIABLES = {
+  endpoints: 'QUORATE_ENDPOINT',
+  key: 'QUORATE_KEY',
+  store: 'QUORATE_STORE',
+  actor: 'QUORATE_ACTOR',
+  ca: 'QUORATE_CA',
+  certificate: 'QUORATE_CERTIFICATE',
+  certificateKey: 'QUORATE_CERTIFICATE_KEY',
+} satisfies Partial<Record<keyof Settings, string>>;
+
+export const SETTINGS = [...Object.keys(VARIABLES), 'edges', 'consistency', 'escapeIds', 'timeoutMs', 'waitTimeoutMs'];
+
+/** An empty variable counts as unset, and so does an override that is undefined. */
+export function fromEnvironment(overrides: Partial<Settings>): Settings {
+  const variables = Object.entries(VARIABLES).map(([setting, variable]) => [setting, process.env[variable] || undefined]);
+  const given = [...variables, ...Object.entries(overrides)].filter(([, setting]) => setting !== undefined);
+  return { endpoints: '127.0.0.1:50051', ...Object.fromEntries(given) };
+}

@@ -1,0 +1,185 @@
+// What JavaScript adds to the shared scenarios: modules, options without a compiler, promises, and Node's HTTP/2.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { createRequire } from 'node:module';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import * as sdk from 'quorate-client';
+
+const { Client, Denied, Everyone, InvalidRequest, everyone, matching, members, sql, touch, value } = sdk;
+
+const SCHEMA = `
+use attributes
+use expiration
+caveat is_account(account int, wanted int) { account == wanted }
+definition user {}
+definition group { relation member: user }
+definition note {
+    relation viewer: user | user:* | group#member | user with is_account | user with expiration
+    relation banned: user
+    attribute weight: double
+    attribute label: string
+    attribute due: timestamp
+    attribute level: int
+    permission view = viewer - banned
+}`;
+
+/** A client of a new store of `serve-testing`. */
+async function connect(t, settings = {}) {
+  const quorate = Client.fromEnv({ key: randomUUID(), timeoutMs: 120_000, ...settings });
+  t.after(() => quorate.close());
+  await quorate.writeSchema(SCHEMA);
+  return quorate;
+}
+
+const stored = (quorate) => quorate.relationships(matching({ resourceType: 'note' })).toArray();
+
+test('require and import give the same classes and functions', () => {
+  const required = createRequire(import.meta.url)('quorate-client');
+  assert.ok(Object.keys(required).includes('Client'));
+  for (const name of Object.keys(required)) assert.equal(sdk[name], required[name], name);
+});
+
+test('a script ends by itself, without close', async () => {
+  const script = `require('quorate-client').Client.fromEnv({ key: 'k' }).writeSchema('definition user {}').then(() => console.log(1))`;
+  assert.equal((await promisify(execFile)(process.execPath, ['-e', script])).stdout, '1\n');
+});
+
+test('what a compiler would find is refused, and writes nothing', async (t) => {
+  const quorate = await connect(t);
+  const ann = ['note:7', 'viewer', 'user:ann'];
+  await quorate.grant('note:8', 'viewer', 'user:bob');
+  const mistakes = [
+    () => quorate.grant(...ann, { expires: new Date() }),
+    () => quorate.grant(...ann, { expiresAt: '2030-01-01' }),
+    () => quorate.grant(...ann, { expiresAt: new Date('tomorrow') }),
+    () => quorate.grant(...ann, { caveatContext: { wanted: 1 } }),
+    () => quorate.grant(...ann, { caveat: '' }),
+    () => quorate.grant(...ann, { wait: 'false' }),
+    () => quorate.grant(...ann, { timeoutMs: NaN }),
+    () => quorate.grant(...ann, { idempotencyKey: '' }),
+    () => quorate.grant(['note', undefined], 'viewer', 'user:ann'),
+    () => quorate.grant(['note', 2 ** 53], 'viewer', 'user:ann'),
+    () => quorate.grant(['note', ['7']], 'viewer', 'user:ann'),
+    () => quorate.grant('note:7', 'viewer', JSON.parse(JSON.stringify(everyone('user')))),
+    () => quorate.grant('note:7', 'viewer', members('group:eng', undefined)),
+    () => quorate.write([{ kind: 'update' }]),
+    () => quorate.write(touch(...ann)),
+    () => quorate.write([touch(...ann)], { preconditions: [matching({ resource: 'note:1' })] }),
+    () => quorate.check(...ann, 'a zookie'),
+    () => quorate.check(...ann, { atLeast: Promise.resolve('a zookie') }),
+    () => quorate.check(...ann, { context: { account: 2 ** 60 } }),
+    () => quorate.check(...ann, { context: new Map() }),
+    () => quorate.check(everyone('note'), 'view', 'user:ann'),
+    () => quorate.checkMany(ann),
+    () => quorate.deleteRelationships(matching({ resourceType: 'note', subject: undefined })),
+    () => quorate.deleteRelationships(matching({ resourceType: 'note', relation: '' })),
+    () => quorate.deleteRelationships(matching({ resourceType: 'note', id: '7' })),
+    () => quorate.deleteRelationships({ resourceType: 'note' }),
+    () => quorate.filter('note', 'view', 'user:ann', { id: { type: 'bigserial' } }),
+    () => quorate.filter('note', 'view', 'user:ann', { id: { lowercase: true } }),
+    () => quorate.filter('note', 'view', 'user:ann', { columns: { level: 'level' }, fixed: { level: undefined } }),
+    () => quorate.call('CheckPermission', { permision: 'view' }),
+    () => quorate.call('ImportBulkRelationships'),
+    () => quorate.withStore(undefined),
+    () => sql`SELECT ${Promise.resolve()}`,
+    () => new Client({ endpoint: '127.0.0.1:1' }),
+    () => new Client({ endpoints: '127.0.0.1:1', store: '' }),
+    () => new Client({ endpoints: '127.0.0.1:1', consistency: 'eventual' }),
+  ];
+  for (const mistake of mistakes) await assert.rejects(async () => mistake(), InvalidRequest, String(mistake));
+  assert.deepEqual(
+    (await stored(quorate)).map((it) => `${it.resource}@${it.subject}`),
+    ['note:8@user:bob'],
+  );
+});
+
+test('no error and no inspection shows the key', async () => {
+  const { inspect } = await import('node:util');
+  assert.doesNotMatch(
+    inspect(new Client({ endpoints: '127.0.0.1:1', key: 'secret' }), { depth: null, showHidden: true }),
+    /secret/,
+  );
+  for (const settings of [{ key: 'secret\u00e9' }, { ca: '-----BEGIN secret' }]) {
+    assert.throws(
+      () => new Client({ endpoints: '127.0.0.1:1', ...settings }),
+      (error) => !/secret/.test(inspect(error)),
+    );
+  }
+});
+
+test('a bigint keeps all its digits', async (t) => {
+  const quorate = await connect(t);
+  const wanted = 1790000000000000001n;
+  await quorate.grant(['note', wanted], 'viewer', 'user:ann', { caveat: 'is_account', caveatContext: { wanted } });
+  const check = (account) => quorate.check(`note:${wanted}`, 'view', 'user:ann', { context: { account } });
+  assert.deepEqual([await check(wanted), await check(wanted - 1n), await check(undefined)], [true, false, false]);
+  await assert.rejects(quorate.authorize(['note', wanted], 'view', 'user:ann'), (error) => {
+    return error instanceof Denied && String(error.missingContext) === 'account';
+  });
+});
+
+test('a node accepts the spelling of each value', async (t) => {
+  const quorate = await connect(t);
+  const doubles = [0.1, -0, 3, 1e21, 1.5e-7, 0.1 + 0.2, 5e-324, -Number.MAX_VALUE, 123456789.12345679];
+  const cases = [
+    ...doubles.map((it) => ['weight', value(it, 'double'), (id) => Number(id) === it]),
+    ...['', 'R&D = ü 😀', '*'].map((it) => ['label', it, (id) => id === (it || '=')]),
+    ...[0, 10_000, 100, 1].map((it) => ['due', new Date(it), (id) => Date.parse(id) === it]),
+    ['level', -(2n ** 63n), (id) => BigInt(id) === -(2n ** 63n)],
+  ];
+  for (const [name, given, isRight] of cases) {
+    await quorate.setAttribute('note:7', name, given);
+    const [{ subject }] = await quorate.relationships(matching({ resource: 'note:7', relation: name })).toArray();
+    const text = decodeURIComponent(subject.id.replace(/=(?=..)/g, '%'));
+    assert.ok(isRight(text), `${name} ${String(given)}: ${text}`);
+  }
+});
+
+test('escaped ids come back as they were given, and results name the same relationships again', async (t) => {
+  const quorate = await connect(t, { escapeIds: true });
+  const ids = ['ann@example.com', 'YWI=', 'a=40b', '*', 'a#member', '\ufeffü😀'];
+  await quorate.write([
+    ...ids.map((id) => touch('note:7', 'banned', ['user', id])),
+    touch('note:7', 'viewer', everyone('user')),
+  ]);
+  await quorate.setAttribute('note:7', 'label', '');
+  const [found, ...others] = await quorate.lookupSubjects('note:7', 'view', 'user').toArray();
+  assert.ok(found instanceof Everyone && others.length === 0);
+  assert.deepEqual(found.excluded.toSorted(), ids.toSorted());
+  await assert.rejects(quorate.check('note:7', 'view', ['user', '\ud800']), InvalidRequest);
+  for (const { resource, relation, subject } of await stored(quorate)) await quorate.revoke(resource, relation, subject);
+  assert.deepEqual(await stored(quorate), []);
+});
+
+test('lists and watches that nobody reads hold up no other call', async (t) => {
+  const quorate = await connect(t);
+  // Far more than the windows of HTTP/2 and the buffers of Node.
+  const ids = Array.from({ length: 1_500 }, (_, at) => String(at).padStart(900, '0'));
+  for (const part of [ids.slice(0, 750), ids.slice(750)])
+    await quorate.write(part.map((id) => touch(['note', id], 'viewer', 'user:ann')));
+  const lists = [1, 2, 3].map(() => quorate.lookupResources('note', 'view', 'user:ann'));
+  const watch = quorate.watch({ existing: true });
+  const [first] = await Promise.all([...lists, watch].map((it) => it.next()));
+  assert.equal(await quorate.check(['note', ids[0]], 'view', 'user:ann'), true);
+  assert.deepEqual([first.value, ...(await lists[0].toArray())].sort(), ids);
+});
+
+test('a watch ends quietly when its signal aborts or its client closes', async (t) => {
+  const quorate = await connect(t);
+  const stop = new AbortController();
+  const watches = [quorate.watch({ signal: stop.signal }), quorate.watch()];
+  for (const watch of watches) assert.deepEqual((await watch.next()).value.updates, []);
+  const { zookie } = await quorate.grant('note:7', 'viewer', 'user:ann');
+  for (const watch of watches) assert.equal((await watch.next()).value.zookie, zookie);
+  const drain = async (watch) => {
+    for await (const { updates } of watch) assert.deepEqual(updates, []);
+  };
+  const [stopped, closed] = watches.map(drain);
+  stop.abort();
+  await stopped;
+  quorate.close();
+  await closed;
+  await assert.rejects(quorate.check('note:7', 'view', 'user:ann'), /the client is closed/);
+});
