@@ -9,7 +9,7 @@ export QUORATE_DISK_RESERVE_PERCENT ?= 1
 # Property tests try the same cases in every run, unless you set another seed.
 export PROPTEST_RNG_SEED ?= 1
 
-# Arguments of `quorate dev` or `mkdocs serve`: make run ARGS="--nodes 5 --no-example"
+# Arguments of `quorate dev`, `mkdocs serve` or the script of a test: make run ARGS="--nodes 5 --no-example"
 ARGS ?=
 # How many relationships `make test-import` loads.
 IMPORT_SIZE ?= 1000000
@@ -23,7 +23,7 @@ ONLY ?=
 SPICEDB ?=
 OPENFGA ?=
 
-# The binary of an earlier release, for `make test-released` and `make test-kubernetes`.
+# The binary of an earlier release, for `make test-released`, `make test-kubernetes` and `make test-bystanders`.
 RELEASED ?=
 
 # The number of seeds that `make sim` and `make proofs` run, and the first seed.
@@ -266,6 +266,12 @@ test-clients: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/clients/run $(PROGRAM)
 
+## test-sdk: the packages for Python and TypeScript, installed outside the checkout, against three nodes that fail.
+## ARGS=--long adds old dependencies and benchmarks
+test-sdk: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/sdk/run $(PROGRAM) $(ARGS)
+
 ## test-console: the web console in a headless Chromium, against a live cluster
 test-console: packages-test
 	$(BINARIES)
@@ -280,6 +286,11 @@ test-migrate: packages-test
 test-move: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
+## test-bystanders-sample: a few rows of `make test-bystanders`, without demands on speed; SEED or ONLY selects others
+test-bystanders-sample: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/bystanders/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --sample --only "$(ONLY)" $(if $(SEED),--seed $(SEED))
 
 ## test-deploy: certificates, configurations, manifests and runbooks, checked against the binary and each other
 test-deploy: packages-test
@@ -302,6 +313,12 @@ test-connectors-all: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
+## test-connectors-healthy: connectors and outputs raise no alarm under healthy conditions of PostgreSQL; as root. Not in CI
+test-connectors-healthy: packages-test
+	@.ci/packages connectors-healthy
+	$(BINARIES)
+	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --healthy
+
 ## test-deny: licences, sources and known vulnerabilities of the dependencies, by cargo-deny and deny.toml
 test-deny: packages-test
 	tests/deny/run "$(CARGO_TARGET_DIR)/tools"
@@ -320,9 +337,20 @@ test-seeds: packages-test
 build-measure: packages
 	$(RELEASE) --config build/measure.toml
 
-## dist: packages to install without a compiler, in dist/: a .deb, a tarball, and debug symbols for both
+## sdk: the clients for Python and TypeScript, in dist/: a wheel and a tarball for npm
+sdk: packages-sdk
+	SDK_CACHE="$(CARGO_TARGET_DIR)/tools/sdk" src/sdk/build dist
+
+## dist: packages to install without a compiler, in dist/: a .deb, a tarball, debug symbols for both, and those of `make sdk`
 dist: packages-dist build
 	deploy/dist/make "$(CARGO_TARGET_DIR)/release/quorate" dist
+	$(MAKE) --no-print-directory sdk
+	cd dist && sha256sum quorate_client-*.whl quorate-client-*.tgz >>SHA256SUMS
+
+## test-packaging: `make test-deploy` with its slow checks of the packages and the Helm chart. Not in CI
+test-packaging: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/deploy/run $(PROGRAM) --all
 
 ## test-dist: the packages of `make dist`, installed, run, upgraded and removed in a bare Debian; as root
 test-dist: packages-test-dist dist
@@ -343,6 +371,12 @@ test-h2spec: packages-test
 test-released: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/released/run "$(RELEASED)" $(PROGRAM)
+
+## test-bystanders: clients that did nothing wrong, beside each kind of client that strains a node; in the release binary.
+## ONLY=watches,flood selects rows by name; RELEASED is a binary to compare with. Not in CI
+test-bystanders: packages-test
+	$(RELEASE)
+	tests/bystanders/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" --only "$(ONLY)" $(if $(RELEASED),--released "$(RELEASED)")
 
 ## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test
@@ -466,7 +500,7 @@ doc: packages
 unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
-test-expensive test-seeds: export TEST_TIME_LIMIT ?= 1800
+test-expensive test-seeds test-packaging test-connectors-healthy: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
@@ -479,6 +513,9 @@ packages-chaos:
 
 packages-docs:
 	@.ci/packages docs
+
+packages-sdk:
+	@.ci/packages sdk
 
 packages-dist:
 	@.ci/packages dist

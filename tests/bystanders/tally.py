@@ -1,0 +1,59 @@
+"""Counts how the calls of one innocent client ended, and decides which of these ends are failures."""
+
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import grpc
+
+REFUSED = frozenset({"RESOURCE_EXHAUSTED"})
+# How calls end without a quorum, and how a stalled machine ends them: an edge has three seconds for its lease, and for a node.
+LATE = frozenset({"UNAVAILABLE", "DEADLINE_EXCEEDED"})
+
+
+class Violation(Exception):
+    """A wrong answer, a stall or a broken stream. No row excuses it."""
+
+
+@dataclass(frozen=True)
+class Demands:
+    # The seconds for which a client may make no progress.
+    patience: float
+    # The seconds for which bystanders are observed once the disturbance is complete.
+    window: float
+    # Calls that end with these codes are repeated, for as long as the patience lasts.
+    retried: frozenset[str] = frozenset()
+    node_flags: tuple[str, ...] = ()
+
+
+def describe(error: grpc.RpcError) -> str:
+    return f"{error.code().name}: {error.details()}"
+
+
+@dataclass
+class Tally:
+    # The codes that the row allows for this client.
+    excused_codes: frozenset[str] = frozenset()
+    # The seconds that each successful call took.
+    latencies: list[float] = field(default_factory=list)
+    excused: int = 0
+    failures: Counter[str] = field(default_factory=Counter)
+
+    def attempt(self, call: Callable[[], object], demands: Demands) -> None:
+        begun = time.monotonic()
+        while True:
+            try:
+                call()
+                self.latencies.append(time.monotonic() - begun)
+            except Violation as violation:
+                self.failures[str(violation)] += 1
+            except grpc.RpcError as error:
+                if error.code().name in self.excused_codes:
+                    self.excused += 1
+                elif error.code().name in demands.retried and time.monotonic() - begun < demands.patience:
+                    time.sleep(0.2)
+                    continue
+                else:
+                    self.failures[describe(error)] += 1
+            return
