@@ -181,8 +181,8 @@ clean:
 ## help: list these targets
 help:
 	@awk '/^### / { printf "\n%s\n", substr($$0, 5); next } \
-		/^## [a-z-]+: / { name = $$2; sub(/:$$/, "", name); sub(/^## [a-z-]+: /, ""); printf "%-21s %s\n", name, $$0; next } \
-		/^## / { printf "%-21s %s\n", "", substr($$0, 4) }' $(MAKEFILE_LIST)
+		/^## [a-z-]+: / { name = $$2; sub(/:$$/, "", name); sub(/^## [a-z-]+: /, ""); printf "%-22s %s\n", name, $$0; next } \
+		/^## / { printf "%-22s %s\n", "", substr($$0, 4) }' $(MAKEFILE_LIST)
 
 ### Parts of `make test` and `make test-slow`
 

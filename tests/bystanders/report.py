@@ -1,15 +1,16 @@
 """Judges the result of a row, also beside that of an earlier release, and prints both."""
 
 import statistics
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from deployment import MEMORY_MIB, OTHER, OWN
 from tally import Tally
 from trial import DISTURBER, Result
 
 COLUMNS = {OWN: "with the disturber's key", OTHER: "in another store", DISTURBER: "of the disturber"}
-# A median is worse if it exceeds that of the release by both this factor and these seconds. Less is noise on a busy machine.
-WORSE_FACTOR, WORSE_SECONDS = 3, 0.5
+# A latency is worse if it exceeds that of the release by both this factor and these seconds. Less is noise on a busy machine.
+WORSE_FACTOR = 3
+WORSE_SECONDS: dict[Callable[[list[float]], float], float] = {statistics.median: 0.5, max: 3}
 
 
 def faults(result: Result) -> Iterator[str]:
@@ -26,9 +27,10 @@ def slowdowns(result: Result, released: Result) -> Iterator[str]:
         earlier = released.tallies.get((name, store), Tally())
         # The disturber's calls differ in size, and so do calls that the row lets wait or fail.
         if store != DISTURBER and not tally.excused_codes and tally.latencies and earlier.latencies and not earlier.failures:
-            ours, theirs = statistics.median(tally.latencies), statistics.median(earlier.latencies)
-            if ours > max(WORSE_FACTOR * theirs, theirs + WORSE_SECONDS):
-                yield f"{name}, {COLUMNS[store]}: a median of {ours:.2f} s, but {theirs:.2f} s with the release"
+            for measure, seconds in WORSE_SECONDS.items():
+                ours, theirs = measure(tally.latencies), measure(earlier.latencies)
+                if ours > max(WORSE_FACTOR * theirs, theirs + seconds):
+                    yield f"{name}, {COLUMNS[store]}: a {measure.__name__} of {ours:.2f} s, but {theirs:.2f} s with the release"
 
 
 def cell(tally: Tally | None) -> str:
