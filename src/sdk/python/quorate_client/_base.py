@@ -1,0 +1,130 @@
+"""The settings of a client, and what every call does with them."""
+
+import copy
+import math
+import os
+import uuid
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+
+from ._api import Method, method
+from ._endpoints import Channels, Endpoints, File, TlsFiles
+from ._errors import InvalidRequest, QuorateError
+from ._references import Spelling, required
+from ._results import WriteResult
+from ._retries import call_nodes
+from ._steps import Flow, Metadata
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+Zookies: TypeAlias = str | WriteResult | Iterable[str | None] | None
+
+
+class BaseClient:
+    def __init__(
+        self,
+        endpoints: str | Iterable[str],
+        *,
+        key: str | None = None,
+        store: str | None = None,
+        actor: str | None = None,
+        edges: str | Iterable[str] = (),
+        ca: File | None = None,
+        certificate: File | None = None,
+        certificate_key: File | None = None,
+        consistency: Literal["full", "fast"] = "full",
+        escape_ids: bool = False,
+        timeout: float = 10,
+        wait_timeout: float = 60,
+    ) -> None:
+        """Connects only when a call needs it.
+
+        endpoints: the nodes, each as HOST:PORT, https://HOST:PORT, or http://HOST:PORT for another machine without TLS.
+        edges: the edges that get checks first.
+        ca, certificate, certificate_key: PEM files. With one of them, HOST:PORT uses TLS.
+        consistency: of reads without a zookie. "fast" may miss the writes of the last seconds, unless they were awaited.
+        escape_ids: store `ann@example.com` as `ann=40example=2Ecom`.
+        timeout, wait_timeout: the seconds for all attempts of a call, and of a write that waits for enforcement.
+        """
+        if consistency not in ("full", "fast"):
+            raise InvalidRequest(f'the consistency is "full" or "fast", not {consistency!r}')
+        files = TlsFiles(ca, certificate_key, certificate)
+        self._nodes, self._edges = Endpoints(endpoints, files, bool(key)), Endpoints(edges, files, bool(key))
+        if not self._nodes.all:
+            raise InvalidRequest("no endpoint is named")
+        self._metadata = [
+            *header("authorization", f"Bearer {key}" if key else None),
+            *header("quorate-store", None if store is None else required(store, "store")),
+            *header("quorate-actor", actor),
+        ]
+        self._default_consistency = {"fully_consistent" if consistency == "full" else "minimize_latency": True}
+        self._spelling = Spelling(escape_ids)
+        self._timeout, self._wait_timeout = seconds(timeout, 0), seconds(wait_timeout, 0)
+        # By process id, and for asyncio by event loop too. A forked child leaves its parent's channels alone.
+        self._channels: dict[Any, Channels] = {}
+
+    @classmethod
+    def from_env(cls, **overrides: Any) -> "Self":
+        """A client with the variables of the command line, such as QUORATE_ENDPOINT and QUORATE_KEY, and these arguments."""
+        names = ("key", "store", "actor", "ca", "certificate", "certificate_key")
+        settings: dict[str, Any] = {name: os.environ.get(f"QUORATE_{name.upper()}") or None for name in names}
+        return cls(**{"endpoints": os.environ.get("QUORATE_ENDPOINT") or "127.0.0.1:50051", **settings, **overrides})
+
+    def with_store(self, store: str) -> "Self":
+        """A client of another store, which shares this client's connections."""
+        other = copy.copy(self)
+        other._metadata = replaced(self._metadata, header("quorate-store", required(store, "store")))
+        return other
+
+    def _consistency(self, at_least: Zookies) -> Mapping[str, Any]:
+        if isinstance(at_least, WriteResult):
+            at_least = at_least.zookie
+        elif at_least is not None and not isinstance(at_least, str):
+            zookies = list(at_least)
+            # An object without a zookie needs the client's consistency, and a full one includes every zookie.
+            if not all(zookies) and "fully_consistent" in self._default_consistency:
+                return self._default_consistency
+            at_least = ",".join(dict.fromkeys(zookie for zookie in zookies if zookie))
+        return {"at_least_as_fresh": {"token": at_least}} if at_least else self._default_consistency
+
+    def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None) -> Flow[Any]:
+        called = method(name)
+        limit = seconds(timeout, self._timeout)
+        return (yield from call_nodes(self._nodes, called, called.request(**fields), self._metadata, limit))[0]
+
+    def _send(self, called: Method, request: Any, metadata: Metadata, timeout: float | None) -> Flow[tuple[Any, tuple[str, ...]]]:
+        """Makes any call. Returns the response, and the names of the unawaited edges."""
+        given = dict(metadata)
+        key = given.get("quorate-idempotency-key")
+        if called.takes_idempotency_key and key is None:
+            metadata = [*metadata, ("quorate-idempotency-key", key := str(uuid.uuid4()))]
+        waits = "quorate-await" in given
+        limit = seconds(timeout, self._wait_timeout if waits else self._timeout)
+        try:
+            reply = yield from call_nodes(self._nodes, called, request, replaced(self._metadata, metadata), limit, waits)
+        except QuorateError as error:
+            error.idempotency_key = key if isinstance(key, str) else None
+            raise
+        unawaited = str(dict(reply[1]).get("quorate-unawaited-points", "")).partition(": ")[2]
+        return reply[0], tuple(unawaited.split(",") if unawaited else ())
+
+
+def seconds(timeout: float | None, default: float) -> float:
+    chosen = default if timeout is None else timeout
+    if not 0 < chosen < math.inf:
+        raise InvalidRequest(f"a timeout is a positive number of seconds, not {timeout!r}")
+    return chosen
+
+
+def header(name: str, text: str | None) -> Metadata:
+    if text is None:
+        return []
+    if not isinstance(text, str) or not text.isascii() or not text.isprintable():
+        raise InvalidRequest(f"{name} cannot be sent: gRPC's metadata has only printable ASCII characters")
+    return [(name, text)]
+
+
+def replaced(metadata: Metadata, replacements: Metadata) -> list[tuple[str, str | bytes]]:
+    names = dict(replacements)
+    return [*(pair for pair in metadata if pair[0] not in names), *replacements]

@@ -1,0 +1,300 @@
+"""The flows of checks, lists, filters and watches."""
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Literal, TypeVar
+
+from ._api import method
+from ._base import BaseClient, Zookies, seconds
+from ._columns import Column, as_column, encode_column
+from ._errors import Denied, InvalidRequest, QuorateError, Unavailable, from_status
+from ._references import Id, Name, Reference, escape, id_text
+from ._relationships import Context, Match, Relationship, Update, decode_relationship, encode_context, encode_match
+from ._results import Answers, Change, Decision, Everyone, Filter
+from ._retries import Backoff, call_edges_first
+from ._steps import Emit, Flow, ItemFlow, Receive, Sleep, Subscribe
+
+T = TypeVar("T")
+
+_CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE = 2, 1, 3
+_CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
+_DIALECTS = ("postgresql", "mysql", "sqlite", "elasticsearch")
+
+
+def _query(client: BaseClient, resource: Name, permission: str, subject: Name, context: Context | None) -> dict[str, Any]:
+    fields = {"resource": client._spelling.object(resource), "subject": client._spelling.subject(subject)}
+    return {**fields, "permission": permission, "context": encode_context(context)}
+
+
+def _ask(client: BaseClient, name: str, fields: dict[str, Any], at_least: Zookies, timeout: float | None) -> Flow[Any]:
+    called = method(name)
+    request, limit = called.request(consistency=client._consistency(at_least), **fields), seconds(timeout, client._timeout)
+    return (yield from call_edges_first(client._edges, client._nodes, called, request, client._metadata, limit))[0]
+
+
+def _require_allowed(answer: Any, query: dict[str, Any]) -> None:
+    if answer.permissionship != _CHECK_ALLOWS:
+        subject, resource = (":".join(it.values()) for it in (query["subject"]["object"], query["resource"]))
+        missing = tuple(answer.partial_caveat_info.missing_required_context)
+        hint = f" without the context {', '.join(missing)}" if missing else ""
+        denied = Denied(f"{subject} does not have the permission {query['permission']} on {resource}{hint}")
+        denied.missing_context = missing
+        raise denied
+
+
+def check(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject: Name,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[bool]:
+    """Whether the subject has the permission. False if that depends on a value that `context` lacks."""
+    answer = yield from _ask(self, "CheckPermission", _query(self, resource, permission, subject, context), at_least, timeout)
+    return bool(answer.permissionship == _CHECK_ALLOWS)
+
+
+def authorize(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject: Name,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[None]:
+    """Raises Denied unless the subject has the permission."""
+    query = _query(self, resource, permission, subject, context)
+    _require_allowed((yield from _ask(self, "CheckPermission", query, at_least, timeout)), query)
+
+
+def decide(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject: Name,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[Decision]:
+    """Like `check`, with the missing context and the zookie of the answer."""
+    answer = yield from _ask(self, "CheckPermission", _query(self, resource, permission, subject, context), at_least, timeout)
+    missing = tuple(answer.partial_caveat_info.missing_required_context)
+    return Decision(answer.permissionship == _CHECK_ALLOWS, missing, answer.checked_at.token)
+
+
+def check_many(
+    self: BaseClient,
+    checks: Iterable[tuple[Name, str, Name]],
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[list[bool]]:
+    """The answer to each (resource, permission, subject), in order. Raises if one of them cannot be answered."""
+    items, answers = [_query(self, *one, context) for one in checks], Answers()
+    at_least = list(at_least) if isinstance(at_least, Iterable) and not isinstance(at_least, str) else at_least
+    for start in range(0, len(items), _CHECKS_PER_CALL):
+        batch = {"items": items[start : start + _CHECKS_PER_CALL]}
+        for pair in (yield from _ask(self, "CheckBulkPermissions", batch, at_least, timeout)).pairs:
+            if pair.HasField("error"):
+                raise from_status(pair.error, is_read=True)
+            answers.append(pair.item.permissionship == _CHECK_ALLOWS)
+    return answers
+
+
+def authorize_change(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject: Name,
+    *,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[str]:
+    """Like `authorize`, right before a change of content. Returns the zookie to store with the new content."""
+    query = _query(self, resource, permission, subject, context)
+    answer = yield from self._read("ContentChangeCheck", query, timeout)
+    _require_allowed(answer, query)
+    return str(answer.zookie.token)
+
+
+def _pages(
+    client: BaseClient, name: str, fields: dict[str, Any], timeout: float | None, convert: Callable[[Any], T | None]
+) -> ItemFlow[T]:
+    """Each page is read whole before the application sees it. So an unread list holds no stream, and any node can continue it."""
+    while True:
+        page = yield from client._read(name, fields, timeout)
+        for result in page:
+            if (item := convert(result)) is not None:
+                yield Emit(item)
+        if len(page) < _PAGE_SIZE:
+            return
+        fields["optional_cursor"] = page[-1].after_result_cursor
+
+
+def lookup_resources(
+    self: BaseClient,
+    resource_type: str,
+    permission: str,
+    subject: Name,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> ItemFlow[str]:
+    """The ids of the objects on which the subject has the permission. `timeout` is for each page of 1,000."""
+
+    def convert(found: Any) -> str | None:
+        return self._spelling.plain_id(found.resource_object_id) if found.permissionship == _LOOKUP_ALLOWS else None
+
+    fields: dict[str, Any] = {"resource_object_type": resource_type, "permission": permission}
+    fields |= {"subject": self._spelling.subject(subject), "optional_limit": _PAGE_SIZE}
+    fields |= {"consistency": self._consistency(at_least), "context": encode_context(context)}
+    return _pages(self, "LookupResources", fields, timeout, convert)
+
+
+def lookup_subjects(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject_type: str,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> ItemFlow[str | Everyone]:
+    """The ids of the subjects that have the permission, and an `Everyone` if a wildcard has it."""
+
+    def convert(found: Any) -> str | Everyone | None:
+        if found.subject.permissionship != _LOOKUP_ALLOWS:
+            return None
+        if found.subject.subject_object_id != "*":
+            return self._spelling.plain_id(found.subject.subject_object_id)
+        excluded = (it.subject_object_id for it in found.excluded_subjects)
+        return Everyone(frozenset(self._spelling.plain_id(it) or it for it in excluded))
+
+    fields: dict[str, Any] = {"resource": self._spelling.object(resource), "permission": permission}
+    fields |= {"subject_object_type": subject_type, "optional_concrete_limit": _PAGE_SIZE}
+    fields |= {"consistency": self._consistency(at_least), "context": encode_context(context)}
+    return _pages(self, "LookupSubjects", fields, timeout, convert)
+
+
+def relationships(
+    self: BaseClient, match: Match, *, at_least: Zookies = None, timeout: float | None = None
+) -> ItemFlow[Relationship[Reference]]:
+    """The stored relationships that `matching(…)` selects."""
+    fields: dict[str, Any] = {"relationship_filter": encode_match(self._spelling, match), "optional_limit": _PAGE_SIZE}
+    fields["consistency"] = self._consistency(at_least)
+    return _pages(self, "ReadRelationships", fields, timeout, lambda it: decode_relationship(self._spelling, it.relationship))
+
+
+def filter_resources(
+    self: BaseClient,
+    resource_type: str,
+    permission: str,
+    subject: Name,
+    *,
+    dialect: Literal["postgresql", "mysql", "sqlite", "elasticsearch"],
+    id: Column | str | None = None,
+    columns: Mapping[str, Column | str] | None = None,
+    fixed: Mapping[str, Id | Reference] | None = None,
+    placeholder: str = "",
+    placeholder_offset: int = 0,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    timeout: float | None = None,
+) -> Flow[Filter]:
+    """A condition for your database that selects the rows on which the subject has the permission.
+
+    columns: the relations and attributes that the table has, by their names in the schema.
+    fixed: selects only rows in which these columns have these values, such as one tenant's.
+    """
+    if dialect not in _DIALECTS:
+        raise InvalidRequest(f"the dialect is {dialect!r}, not one of {_DIALECTS}")
+    described = {name: as_column(column) for name, column in (columns or {}).items()}
+    fields = {
+        "consistency": self._consistency(at_least),
+        "resource_object_type": resource_type,
+        "permission": permission,
+        "subject": self._spelling.subject(subject),
+        "context": encode_context(context),
+        "format": f"FILTER_FORMAT_{dialect.upper()}",
+        "escaped_ids": self._spelling.escapes,
+        "id_column": None if id is None else as_column(id).name,
+        "id_type": encode_column(id) if isinstance(id, Column) else None,
+        "columns": list(described),
+        "column_names": {name: column.name for name, column in described.items()},
+        "column_types": {name: encode_column(column) for name, column in described.items()},
+        "fixed_values": {name: _fixed_value(self, it) for name, it in (fixed or {}).items()},
+        "placeholder": placeholder,
+        "placeholder_offset": placeholder_offset,
+    }
+    answer = yield from self._read("FilterResources", fields, timeout)
+    sql, missing = answer.sql, tuple(answer.missing_required_context)
+    condition = answer.elasticsearch_query if dialect == "elasticsearch" else sql.condition
+    if not condition or not answer.column_types_applied:
+        raise QuorateError("the node has ignored the types of the columns: filters need Quorate 1.1 or later")
+    return Filter(
+        condition, tuple(sql.parameters), tuple(sql.parameter_names), answer.filtered_at.token, answer.incomplete, missing
+    )
+
+
+def _fixed_value(client: BaseClient, given: Id | Reference) -> str:
+    if isinstance(given, Reference):
+        return client._spelling.object(given)["object_id"]
+    text = str(given).lower() if isinstance(given, bool) else id_text(given)
+    return escape(text) if client._spelling.escapes else text
+
+
+def watch(
+    self: BaseClient, *, after: str | None = None, existing: bool = False, types: Iterable[str] = (), timeout: float | None = None
+) -> ItemFlow[Change]:
+    """Every change of relationships after a zookie, or from now on, once and in order. Resumes at another node by itself.
+
+    existing: begin with all existing relationships. A change without updates then has the first zookie.
+    timeout: raise Unavailable after this long without a node; `wait_timeout` by default.
+    """
+    if after and existing:
+        raise InvalidRequest("a watch begins either `after` a zookie or with the `existing` relationships")
+    called, limit = method("Watch"), seconds(timeout, self._wait_timeout)
+    kinds = ["WATCH_KIND_INCLUDE_RELATIONSHIP_UPDATES", "WATCH_KIND_INCLUDE_CHECKPOINTS"]
+    request = called.request(optional_object_types=[types] if isinstance(types, str) else types, optional_update_kinds=kinds)
+    if not after and not existing:
+        # Without a zookie, a watch that broke before its first message could not resume.
+        after = (yield from self._read("GetFloors", {}, limit)).read_at.token
+        yield Emit(Change((), after))
+    history_hash, has_emitted, backoff, deadline = "", False, Backoff(self._nodes), None
+    while True:
+        node, metadata = self._nodes.best(), [*self._metadata, ("x-quorate-watch-history-hash", history_hash)]
+        if after:
+            request.optional_start_cursor.token = after
+        else:
+            metadata.append(("quorate-watch-snapshot", "true"))
+        try:
+            yield Subscribe(node, called, request, metadata)
+            while (received := (yield Receive())) is not None:
+                if received.changes_through.token:
+                    after = received.changes_through.token
+                    entries = received.full_revision_metadata
+                    history_hash = entries[2]["history_hash"] if len(entries) > 2 and "history_hash" in entries[2] else ""
+                has_emitted, backoff, deadline = True, Backoff(self._nodes), None
+                yield Emit(Change(tuple(_update(self, it) for it in received.updates), received.changes_through.token or None))
+            raise Unavailable(f"{node} has ended the watch")
+        except QuorateError as error:
+            pause, deadline = backoff.after(error), deadline or time.monotonic() + limit
+            if pause is None or has_emitted and not after or time.monotonic() + pause >= deadline:
+                raise
+            if error.code != "RESOURCE_EXHAUSTED":
+                node.record_failure()
+        yield Sleep(pause)
+
+
+def _update(client: BaseClient, update: Any) -> Update[Reference]:
+    relationship = decode_relationship(client._spelling, update.relationship)
+    return Update("delete" if update.operation == _OPERATION_DELETE else "touch", relationship)

@@ -1,0 +1,195 @@
+"""Relationships, the updates and preconditions of a write, and the values for caveats."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from ipaddress import IPv4Address, IPv6Address
+from types import EllipsisType
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from uuid import UUID
+
+from google.protobuf.json_format import MessageToDict
+
+from ._api import message
+from ._errors import InvalidRequest
+from ._references import Name, Reference, Spelling, duration_text, in_utc, required, time_text
+
+Context: TypeAlias = Mapping[str, Any]
+# An application writes any name; results have references.
+N_co = TypeVar("N_co", bound=Name, covariant=True)
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+@dataclass(frozen=True)
+class Relationship(Generic[N_co]):
+    resource: N_co
+    relation: str
+    subject: N_co
+    caveat: str | None = None
+    caveat_context: Context | None = None
+    expires_at: datetime | None = None
+
+    def __str__(self) -> str:
+        return f"{self.resource}#{self.relation}@{self.subject}"
+
+
+@dataclass(frozen=True)
+class Update(Generic[N_co]):
+    operation: Literal["touch", "create", "delete"]
+    relationship: Relationship[N_co]
+
+
+@dataclass(frozen=True)
+class Match:
+    """Selects relationships; see `matching`."""
+
+    resource: Name | EllipsisType
+    relation: str | EllipsisType
+    subject: Name | EllipsisType
+    resource_type: str | EllipsisType
+
+
+@dataclass(frozen=True)
+class Precondition:
+    match: Match
+    exists: bool
+
+
+def touch(
+    resource: Name,
+    relation: str,
+    subject: Name,
+    *,
+    caveat: str | None = None,
+    caveat_context: Context | None = None,
+    expires_at: datetime | None = None,
+) -> Update[Name]:
+    """Writes a relationship. If it exists, this replaces its caveat and its expiration."""
+    return Update("touch", Relationship(resource, relation, subject, caveat, caveat_context, expires_at))
+
+
+def create(
+    resource: Name,
+    relation: str,
+    subject: Name,
+    *,
+    caveat: str | None = None,
+    caveat_context: Context | None = None,
+    expires_at: datetime | None = None,
+) -> Update[Name]:
+    """Writes a relationship. If it exists, the whole write raises AlreadyExists."""
+    return Update("create", Relationship(resource, relation, subject, caveat, caveat_context, expires_at))
+
+
+def delete(resource: Name, relation: str, subject: Name) -> Update[Name]:
+    """Deletes a relationship, if it exists."""
+    return Update("delete", Relationship(resource, relation, subject))
+
+
+def matching(
+    resource: Name | EllipsisType = ...,
+    relation: str | EllipsisType = ...,
+    subject: Name | EllipsisType = ...,
+    *,
+    resource_type: str | EllipsisType = ...,
+) -> Match:
+    """The relationships that have all the given parts. A part that is None or empty is refused: it never means "any"."""
+    return Match(resource, relation, subject, resource_type)
+
+
+def must_exist(match: Match) -> Precondition:
+    return Precondition(match, exists=True)
+
+
+def must_not_exist(match: Match) -> Precondition:
+    return Precondition(match, exists=False)
+
+
+def encode_update(spelling: Spelling, update: Update[Name]) -> dict[str, Any]:
+    given = update.relationship
+    encoded: dict[str, Any] = {
+        "resource": spelling.object(given.resource),
+        "relation": given.relation,
+        "subject": spelling.subject(given.subject),
+    }
+    if given.caveat is not None or given.caveat_context is not None:
+        name = required(given.caveat, "name of the caveat")
+        encoded["optional_caveat"] = {"caveat_name": name, "context": encode_context(given.caveat_context)}
+    if given.expires_at is not None:
+        encoded["optional_expires_at"] = encode_time(given.expires_at)
+    return {"operation": f"OPERATION_{update.operation.upper()}", "relationship": encoded}
+
+
+def decode_relationship(spelling: Spelling, stored: Any) -> Relationship[Reference]:
+    caveat, expiry = stored.optional_caveat, stored.optional_expires_at
+    has_expiry = stored.HasField("optional_expires_at")
+    return Relationship(
+        spelling.reference(stored.resource),
+        stored.relation,
+        spelling.reference(stored.subject.object, stored.subject.optional_relation),
+        caveat.caveat_name or None,
+        MessageToDict(caveat.context) if caveat.caveat_name else None,
+        _EPOCH + timedelta(seconds=expiry.seconds, microseconds=expiry.nanos // 1000) if has_expiry else None,
+    )
+
+
+def encode_match(spelling: Spelling, match: Match) -> dict[str, Any]:
+    encoded: dict[str, Any] = {}
+    if match.resource_type is not ...:
+        encoded["resource_type"] = required(match.resource_type, "resource type")
+    if match.resource is not ...:
+        resource = spelling.object(match.resource)
+        if encoded.setdefault("resource_type", resource["object_type"]) != resource["object_type"]:
+            raise InvalidRequest(f"{match.resource!r} is not of the type {match.resource_type}")
+        encoded["optional_resource_id"] = resource["object_id"]
+    if match.relation is not ...:
+        encoded["optional_relation"] = required(match.relation, "relation")
+    if match.subject is not ...:
+        subject = spelling.subject(match.subject)
+        encoded["optional_subject_filter"] = {
+            "subject_type": subject["object"]["object_type"],
+            "optional_subject_id": subject["object"]["object_id"],
+            "optional_relation": {"relation": subject.get("optional_relation", "")},
+        }
+    if not encoded:
+        raise InvalidRequest("matching() needs a resource, a resource type, a relation or a subject")
+    return encoded
+
+
+def encode_precondition(spelling: Spelling, precondition: Precondition) -> dict[str, Any]:
+    operation = "OPERATION_MUST_MATCH" if precondition.exists else "OPERATION_MUST_NOT_MATCH"
+    return {"operation": operation, "filter": encode_match(spelling, precondition.match)}
+
+
+def encode_time(moment: datetime) -> Any:
+    since = in_utc(moment) - _EPOCH
+    return message("google.protobuf.Timestamp")(seconds=since.days * 86400 + since.seconds, nanos=since.microseconds * 1000)
+
+
+def encode_context(context: Context | None) -> Any:
+    if not context:
+        return None
+    struct = message("google.protobuf.Struct")()
+    struct.update(_as_json(context))
+    return struct
+
+
+def _as_json(given: object) -> Any:
+    if given is None or isinstance(given, bool | str) or isinstance(given, float) and math.isfinite(given):
+        return given
+    if isinstance(given, int):
+        # The API's numbers are doubles, which would round a larger integer.
+        return given if abs(given) <= 2**53 else str(int(given))
+    if isinstance(given, Mapping):
+        return {key: _as_json(item) for key, item in given.items()}
+    if isinstance(given, list | tuple | set | frozenset):
+        return [_as_json(item) for item in given]
+    if isinstance(given, datetime):
+        return time_text(given)
+    if isinstance(given, timedelta):
+        return duration_text(given)
+    if isinstance(given, UUID | IPv4Address | IPv6Address):
+        return str(given)
+    raise InvalidRequest(f"{given!r} cannot be a value for a caveat")

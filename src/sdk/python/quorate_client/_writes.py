@@ -1,0 +1,285 @@
+"""The flows of writes, and of the generic call.
+
+With `wait`, a write returns only when every node and edge enforces it. `reason` is recorded in the history.
+"""
+
+import secrets
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
+
+from ._api import POOL, method
+from ._base import BaseClient, header, seconds
+from ._errors import AlreadyExists, InvalidRequest, QuorateError
+from ._references import Name, Reference, Value, value
+from ._relationships import (
+    Context,
+    Match,
+    Precondition,
+    Update,
+    delete,
+    encode_match,
+    encode_precondition,
+    encode_time,
+    encode_update,
+    touch,
+)
+from ._results import Deleted, DeletedObject, Resumed, Suspended, Written
+from ._steps import Flow, Metadata
+
+C = TypeVar("C", bound=BaseClient)
+
+# With one of these, the caller has chosen the state that a read is about.
+_FRESHNESS_HEADERS = ("quorate-at", "quorate-consistency", "quorate-max-lag", "quorate-max-staleness", "quorate-zookie")
+
+
+def _write(
+    client: BaseClient,
+    name: str,
+    fields: Mapping[str, Any],
+    wait: bool,
+    reason: str | None,
+    idempotency_key: str | None,
+    timeout: float | None,
+) -> Flow[tuple[Any, tuple[str, ...]]]:
+    metadata = [
+        *header("quorate-await", "required" if wait else None),
+        *header("quorate-reason", quote(reason, safe="") if reason else None),
+        *header("quorate-idempotency-key", idempotency_key),
+    ]
+    called = method(name)
+    return client._send(called, called.request(**fields), metadata, timeout)
+
+
+def write(
+    self: BaseClient,
+    updates: Iterable[Update[Name]],
+    *,
+    preconditions: Iterable[Precondition] = (),
+    wait: bool = False,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Applies up to 1,000 updates, all or none, if all preconditions hold."""
+    fields = {
+        "updates": [encode_update(self._spelling, update) for update in updates],
+        "optional_preconditions": [encode_precondition(self._spelling, it) for it in preconditions],
+    }
+    answer, unawaited = yield from _write(self, "WriteRelationships", fields, wait, reason, idempotency_key, timeout)
+    return Written(answer.written_at.token, unawaited)
+
+
+def grant(
+    self: BaseClient,
+    resource: Name,
+    relation: str,
+    subject: Name,
+    *,
+    caveat: str | None = None,
+    caveat_context: Context | None = None,
+    expires_at: datetime | None = None,
+    wait: bool = False,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Writes one relationship. For a ban, pass `wait=True`."""
+    update = touch(resource, relation, subject, caveat=caveat, caveat_context=caveat_context, expires_at=expires_at)
+    return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
+
+
+def revoke(
+    self: BaseClient,
+    resource: Name,
+    relation: str,
+    subject: Name,
+    *,
+    wait: bool = True,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Deletes one relationship, if it exists, and waits. The subject keeps what other relationships allow."""
+    update = delete(resource, relation, subject)
+    return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
+
+
+def set_attribute(
+    self: BaseClient,
+    object: Name,
+    name: str,
+    new_value: Value | Reference,
+    *,
+    wait: bool = False,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Replaces the value of an attribute, or adds a value to a set."""
+    update = touch(object, name, new_value if isinstance(new_value, Reference) else value(new_value))
+    return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
+
+
+def delete_relationships(
+    self: BaseClient,
+    match: Match,
+    *,
+    preconditions: Iterable[Precondition] = (),
+    wait: bool = True,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Deleted]:
+    """Deletes all relationships that `matching(…)` selects, and waits."""
+    fields = {
+        "relationship_filter": encode_match(self._spelling, match),
+        "optional_preconditions": [encode_precondition(self._spelling, it) for it in preconditions],
+    }
+    answer, unawaited = yield from _write(self, "DeleteRelationships", fields, wait, reason, idempotency_key, timeout)
+    return Deleted(answer.deleted_at.token, unawaited, answer.relationships_deleted_count)
+
+
+def delete_object(
+    self: BaseClient,
+    object: Name,
+    *,
+    wait: bool = True,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[DeletedObject]:
+    """Deletes every relationship that has the object as its resource or subject, bans too, and waits."""
+    fields = {"object": self._spelling.object(object)}
+    answer, unawaited = yield from _write(self, "DeleteObject", fields, wait, reason, idempotency_key, timeout)
+    lifted = {it.relation: it.count for it in answer.lifted_restrictions}
+    return DeletedObject(answer.zookie, unawaited, answer.deleted, lifted, answer.restrictions_unknown)
+
+
+def _subjects(client: BaseClient, subjects: Name | list[Name]) -> list[dict[str, str]]:
+    return [client._spelling.object(subject) for subject in (subjects if isinstance(subjects, list) else [subjects])]
+
+
+def suspend(
+    self: BaseClient,
+    subjects: Name | list[Any],
+    *,
+    reason: str,
+    until: datetime | None = None,
+    all_stores: bool = False,
+    origin: str = "",
+    wait: bool = True,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Suspended]:
+    """Denies every check of a subject, or of a list of subjects, and waits. Never shortens a suspension."""
+    fields = {"subjects": _subjects(self, subjects), "reason": reason, "all_stores": all_stores, "origin": origin}
+    fields["until"] = None if until is None else encode_time(until)
+    answer, unawaited = yield from _write(self, "Suspend", fields, wait, None, idempotency_key, timeout)
+    unknown, longer = (
+        tuple(str(self._spelling.reference(it)) for it in listed) for listed in (answer.unknown_subjects, answer.longer_suspended)
+    )
+    return Suspended(answer.zookie, unawaited, unknown, longer)
+
+
+def resume(
+    self: BaseClient,
+    subjects: Name | list[Any],
+    *,
+    all_stores: bool = False,
+    origin: str = "",
+    wait: bool = False,
+    reason: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Resumed]:
+    """Ends the suspensions with this `origin` and `all_stores`. Not retried if it may have arrived: it could end a newer one."""
+    fields = {"subjects": _subjects(self, subjects), "all_stores": all_stores, "origin": origin}
+    answer, unawaited = yield from _write(self, "Resume", fields, wait, reason, None, timeout)
+    return Resumed(answer.zookie, unawaited, answer.ended, len(answer.remaining))
+
+
+def write_schema(
+    self: BaseClient,
+    schema: str,
+    *,
+    wait: bool = False,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Replaces the schema of the store."""
+    answer, unawaited = yield from _write(self, "WriteSchema", {"schema": schema}, wait, reason, idempotency_key, timeout)
+    return Written(answer.written_at.token, unawaited)
+
+
+def create_store(self: C, name: str, schema: str, *, timeout: float | None = None) -> Flow[C]:
+    """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
+    store, store_id, called = self.with_store(name), _new_ulid(), method("CreateStore")
+    deadline = time.monotonic() + seconds(timeout, self._timeout)
+
+    def remaining() -> float:
+        return max(deadline - time.monotonic(), 0.001)
+
+    try:
+        yield from self._send(called, called.request(name=name), header("quorate-new-id", store_id), remaining())
+    except AlreadyExists as error:
+        if error.effect == "none":
+            raise
+        # The id tells whether an attempt without a response has created the store. Another's store must keep its schema.
+        try:
+            is_ours = (yield from store._read("GetStore", {}, remaining())).store.id == store_id
+        except QuorateError as failure:
+            failure.effect = "unknown"
+            raise
+        if not is_ours:
+            raise
+    try:
+        yield from write_schema(store, schema, timeout=remaining())
+    except QuorateError as error:
+        error.effect = "partial"
+        raise
+    return store
+
+
+def _new_ulid() -> str:
+    number = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
+    return "".join("0123456789ABCDEFGHJKMNPQRSTVWXYZ"[number >> shift & 31] for shift in range(125, -1, -5))
+
+
+def call(
+    self: BaseClient,
+    name: str,
+    request: Mapping[str, Any] | Sequence[Mapping[str, Any]] | None = None,
+    *,
+    metadata: Mapping[str, str | bytes] | Metadata = (),
+    timeout: float | None = None,
+) -> Flow[Any]:
+    """Makes any call of the API, such as `call("ListStores")`, with messages as JSON. A stream is a list. Ids are not escaped."""
+    try:
+        called = method(name)
+    except KeyError:
+        raise InvalidRequest(f"the API has no method {name!r}") from None
+    if called.path.endswith(("/Watch", "/Follow")):
+        raise InvalidRequest(f"{name} never ends: use watch()")
+
+    def parse(given: Any) -> Any:
+        try:
+            parsed = ParseDict(given or {}, called.request(), descriptor_pool=POOL)
+        except ParseError as error:
+            raise InvalidRequest(f"{name}: {error}") from None
+        has_freshness = any(header_name in _FRESHNESS_HEADERS for header_name, _ in pairs)
+        field = parsed.DESCRIPTOR.fields_by_name.get("consistency")
+        if field and field.message_type and not parsed.HasField("consistency") and not has_freshness:
+            parsed.MergeFrom(called.request(consistency=self._default_consistency))
+        return parsed
+
+    pairs = list(metadata.items() if isinstance(metadata, Mapping) else metadata)
+    parsed = [parse(it) for it in request or ()] if called.streams_requests else parse(request)
+    answer, _ = yield from self._send(called, parsed, pairs, timeout)
+    if called.streams_responses:
+        return [MessageToDict(it, descriptor_pool=POOL) for it in answer]
+    return MessageToDict(answer, descriptor_pool=POOL)

@@ -1,0 +1,172 @@
+"""Filters for Django.
+
+class Note(models.Model):
+    __quorate__ = Resource("note", columns={"owner": "owner"})
+
+Note.objects.filter(permitted(quorate, Note, "view", "user:ann"))
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, overload
+
+from django.core.exceptions import FieldDoesNotExist
+from django.db import connections, models, router
+
+from ._async import AsyncClient, Pending
+from ._columns import ColumnType
+from ._errors import InvalidRequest
+from ._models import FilterOptions, Model, dialect_of, fill, require_dialect
+from ._references import Name
+from ._relationships import Context
+from ._results import Filter
+from ._steps import Flow
+from ._sync import Client
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
+
+
+class _Condition(models.Func):
+    output_field = models.BooleanField()
+
+    def __init__(self, model: Model, result: Filter) -> None:
+        super().__init__(*model.expressions)
+        self.dialect, self.filter = model.dialect, result
+
+    def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
+        require_dialect(self.dialect, connection.vendor)
+        parameters: list[Any] = []
+
+        def column(at: int) -> Any:
+            sql, own_parameters = compiler.compile(self.source_expressions[at])
+            parameters.extend(own_parameters)
+            return sql
+
+        def parameter(at: int) -> str:
+            parameters.append(self.filter.parameters[at])
+            return "%s"
+
+        return fill(self.filter.condition, lambda text: text.replace("%", "%%"), column, parameter), parameters
+
+
+# A lookup, since Django compares any other expression with True in MySQL, which then uses no index.
+class Permitted(models.Lookup):
+    """A condition for `filter`. Combine it with others only by AND."""
+
+    prepare_rhs = False
+
+    @property
+    def filter(self) -> Filter:
+        """The node's response, with its `zookie`, and whether it is `incomplete`."""
+        return self.lhs.filter  # type: ignore[no-any-return]
+
+    def as_sql(self, compiler: Any, connection: Any) -> Any:
+        return compiler.compile(self.lhs)
+
+
+@overload
+def permitted(
+    client: Client,
+    model: type[models.Model],
+    permission: str,
+    subject: Name,
+    *,
+    through: str = "",
+    using: str | None = None,
+    **options: Unpack[FilterOptions],
+) -> Permitted: ...
+@overload
+def permitted(
+    client: AsyncClient,
+    model: type[models.Model],
+    permission: str,
+    subject: Name,
+    *,
+    through: str = "",
+    using: str | None = None,
+    **options: Unpack[FilterOptions],
+) -> Coroutine[Any, Any, Permitted]: ...
+def permitted(
+    client: Client | AsyncClient,
+    model: type[models.Model],
+    permission: str,
+    subject: Name,
+    *,
+    through: str = "",
+    using: str | None = None,
+    **options: Unpack[FilterOptions],
+) -> Any:
+    """The condition that `subject` has `permission` on a row of `model`. With an AsyncClient, await it.
+
+    through: in a query of another model, the path to `model`, such as "comment__note".
+    using: the database of the query, if the routers choose another.
+    """
+    described = _describe(model, through, using)
+
+    def flow() -> Flow[Permitted]:
+        return Permitted(_Condition(described, (yield from described.filter(client, permission, subject, options))), True)
+
+    return Pending(client._run(flow())) if isinstance(client, AsyncClient) else client._run(flow())
+
+
+def assert_filter_matches_checks(
+    client: Client,
+    model: type[models.Model],
+    permission: str,
+    subject: Name,
+    *,
+    using: str | None = None,
+    context: Context | None = None,
+) -> None:
+    """For tests: checks every row of `model`, and raises AssertionError unless `permitted` selects exactly the allowed ones."""
+    if not isinstance(client, Client):
+        raise TypeError("this assertion queries the database synchronously, and needs a Client")
+    described = _describe(model, "", using)
+    condition = permitted(client, model, permission, subject, using=using, context=context)
+    is_selected = models.Case(models.When(condition, then=1), default=0)
+    rows = model._base_manager.using(using).values_list(described.expressions[0], is_selected)
+    client._run(described.compare(client, permission, subject, context, rows))
+
+
+def _describe(model: Any, through: str, using: str | None) -> Model:
+    connection = connections[using or router.db_for_read(model)]
+
+    def inspect(name: str) -> tuple[Any, ColumnType | None, bool]:
+        try:
+            field = model._meta.get_field(name)
+        except FieldDoesNotExist as error:
+            raise InvalidRequest(str(error)) from None
+        if field not in model._meta.concrete_fields:
+            raise InvalidRequest(f"{model.__name__}.{name} is not a column: leave it out, and the filter lists ids instead")
+        return models.F(f"{through}__{field.attname}" if through else field.attname), _type_of(field, connection), field.null
+
+    primary_key = [field.name for field in model._meta.concrete_fields if field is model._meta.pk]
+    return Model.of(model.__name__, getattr(model, "__quorate__", None), primary_key, dialect_of(connection.vendor), inspect)
+
+
+def _type_of(field: Any, connection: Any) -> ColumnType | None:
+    """None for a field that changes values on their way to the database."""
+    while field.is_relation:
+        field = field.target_field
+    hooks = ("get_prep_value", "get_db_prep_value", "get_db_prep_save", "db_type")
+    if not all(getattr(type(field), hook).__module__.startswith("django.") for hook in hooks):
+        return None
+    if isinstance(field, models.UUIDField):
+        return "uuid" if connection.features.has_native_uuid_field else "uuid-hex"
+    if isinstance(field, models.BooleanField):
+        return "boolean"
+    if isinstance(field, models.IntegerField):
+        return "integer"
+    if isinstance(field, models.DecimalField):
+        return "double" if field.decimal_places else "integer"
+    if isinstance(field, models.FloatField):
+        return "double"
+    if isinstance(field, models.DateTimeField):
+        if connection.vendor == "postgresql":
+            return "timestamptz"
+        return "timestamp" if connection.timezone_name == "UTC" else None
+    return "text" if isinstance(field, models.CharField | models.TextField) else None

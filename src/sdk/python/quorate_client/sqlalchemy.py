@@ -1,0 +1,177 @@
+"""Filters for SQLAlchemy 2.
+
+class Note(Base):
+    __quorate__ = Resource("note", columns={"owner": "owner_id"})
+
+session.scalars(select(Note).where(permitted(quorate, session, Note, "view", "user:ann")))
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, overload
+
+import sqlalchemy
+from sqlalchemy import types
+from sqlalchemy.ext.compiler import compiles
+from sqlalchemy.sql.visitors import InternalTraversal
+
+from ._async import AsyncClient, Pending
+from ._columns import ColumnType
+from ._errors import InvalidRequest
+from ._models import Dialect, FilterOptions, Model, dialect_of, fill, require_dialect
+from ._references import Name
+from ._relationships import Context
+from ._results import Filter
+from ._steps import Flow
+from ._sync import Client
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
+
+
+class Permitted(sqlalchemy.ColumnElement[bool]):
+    """A condition for `where`. Combine it with others only by AND."""
+
+    type = types.Boolean()
+    inherit_cache = True
+    _traverse_internals = [  # noqa: RUF012 (SQLAlchemy's attribute)
+        ("dialect", InternalTraversal.dp_string),
+        ("condition", InternalTraversal.dp_string),
+        ("operands", InternalTraversal.dp_clauseelement_tuple),
+        ("parameters", InternalTraversal.dp_clauseelement_tuple),
+    ]
+
+    def __init__(self, model: Model, result: Filter) -> None:
+        self.filter = result
+        """The node's response, with its `zookie`, and whether it is `incomplete`."""
+        self.dialect: Dialect = model.dialect
+        self.condition, self.operands = result.condition, tuple(model.expressions)
+        # Without a name, each parameter gets a unique one, so that a query can have several filters.
+        self.parameters = tuple(sqlalchemy.bindparam(None, text, types.String()) for text in result.parameters)
+
+    @property
+    def _from_objects(self) -> list[Any]:
+        return [table for operand in self.operands for table in operand._from_objects]
+
+    def self_group(self, against: Any = None) -> Permitted:
+        """SQLAlchemy would append `= 1`, which keeps MySQL and SQLite from using indexes."""
+        return self
+
+
+@compiles(Permitted)
+def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
+    # "default" is the dialect of str(query).
+    if compiler.dialect.name != "default":
+        require_dialect(element.dialect, compiler.dialect.name)
+    return fill(
+        element.condition,
+        compiler.post_process_text,
+        lambda at: compiler.process(element.operands[at], **options),
+        lambda at: compiler.process(element.parameters[at], **options),
+    )
+
+
+@overload
+def permitted(
+    client: Client, session: Any, model: Any, permission: str, subject: Name, **options: Unpack[FilterOptions]
+) -> Permitted: ...
+@overload
+def permitted(
+    client: AsyncClient, session: Any, model: Any, permission: str, subject: Name, **options: Unpack[FilterOptions]
+) -> Coroutine[Any, Any, Permitted]: ...
+def permitted(
+    client: Client | AsyncClient, session: Any, model: Any, permission: str, subject: Name, **options: Unpack[FilterOptions]
+) -> Any:
+    """The condition that `subject` has `permission` on a row of `model`. With an AsyncClient, await it.
+
+    session: a session, connection or engine, sync or async. Only its dialect is used.
+    model: a mapped class with `__quorate__`, a Table with `info={"quorate": Resource(…)}`, or an alias of either.
+    """
+    described = _describe(session, model)
+
+    def flow() -> Flow[Permitted]:
+        return Permitted(described, (yield from described.filter(client, permission, subject, options)))
+
+    return Pending(client._run(flow())) if isinstance(client, AsyncClient) else client._run(flow())
+
+
+@overload
+def assert_filter_matches_checks(
+    client: Client, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+) -> None: ...
+@overload
+def assert_filter_matches_checks(
+    client: AsyncClient, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+) -> Coroutine[Any, Any, None]: ...
+def assert_filter_matches_checks(
+    client: Client | AsyncClient, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+) -> Any:
+    """For tests: checks every row of `model`, and raises AssertionError unless `permitted` selects exactly the allowed ones."""
+    described = _describe(session, model)
+
+    def query(condition: Permitted) -> Any:
+        return sqlalchemy.select(described.expressions[0], sqlalchemy.case((condition, 1), else_=0))
+
+    async def compare(client: AsyncClient) -> None:
+        rows = await session.execute(query(await permitted(client, session, model, permission, subject, context=context)))
+        await client._run(described.compare(client, permission, subject, context, rows))
+
+    if isinstance(client, AsyncClient):
+        return Pending(compare(client))
+    rows = session.execute(query(permitted(client, session, model, permission, subject, context=context)))
+    return client._run(described.compare(client, permission, subject, context, rows))
+
+
+def _describe(session: Any, model: Any) -> Model:
+    inspected = sqlalchemy.inspect(model)
+    if isinstance(inspected, sqlalchemy.FromClause):
+        table = getattr(inspected, "original", inspected)
+        name, declared = str(table.description), getattr(table, "info", {}).get("quorate")
+        columns, attributes, bind = table.columns, inspected.columns, {"clause": table}
+        key_columns = list(table.primary_key)
+    else:
+        mapper = inspected.mapper
+        name, declared = mapper.class_.__name__, getattr(mapper.class_, "__quorate__", None)
+        columns, attributes, bind = mapper.columns, None, {"mapper": mapper}
+        key_columns = [mapper.columns[mapper.get_property_by_column(column).key] for column in mapper.primary_key]
+    dialect = (session.get_bind(**bind) if hasattr(session, "get_bind") else session).dialect
+
+    def inspect(attribute: str) -> tuple[Any, ColumnType | None, bool]:
+        if attribute not in columns:
+            raise InvalidRequest(f"{name} has no column {attribute!r}; it has {', '.join(columns.keys())}")
+        column = columns[attribute]
+        expression = getattr(model, attribute).expression if attributes is None else attributes[attribute]
+        return expression.self_group(), _type_of(column.type, dialect), getattr(column, "nullable", True)
+
+    primary_key = [key for key, column in columns.items() if any(column is it for it in key_columns)]
+    return Model.of(name, declared, primary_key, dialect_of(dialect.name), inspect)
+
+
+def _type_of(declared: Any, dialect: Any) -> ColumnType | None:
+    """None for a type that changes values on their way to the database, or rounds them."""
+    declared = declared._variant_mapping.get(dialect.name, declared)
+    if isinstance(declared, types.TypeDecorator):
+        hooks = ("process_bind_param", "bind_processor", "bind_expression")
+        converts = any(getattr(type(declared), hook) is not getattr(types.TypeDecorator, hook) for hook in hooks)
+        return None if converts else _type_of(declared.load_dialect_impl(dialect), dialect)
+    if not type(declared).__module__.startswith("sqlalchemy.") or getattr(declared, "zerofill", False):
+        return None
+    if isinstance(declared, types.Uuid):
+        return "uuid" if declared.native_uuid and dialect.supports_native_uuid else "uuid-hex"
+    if isinstance(declared, types.Boolean):
+        return "boolean"
+    if isinstance(declared, types.Integer):
+        return "integer"
+    if isinstance(declared, types.Float):
+        is_double_in_postgres = not isinstance(declared, types.REAL) and (declared.precision or 53) > 24
+        is_double = isinstance(declared, types.Double) or dialect.name == "sqlite"
+        return "double" if is_double or dialect.name == "postgresql" and is_double_in_postgres else None
+    if isinstance(declared, types.Numeric):
+        return "integer" if declared.precision and not declared.scale else "double"
+    if isinstance(declared, types.DateTime):
+        return "timestamptz" if declared.timezone and dialect.name == "postgresql" else "timestamp"
+    # An Enum is a String too, but stores the names of its members, where an application may write their values.
+    return "text" if isinstance(declared, types.String) and not isinstance(declared, types.Enum) else None

@@ -1,0 +1,102 @@
+"""Makes calls in a package's *driver*, a process that answers each line of JSON with one line.
+
+A command is {"client": NAME, "call": "check", "args": […], "options": {…}}, with names in snake_case and times in seconds.
+Among the arguments, {"$": "touch", "args": […], "options": {…}} is a call of that function of the package, or one of the
+conversions `pair`, `time` and `bigint`. `connect` and `from_env` make the client NAME. With "as": NAME, a call's client or
+iterator gets that name; an iterator has the calls `next` (up to so many items) and `close`.
+
+The answer is {"result": …} or {"error": {"type", "message", "code", "reason", "effect", "zookie", "missing_context"}}.
+A relationship is a string, and other results are objects with the package's fields.
+"""
+
+import itertools
+import json
+import select
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from harness import KEY
+
+# No test demands a speed: only a driver that hangs takes this long.
+PATIENCE_SECONDS = 150
+RETURN_A_HANDLE = ("with_store", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
+
+
+class Failure(Exception):
+    """The error that a package raised."""
+
+    def __init__(self, fields: dict[str, Any]) -> None:
+        super().__init__(fields)
+        self.fields = fields
+
+
+@contextmanager
+def raises(error_type: str, **expected: object) -> Iterator[dict[str, Any]]:
+    """Expects an error with these fields. Afterwards, the dictionary has all its fields."""
+    fields: dict[str, Any] = {}
+    try:
+        yield fields
+    except Failure as failure:
+        fields |= failure.fields
+        assert fields == fields | {"type": error_type, **expected}, f"expected {error_type} with {expected}"
+    else:
+        raise AssertionError(f"no {error_type} was raised")
+
+
+class Functions:
+    """`fn.touch(…)` is a call of the package's function."""
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        return lambda *args, **options: {"$": name, "args": args, "options": options}
+
+
+fn = Functions()
+
+
+class Driver:
+    def __init__(self, name: str, process: "subprocess.Popen[bytes]") -> None:
+        self.name, self.process, self.numbers = name, process, itertools.count()
+
+    def send(self, command: dict[str, Any]) -> Any:
+        assert self.process.stdin and self.process.stdout
+        self.process.stdin.write(json.dumps(command).encode() + b"\n")
+        self.process.stdin.flush()
+        assert select.select([self.process.stdout], [], [], PATIENCE_SECONDS)[0], f"no answer to {command}"
+        answer = json.loads(self.process.stdout.readline() or "null")
+        assert answer, f"the driver has ended at {command}"
+        if answer.get("error"):
+            raise Failure(answer["error"])
+        return answer.get("result")
+
+    def connect(self, *ports: int, **options: object) -> "Handle":
+        client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, "timeout": 60}
+        self.send({"client": client.name, "call": "connect", "args": [], "options": usual | options})
+        return client
+
+    def from_env(self, variables: dict[str, str], **options: object) -> "Handle":
+        client = Handle(self)
+        self.send({"client": client.name, "call": "from_env", "args": [variables], "options": options})
+        return client
+
+
+class Handle:
+    """A client or an iterator in a driver, with the package's methods."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver, self.name = driver, f"handle{next(driver.numbers)}"
+
+    def __getattr__(self, call: str) -> Callable[..., Any]:
+        def method(*args: object, **options: object) -> Any:
+            command = {"client": self.name, "call": call, "args": args, "options": options}
+            if call not in RETURN_A_HANDLE:
+                return self.driver.send(command)
+            handle = Handle(self.driver)
+            self.driver.send(command | {"as": handle.name})
+            return handle
+
+        return method
+
+    def all(self) -> Any:
+        return self.next(1_000_000)

@@ -1,0 +1,27 @@
+"""The schema of the Python package's own tests, which use the package's fixtures."""
+
+import pytest
+from quorate_client import Client
+
+SCHEMA = """
+use attributes
+definition user {}
+definition org { relation member: user }
+definition note {
+    relation org: org
+    relation owner: user
+    relation viewer: user
+    relation banned: user
+    attribute count: uint
+    attribute weight: double
+    attribute ends: timestamp
+    attribute lasts: duration
+    attribute address: ipaddress
+    permission view = (owner + viewer + org->member) - banned
+}"""
+
+
+@pytest.fixture
+def client(quorate: Client) -> Client:
+    quorate.write_schema(SCHEMA)
+    return quorate

@@ -1,0 +1,144 @@
+"""What only the Python package must get right: truth values, event loops, forks, and other packages in the process."""
+
+import asyncio
+import os
+import pickle
+import socket
+import sqlite3
+import subprocess
+import sys
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import datetime, timedelta, timezone
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any
+
+import pytest
+from quorate_client import AsyncClient, Client, Denied, InvalidRequest, delete, everyone, matching, members, touch, value
+
+ANN = ("note:1", "view", "user:ann")
+
+
+def test_no_result_and_no_forgotten_await_is_true(client: Client, async_quorate: AsyncClient) -> None:
+    pending = async_quorate.check(*ANN)
+    results: list[object] = [client.decide(*ANN), client.check_many([ANN]), client.lookup_resources("note", "view", "user:ann")]
+    results += [client.filter("note", "view", "user:ann", dialect="sqlite"), client.delete_object("note:1")]
+    for result in *results, pending, async_quorate.lookup_subjects("note:1", "view", "user"):
+        with pytest.raises(TypeError, match="neither true nor false"):
+            bool(result)
+    pending.close()
+    with pytest.warns(RuntimeWarning, match="AsyncClient.authorize"):
+        async_quorate.authorize(*ANN)  # type: ignore[unused-coroutine]
+
+
+def test_one_async_client_serves_tasks_and_several_loops(client: Client, async_quorate: AsyncClient) -> None:
+    async def check_in_tasks() -> list[bool]:
+        task = asyncio.create_task(async_quorate.check(*ANN))
+        return [*await asyncio.gather(async_quorate.check("note:2", "view", "user:ann"), task)]
+
+    asyncio.run(async_quorate.grant("note:1", "viewer", "user:ann"))
+    for _ in range(5):
+        assert asyncio.run(check_in_tasks()) == [False, True]
+    assert len(async_quorate._channels) == 1, "the channels of closed loops are kept"
+
+
+def test_a_cancelled_call_is_not_retried() -> None:
+    async def cancel(port: int) -> None:
+        async with AsyncClient(f"127.0.0.1:{port}", timeout=3600) as silent:
+            await asyncio.wait_for(silent.check(*ANN), 0.1)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(asyncio.TimeoutError):
+        asyncio.run(cancel(listener.getsockname()[1]))
+
+
+def test_a_zookie_is_a_string_for_databases_and_errors_can_be_pickled(client: Client) -> None:
+    zookie = client.grant("note:1", "viewer", "user:ann")
+    with closing(sqlite3.connect(":memory:")) as database:
+        assert client.check(*ANN, at_least=database.execute("SELECT ?", [zookie]).fetchone()[0])
+    with pytest.raises(Denied) as denied:
+        client.authorize("note:2", "view", "user:ann")
+    assert pickle.loads(pickle.dumps(zookie)) == zookie and str(pickle.loads(pickle.dumps(denied.value))) == str(denied.value)
+
+
+def test_the_node_accepts_the_spelling_of_each_value(client: Client) -> None:
+    in_tokyo = datetime(2030, 1, 1, 9, 0, 10, tzinfo=timezone(timedelta(hours=9)))
+    values: dict[str, list[Any]] = {
+        "count": [value(2**64 - 1, "uint")],
+        "weight": [0.1, -0.0, 100.0, 1e22, 1.5e-9, value(3, "double")],
+        "ends": [in_tokyo, in_tokyo.replace(second=0), in_tokyo.replace(microsecond=120)],
+        "lasts": [timedelta(0), timedelta(hours=1), timedelta(milliseconds=-1500)],
+        "address": [ip_address("10.0.0.1"), ip_address("2001:db8::1")],
+    }
+    for name, each in values.items():
+        for one in each:
+            client.set_attribute("note:1", name, one)
+    for refused in float("nan"), in_tokyo.replace(tzinfo=None), None:
+        with pytest.raises(InvalidRequest):
+            client.set_attribute("note:1", "ends", refused)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("escape_ids", [False, True])
+def test_what_was_read_can_be_deleted(client: Client, escape_ids: bool) -> None:
+    client.write([touch("note:a=40b", "viewer", "user:YWI="), touch("note:=41", "weight", value(1.5))])
+    with Client.from_env(escape_ids=escape_ids) as other:
+        other.write([delete(it.resource, it.relation, it.subject) for it in other.relationships(matching(resource_type="note"))])
+    assert list(client.relationships(matching(resource_type="note"))) == []
+
+
+def test_only_a_subject_can_be_many(client: Client) -> None:
+    for many in everyone("note"), members("org:acme", "member"):
+        with pytest.raises(InvalidRequest):
+            client.delete_relationships(matching(many))
+
+
+def test_a_bulk_import_goes_through_the_generic_call(client: Client, async_quorate: AsyncClient) -> None:
+    def batch(note: str) -> list[dict[str, Any]]:
+        subject = {"object": {"objectType": "user", "objectId": "ann"}}
+        return [
+            {"relationships": [{"resource": {"objectType": "note", "objectId": note}, "relation": "owner", "subject": subject}]}
+        ]
+
+    assert client.call("ImportBulkRelationships", batch("1") + batch("2")) == {"numLoaded": "2"}
+    assert asyncio.run(async_quorate.call("ImportBulkRelationships", batch("3"))) == {"numLoaded": "1"}
+
+
+@pytest.mark.parametrize("modules", ["authzed.api.v1, quorate_client", "quorate_client, authzed.api.v1"])
+def test_the_package_works_beside_authzed(client: Client, modules: str) -> None:
+    program = f"import {modules}; authzed.api.v1.Consistency()\n"
+    program += "quorate_client.Client.from_env().grant('note:1', 'owner', 'user:ann')"
+    subprocess.run([sys.executable, "-c", program], check=True)
+    assert client.check(*ANN)
+
+
+PRELOADED = """
+import os
+from quorate_client import Client
+
+quorate = Client.from_env(timeout=60)
+quorate.grant("note:1", "viewer", "user:ann")
+
+def application(request, start):
+    is_allowed = quorate.check("note:1", "view", ("user", request["QUERY_STRING"]))
+    start("200 OK", [])
+    return [f"{is_allowed} {os.getpid()}".encode()]
+"""
+
+
+def test_a_client_that_was_used_before_gunicorn_forked_answers_rightly(client: Client, tmp_path: Path) -> None:
+    (tmp_path / "preloaded.py").write_text(PRELOADED)
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url, options = f"http://127.0.0.1:{listener.getsockname()[1]}/?", ["--preload", "--workers=2", "--max-requests=15"]
+        command = [sys.executable, "-m", "gunicorn", *options, "--timeout=0", f"--bind=fd://{listener.fileno()}", "preloaded"]
+        environment = os.environ | {"HOME": str(tmp_path), "XDG_RUNTIME_DIR": str(tmp_path)}
+        with subprocess.Popen(command, cwd=tmp_path, env=environment, pass_fds=[listener.fileno()]) as gunicorn:
+            try:
+                with ThreadPoolExecutor(4) as threads:
+                    answers = list(
+                        threads.map(lambda user: opener.open(url + user, timeout=90).read().split(), ["ann", "bob"] * 20)
+                    )
+            finally:
+                gunicorn.terminate()
+    assert [answer for answer, _ in answers] == [b"True", b"False"] * 20 and len({pid for _, pid in answers}) >= 3

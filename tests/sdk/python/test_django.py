@@ -1,0 +1,93 @@
+"""Filters in Django's kinds of queries. tests/filters has the types of columns, in all databases."""
+
+import asyncio
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import django
+import pytest
+from django.conf import settings
+from django.db import connection, models
+from quorate_client import AsyncClient, Client, InvalidRequest, Resource, touch
+from quorate_client.django import assert_filter_matches_checks, permitted
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}, USE_TZ=True)
+django.setup()
+
+
+class Model(models.Model):
+    objects: Any
+
+    class Meta:
+        abstract = True
+        app_label = "notes"
+
+
+class Org(Model):
+    id: Any = models.UUIDField(primary_key=True, default=uuid.uuid4)
+
+
+class Note(Model):
+    __quorate__ = Resource("note", columns={"org": "org", "owner": "author"})
+    org: Any = models.ForeignKey(Org, models.CASCADE, null=True)
+    author: Any = models.TextField(db_column="written by")
+    reply_to: Any = models.ForeignKey("self", models.CASCADE, null=True)
+
+
+class Shouting(models.TextField):
+    def get_prep_value(self, value: Any) -> Any:
+        return value.upper()
+
+
+class Loud(Model):
+    __quorate__ = Resource("note", columns={"owner": "author"})
+    author = Shouting()
+
+
+@pytest.fixture(autouse=True)
+def notes(client: Client) -> Iterator[None]:
+    """Ann may view 1 and 2. Bob may view 2, 3 and 4. Each note replies to the one before."""
+    with connection.schema_editor() as editor:
+        editor.create_model(Org)
+        editor.create_model(Note)
+    acme = Org.objects.create()
+    client.write([touch(("org", acme.pk), "member", "user:ann"), touch("note:3", "banned", "user:ann")])
+    for number, org, author in (1, None, "ann"), (2, acme, "bob"), (3, acme, "bob"), (4, None, "bob"):
+        Note.objects.create(id=number, org=org, author=author, reply_to_id=number - 1 or None)
+        client.grant(("note", number), "owner", ("user", author))
+        if org:
+            client.grant(("note", number), "org", ("org", org.pk))
+    yield
+    with connection.schema_editor() as editor:
+        editor.delete_model(Note)
+        editor.delete_model(Org)
+
+
+def ids(query: Any) -> list[int]:
+    return sorted(query.values_list("id", flat=True))
+
+
+def test_filters_work_together_in_subqueries_and_through_joins(client: Client) -> None:
+    ann, bob = (permitted(client, Note, "view", user) for user in ("user:ann", "user:bob"))
+    assert ids(Note.objects.filter(ann)) == [1, 2] and ids(Note.objects.filter(ann, bob)) == [2]
+    assert ids(Note.objects.filter(reply_to__in=Note.objects.filter(ann))) == [2, 3]
+    assert ids(Note.objects.filter(ann, permitted(client, Note, "view", "user:ann", through="reply_to"))) == [2]
+    assert Note.objects.filter(bob).update(author="cleo") == 3 and not ann.filter.incomplete
+
+
+def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:
+    assert ids(Note.objects.filter(asyncio.run(permitted(async_quorate, Note, "view", "user:ann")))) == [1, 2]
+
+
+def test_the_assertion_finds_a_row_that_differs(client: Client) -> None:
+    assert_filter_matches_checks(client, Note, "view", "user:ann")
+    Note.objects.create(id=5, author="ann")
+    with pytest.raises(AssertionError, match="note:5: the filter selects it"):
+        assert_filter_matches_checks(client, Note, "view", "user:ann")
+
+
+@pytest.mark.parametrize(("model", "complaint"), [(Loud, "could lose a ban"), (Org, "must declare")])
+def test_a_model_that_is_not_described_is_refused(client: Client, model: Any, complaint: str) -> None:
+    with pytest.raises(InvalidRequest, match=complaint):
+        permitted(client, model, "view", "user:ann")

@@ -1,0 +1,148 @@
+"""Filters in SQLAlchemy's kinds of queries. tests/filters has the types of columns, in all databases."""
+
+import asyncio
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+import sqlalchemy as sa
+from quorate_client import AsyncClient, Client, Column, InvalidRequest, Resource, touch
+from quorate_client.sqlalchemy import assert_filter_matches_checks, permitted
+from sqlalchemy.dialects import mysql, postgresql
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, aliased, joinedload, mapped_column, relationship
+
+ORG = uuid.UUID("0b9e6d1c-7a3f-4c52-9d10-5e8f2a6b4c7d")
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Note(Base):
+    __tablename__ = "notes"
+    __quorate__ = Resource("note", columns={"org": "org_id", "owner": Column("author", lower=True)})
+    id: Mapped[int] = mapped_column("note id", primary_key=True)
+    org_id: Mapped[uuid.UUID | None]
+    author: Mapped[str]
+    reply_to: Mapped[int | None] = mapped_column(sa.ForeignKey("notes.note id"))
+    replies: Mapped[list["Note"]] = relationship()
+
+
+def add_notes(client: Client) -> list[Note]:
+    """Ann may view 1 and 2. Bob may view 2, 3 and 4. Each note replies to the one before."""
+    rows = [(1, None, "Ann"), (2, ORG, "bob"), (3, ORG, "bob"), (4, None, "BOB")]
+    updates = [touch(("note", number), "owner", ("user", author.lower())) for number, _, author in rows]
+    updates += [touch(("note", number), "org", ("org", org)) for number, org, _ in rows if org]
+    client.write([*updates, touch(("org", ORG), "member", "user:ann"), touch("note:3", "banned", "user:ann")])
+    return [Note(id=number, org_id=org, author=author, reply_to=number - 1 or None) for number, org, author in rows]
+
+
+@pytest.fixture
+def session(client: Client) -> Iterator[Session]:
+    engine = sa.create_engine("sqlite://")
+    Base.metadata.create_all(engine)
+    with Session(engine) as session:
+        session.add_all(add_notes(client))
+        yield session
+    engine.dispose()
+
+
+def test_two_filters_in_one_query_keep_their_own_values(client: Client, session: Session) -> None:
+    ann, bob = (permitted(client, session, Note, "view", user) for user in ("user:ann", "user:bob"))
+    assert session.scalars(sa.select(Note.id).where(ann, bob)).all() == [2]
+    assert session.scalars(sa.intersect(sa.select(Note.id).where(ann), sa.select(Note.id).where(bob))).all() == [2]
+    assert session.scalar(sa.select(sa.func.count()).where(ann)) == 2
+    assert not str(sa.select(Note).where(ann).compile(session.get_bind())).endswith("= 1")
+
+
+def test_a_cached_statement_gets_the_values_of_each_filter(client: Client, session: Session) -> None:
+    for user, expected in [("cleo", []), ("bob", [2, 3, 4]), ("dan", [])] * 2:
+        query = sa.select(Note.id).where(permitted(client, session, Note, "view", ("user", user))).order_by(Note.id)
+        assert query._generate_cache_key() is not None and session.scalars(query).all() == expected
+
+
+def test_each_side_of_a_self_join_has_its_own_filter(client: Client, session: Session) -> None:
+    for reply in aliased(Note), aliased(Note, sa.select(Note).subquery()):
+        conditions = [permitted(client, session, side, "view", "user:ann") for side in (Note, reply)]
+        query = sa.select(Note.id, reply.id).join(reply, reply.reply_to == Note.id).where(*conditions)
+        assert [tuple(row) for row in session.execute(query)] == [(1, 2)]
+
+
+def test_a_filter_works_in_eager_loads_updates_and_deletions(client: Client, session: Session) -> None:
+    ann = permitted(client, session, Note, "view", "user:ann")
+    query = sa.select(Note).options(joinedload(Note.replies)).where(ann).order_by(Note.id).limit(3)
+    assert [note.id for note in session.scalars(query).unique()] == [1, 2]
+    session.execute(sa.update(Note).where(ann).values(reply_to=None))
+    session.execute(sa.delete(Note).where(ann))
+    assert session.scalars(sa.select(Note.id).where(Note.reply_to.is_not(None))).all() == [3, 4]
+
+
+def test_a_table_and_its_alias_can_be_filtered(client: Client, session: Session) -> None:
+    declared = {"quorate": Resource("note", columns={"org": "org_id"})}
+    columns: list[Any] = [sa.Column("note id", sa.Integer, primary_key=True), sa.Column("org_id", sa.Uuid)]
+    table = sa.Table("notes", sa.MetaData(), *columns, info=declared)
+    session.flush()
+    for source in table, table.alias():
+        condition = permitted(client, session.connection(), source, "view", "user:ann", fixed={"org": ORG})
+        assert session.scalars(sa.select(source.c["note id"]).where(condition)).all() == [2]
+
+
+def test_an_async_session_is_filtered(client: Client, async_quorate: AsyncClient) -> None:
+    async def visible() -> list[int]:
+        engine = create_async_engine("sqlite+aiosqlite://")
+        try:
+            async with AsyncSession(engine) as session:
+                await (await session.connection()).run_sync(Base.metadata.create_all)
+                session.add_all(add_notes(client))
+                await assert_filter_matches_checks(async_quorate, session, Note, "view", "user:ann")
+                condition = await permitted(async_quorate, session, Note, "view", "user:ann")
+                return list(await session.scalars(sa.select(Note.id).where(condition)))
+        finally:
+            await engine.dispose()
+
+    assert asyncio.run(visible()) == [1, 2]
+
+
+def test_the_assertion_finds_a_row_that_differs(client: Client, session: Session) -> None:
+    assert_filter_matches_checks(client, session, Note, "view", "user:ann")
+    session.add(Note(id=5, author="ann"))
+    with pytest.raises(AssertionError, match="note:5: the filter selects it, but a check denies"):
+        assert_filter_matches_checks(client, session, Note, "view", "user:ann")
+    client.grant("note:4", "owner", "user:cleo")
+    with pytest.raises(AssertionError, match="note:4: the filter omits it, but a check allows"):
+        assert_filter_matches_checks(client, session, Note, "view", "user:cleo")
+    session.execute(sa.delete(Note))
+    with pytest.raises(AssertionError, match="no row"):
+        assert_filter_matches_checks(client, session, Note, "view", "user:ann")
+
+
+class Shouting(sa.TypeDecorator[str]):
+    impl = sa.String
+
+    def process_bind_param(self, value: str | None, dialect: object) -> str | None:
+        return value and value.upper()
+
+
+@pytest.mark.parametrize(
+    ("dialect", "column_type"),
+    [
+        (postgresql, Shouting()),
+        (postgresql, sa.Enum("ann", "bob")),
+        (postgresql, sa.JSON()),
+        (postgresql, sa.REAL()),
+        (mysql, sa.Float()),
+        (mysql, sa.Integer().with_variant(mysql.INTEGER(5, zerofill=True), "mysql")),
+    ],
+)
+def test_a_type_that_could_lose_a_ban_is_refused(client: Client, dialect: Any, column_type: Any) -> None:
+    table = sa.Table("notes", sa.MetaData(), sa.Column("id", column_type, primary_key=True), info={"quorate": Resource("note")})
+    with pytest.raises(InvalidRequest, match="could lose a ban"):
+        permitted(client, sa.create_mock_engine(f"{dialect.dialect.name}://", print), table, "view", "user:ann")
+
+
+def test_a_filter_is_refused_in_another_database(client: Client, session: Session) -> None:
+    condition = permitted(client, sa.create_mock_engine("mysql://", print), Note, "view", "user:ann")
+    with pytest.raises(InvalidRequest, match="made for mysql"):
+        session.execute(sa.select(Note).where(condition))
