@@ -21,6 +21,8 @@ export type Attempt<T> = (metadata: Metadata, options: CallOptions) => Promise<T
 
 const TRANSIENT = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.ABORTED, status.CANCELLED];
 const IDEMPOTENCY_KEY = 'quorate-idempotency-key';
+/** The queries that edges serve. They need no idempotency key, and edges before 1.4 refuse one. */
+const QUERY = /\/(Check|Lookup)\w+$/;
 
 /** The arguments for the constructor of any gRPC client, such as one for `quorate.v1`. */
 export function channel({ endpoints, key, store, ca }: Settings): [string, ChannelCredentials, ClientOptions] {
@@ -30,6 +32,7 @@ export function channel({ endpoints, key, store, ca }: Settings): [string, Chann
         const metadata = given.clone();
         metadata.set('authorization', `Bearer ${key}`);
         if (store) metadata.set('quorate-store', store);
+        if (QUERY.test(options.method_definition.path)) metadata.remove(IDEMPOTENCY_KEY);
         next(metadata, listener);
       },
     });
