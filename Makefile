@@ -314,6 +314,12 @@ test-connectors-all: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
+## test-connectors-kafka: the faults of Kafka with three brokers; as root. Not in CI
+test-connectors-kafka: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --jobs 1 \
+		--only kafka-cluster-losses kafka-cluster-outages
+
 ## test-connectors-healthy: connectors and outputs raise no alarm under healthy conditions of PostgreSQL; as root. Not in CI
 test-connectors-healthy: packages-test
 	@.ci/packages connectors-healthy
@@ -501,7 +507,7 @@ doc: packages
 unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
-test-expensive test-seeds test-packaging test-connectors-healthy: export TEST_TIME_LIMIT ?= 1800
+test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
