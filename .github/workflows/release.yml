@@ -23,6 +23,9 @@ jobs:
       - name: The tag is the version
         run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: make doc dist
+      - name: The client packages are the same for all architectures, so only one job uploads them
+        if: matrix.runner != 'ubuntu-24.04'
+        run: rm dist/quorate_client-*.whl dist/quorate-client-*.tgz
       - uses: actions/upload-artifact@v4
         with: { name: "dist-${{ matrix.runner }}", path: dist, if-no-files-found: error }
 
