@@ -35,8 +35,8 @@ Driver = tuple[str, str, Json, Callable[[Json], Any]]
 
 
 def sqlalchemy_by_sql(table: sqlalchemy.Table, sql: Json) -> Any:
-    parameters = dict(zip(sql["parameterNames"], sql["parameters"]))
-    return sqlalchemy.select(table).where(sqlalchemy.text(sql["condition"]).bindparams(**parameters))
+    parameters = [sqlalchemy.bindparam(*pair, unique=True) for pair in zip(sql["parameterNames"], sql["parameters"])]
+    return sqlalchemy.select(table).where(sqlalchemy.text(sql["condition"]).bindparams(*parameters))
 
 
 def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
@@ -74,15 +74,32 @@ class Databases:
         stack.callback(self.mysql.execute, f"DROP DATABASE filters{os.getpid()}")
         self.mysql.execute(f"USE filters{os.getpid()}")
         sqlite3.register_adapter(datetime, datetime.isoformat)
-        self.sqlite = sqlite3.connect(":memory:")
+        self.sqlite = sqlite3.connect(folder / "sqlite", isolation_level=None)
+        self.sqlite.executescript("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")
         self.loop = stack.enter_context(asyncio.Runner())
         self.asyncpg = self.loop.run(asyncpg.connect(server.url))
         stack.callback(self.asyncpg.terminate)
-        self.sqlalchemy = sqlalchemy.create_engine(
-            server.url.replace("postgresql:", "postgresql+psycopg:"), isolation_level="AUTOCOMMIT"
-        ).connect()
+        mysql = {"user": "root", "database": f"filters{os.getpid()}", **where}
+        self.engines = {
+            dialect: sqlalchemy.create_engine(url, connect_args=arguments, isolation_level="AUTOCOMMIT").connect()
+            for dialect, url, arguments in [
+                ("POSTGRESQL", server.url.replace("postgresql:", "postgresql+psycopg:"), {}),
+                ("MYSQL", "mysql+pymysql://", mysql),
+                ("SQLITE", f"sqlite:///{folder / 'sqlite'}", {}),
+            ]
+        }
+        self.sqlalchemy = self.engines["POSTGRESQL"]
         login = {"NAME": "postgres", "USER": self.postgres.info.user, "HOST": "127.0.0.1", "PORT": server.port}
-        settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **login}})
+        postgres = {"ENGINE": "django.db.backends.postgresql", **login}
+        pymysql.install_as_MySQLdb()
+        settings.configure(
+            DATABASES={
+                "default": postgres,
+                "POSTGRESQL": postgres,
+                "MYSQL": {"ENGINE": "django.db.backends.mysql", "OPTIONS": mysql},
+                "SQLITE": {"ENGINE": "django.db.backends.sqlite3", "NAME": folder / "sqlite"},
+            }
+        )
         django.setup()
         # Prisma's adapter expects UTC.
         environment = {**os.environ, "DATABASE_URL": f"{server.url}&options=-c%20timezone%3DUTC"}
@@ -145,6 +162,14 @@ class Databases:
         def named(answer: Json) -> Json:
             return dict(zip(answer["sql"]["parameterNames"], listed(answer), strict=True))
 
+        def beside_another_filter(answer: Json) -> Any:
+            """The other filter has the same parameter names with other values, and selects every row."""
+            names = answer["sql"]["parameterNames"]
+            condition = " AND ".join(["1 = 1", *(f":{name} = 'other'" for name in names)])
+            other = {"condition": condition, "parameterNames": names, "parameters": ["other"] * len(names)}
+            both = sqlalchemy_by_sql(reflected, answer["sql"]).where(sqlalchemy_by_sql(reflected, other).whereclause)
+            return self.sqlalchemy.execute(both)
+
         for name, options, run in [
             ("psycopg", {"placeholder": "%(p1)s"}, lambda it: self.postgres.execute(query(it), named(it))),
             ("JDBC's types", {}, lambda it: self.as_varchar(query(it), listed(it))),
@@ -154,7 +179,7 @@ class Databases:
                 lambda it: self.loop.run(self.asyncpg.fetch(query(it, "n >= $1 AND "), 0, *listed(it))),
             ),
             ("node-pg", {}, lambda it: self.in_node({"table": table.name, "sql": it["sql"]})),
-            ("SQLAlchemy", {"placeholder": ":p1"}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_sql(reflected, it["sql"]))),
+            ("SQLAlchemy", {"placeholder": ":p1"}, beside_another_filter),
             ("Django", {"placeholder": "%s"}, lambda it: django_by_sql(model, it["sql"]).values_list("n")),
         ]:
             yield name, "POSTGRESQL", options, run

@@ -3,14 +3,17 @@ types. Each filter must select the rows that checks allow, and use indexes.
 """
 
 import argparse
+import itertools
 import random
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from adapters import Adapter, Query, adapters
 from drivers import Databases, Driver, Json
 from harness import Cluster, end_on_signals
 from random_tables import CAVEATS, CONTEXT, PERMISSIONS, SCHEMA, Table, tables
@@ -55,8 +58,21 @@ def query_of(table: str, permission: str, user: str) -> Json:
     }
 
 
-def compare(node: Node, table: Table, drivers: list[Driver], chance: random.Random) -> Counter[str]:
-    """Runs the filters of all permissions and users, each through one driver of each dialect, and through each ORM for plans."""
+def require_rows(table: Table, rows: Any, allowed: set[int], is_exact: bool) -> None:
+    selected = {row[0] for row in rows}
+    missing = allowed - selected if is_exact and all(it.is_exact for it in table.columns.values()) else set()
+    if selected - allowed or missing:
+        extra, lacking = ([table.rows[at] for at in numbers] for numbers in (selected - allowed, missing))
+        raise WrongRows(f"selected but denied: {extra}; allowed but missing: {lacking}")
+
+
+def compare(
+    node: Node, table: Table, drivers: list[Driver], chance: random.Random, packages: Sequence[Adapter] = ()
+) -> Counter[str]:
+    """Runs the filters of all permissions and users, each through one driver of each dialect, through each ORM for plans, and
+    through the next adapter of the packages.
+    """
+    turns = itertools.cycle(random.Random(table.name).sample(packages, len(packages)))
     columns = table.columns.values()
     others = {name: column.description for name, column in table.columns.items() if name != "id"}
     ways: list[tuple[Json, bool]] = [({"idType": table.columns["id"].description, "columnTypes": others}, True)]
@@ -74,15 +90,18 @@ def compare(node: Node, table: Table, drivers: list[Driver], chance: random.Rand
                 body = {**query, **options, **way, "columns": list(others), "idColumn": "id", "escapedIds": True}
                 answer = node.filter(table.name, dialect, body)
                 try:
-                    selected = {row[0] for row in run(answer)}
-                    missing = allowed - selected if is_exact and all(it.is_exact for it in columns) else set()
-                    if selected - allowed or missing:
-                        extra, lacking = ([table.rows[at] for at in rows] for rows in (selected - allowed, missing))
-                        raise WrongRows(f"selected but denied: {extra}; allowed but missing: {lacking}")
+                    require_rows(table, run(answer), allowed, is_exact)
                 except Exception as error:
                     error.add_note(f"{name}, {dialect}, {[it.types for it in columns]}\n{body}\n{answer}")
                     raise
                 ran[f"{name} ({dialect.lower()})"] += 1
+        for name, select in itertools.islice(turns, 1):
+            try:
+                require_rows(table, select(Query.of(node.cluster.clients[0], query)), allowed, is_exact=True)
+            except Exception as error:
+                error.add_note(f"{name}, {table.name}, {[it.types for it in columns]}\n{query}")
+                raise
+            ran[name] += 1
     return ran
 
 
@@ -138,9 +157,9 @@ def main() -> None:
         ran: Counter[str] = Counter()
         drivers = {}
         for table in all_tables:
-            dialects = [*databases.create(table), "PLAN"]
-            drivers[table.name] = [it for it in databases.drivers(table) if it[1] in dialects]
-            ran += compare(node, table, drivers[table.name], chance)
+            dialects = databases.create(table)
+            drivers[table.name] = [it for it in databases.drivers(table) if it[1] in (*dialects, "PLAN")]
+            ran += compare(node, table, drivers[table.name], chance, list(adapters(databases, table, dialects)))
         allowed, denied = ran.pop("allowed"), ran.pop("denied")
         assert min(allowed, denied) > (allowed + denied) / 5, (allowed, denied)
         print(f"filters: {ran.total()} agree with checks: {dict(ran)}", flush=True)
