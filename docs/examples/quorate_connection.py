@@ -40,7 +40,8 @@ def call(method: Any, request: Any, metadata: Metadata = (), timeout: float = 2,
 
     All attempts have the same idempotency key. Writes that are unsafe to retry refuse the key: call those on the stub itself.
     """
-    if IDEMPOTENCY_KEY not in dict(metadata):
+    # Checks and lookups need no key, and edges before Quorate 1.4 refuse one.
+    if IDEMPOTENCY_KEY not in dict(metadata) and not type(request).__name__.startswith(("Check", "Lookup")):
         metadata = [*metadata, (IDEMPOTENCY_KEY, str(uuid.uuid4()))]
     end, pause = time.monotonic() + retry_for, 0.05
     while True:

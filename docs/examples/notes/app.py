@@ -13,62 +13,74 @@ from typing import Any
 from urllib.parse import parse_qsl
 from wsgiref.simple_server import make_server
 
-import grpc
-from permissions import Permissions
+from quorate_client import (
+    Client,
+    Denied,
+    InvalidRequest,
+    NotEnforced,
+    PreconditionFailed,
+    QuorateError,
+    matching,
+    must_not_exist,
+    touch,
+)
 
 Answer = tuple[int, dict[str, Any]]
-STATUS_OF_ERROR = {grpc.StatusCode.INVALID_ARGUMENT: 400, grpc.StatusCode.FAILED_PRECONDITION: 409}
+STATUS_OF_ERROR = {InvalidRequest: 400, PreconditionFailed: 409}
+# The relations that the table has as columns, and the names of those columns.
+COLUMNS = {"org": "org", "owner": "owner"}
 
 
 class Notes:
-    def __init__(self, permissions: Permissions, database: str) -> None:
-        self.permissions = permissions
+    def __init__(self, quorate: Client, database: str) -> None:
+        self.quorate = quorate
         self.db = sqlite3.connect(database, isolation_level=None)
         self.db.execute("""CREATE TABLE IF NOT EXISTS notes (number INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
             org TEXT NOT NULL, owner TEXT NOT NULL, text TEXT NOT NULL, zookie TEXT NOT NULL)""")
 
-    def require(self, user: str, permission: str, resource: str, zookie: str | None = None) -> None:
-        if not self.permissions.allows(user, permission, resource, zookie):
-            raise PermissionError
-
-    def row(self, note: str) -> tuple[str, str] | None:
-        return self.db.execute("SELECT text, zookie FROM notes WHERE id = ?", [note]).fetchone()
-
     def create(self, user: str, org: str, text: str) -> Answer:
-        self.require(user, "enter", f"organization:{org}")
+        self.quorate.authorize(("organization", org), "enter", ("user", user))
         note = uuid.uuid4().hex
         # Relationships first, then the row. A crash in between leaves relationships of an id that is never used again.
-        relationships = [(f"note:{note}", "org", f"organization:{org}"), (f"note:{note}", "owner", f"user:{user}")]
-        zookie = self.permissions.grant(relationships)
+        relationships = [touch(("note", note), "org", ("organization", org)), touch(("note", note), "owner", ("user", user))]
+        zookie = self.quorate.write(relationships)
         self.db.execute("INSERT INTO notes VALUES (NULL, ?, ?, ?, ?, ?)", [note, org, user, text, zookie])
         return 201, {"id": note}
 
     def read(self, user: str, note: str) -> Answer:
-        if not (row := self.row(note)):
-            raise PermissionError
+        if not (row := self.db.execute("SELECT text, zookie FROM notes WHERE id = ?", [note]).fetchone()):
+            raise Denied("there is no such note")
         text, zookie = row
-        self.require(user, "view", f"note:{note}", zookie)
+        self.quorate.authorize(("note", note), "view", ("user", user), at_least=zookie)
         return 200, {"text": text}
 
     def newest(self, user: str, size: int, before: float) -> Answer:
-        condition, parameters = self.permissions.visible_notes(user)
-        query = f"SELECT id, number FROM notes WHERE {condition} AND number < ? ORDER BY number DESC LIMIT ?"
-        rows = self.db.execute(query, [*parameters, before, size]).fetchall()
+        visible = self.quorate.filter("note", "view", ("user", user), dialect="sqlite", columns=COLUMNS)
+        query = f"SELECT id, number FROM notes WHERE {visible.condition} AND number < ? ORDER BY number DESC LIMIT ?"
+        rows = self.db.execute(query, [*visible.parameters, before, size]).fetchall()
         return 200, {"notes": [note for note, _ in rows], "cursor": rows[-1][1] if len(rows) == size else None}
+
+    def remove_member(self, org: str, member: str) -> Answer:
+        try:
+            self.quorate.revoke(("organization", org), "member", ("user", member))
+        except NotEnforced:
+            # The deletion is stored, but the deadline came before every node and edge had it.
+            return 202, {"enforced": False}
+        return 200, {"enforced": True}
 
     def route(self, user: str, method: str, path: list[str], query: dict[str, str], body: str) -> Answer:
         match method, path:
             case "POST", ["orgs", org]:
-                self.permissions.grant([(f"organization:{org}", "admin", f"user:{user}")], if_new=f"organization:{org}")
+                is_new = must_not_exist(matching(("organization", org)))
+                self.quorate.write([touch(("organization", org), "admin", ("user", user))], preconditions=[is_new])
                 return 201, {}
             case "PUT", ["orgs", org, "members", member]:
-                self.require(user, "manage", f"organization:{org}")
-                self.permissions.grant([(f"organization:{org}", "member", f"user:{member}")])
+                self.quorate.authorize(("organization", org), "manage", ("user", user))
+                self.quorate.grant(("organization", org), "member", ("user", member))
                 return 200, {}
             case "DELETE", ["orgs", org, "members", member]:
-                self.require(user, "manage", f"organization:{org}")
-                enforced = self.permissions.revoke([(f"organization:{org}", "member", f"user:{member}")])
-                return 200 if enforced else 202, {"enforced": enforced}
+                self.quorate.authorize(("organization", org), "manage", ("user", user))
+                return self.remove_member(org, member)
             case "POST", ["orgs", org, "notes"]:
                 return self.create(user, org, body)
             case "GET", ["notes"]:
@@ -76,15 +88,15 @@ class Notes:
             case "GET", ["notes", note]:
                 return self.read(user, note)
             case "PUT", ["notes", note, "readers", reader]:
-                self.require(user, "edit", f"note:{note}")
-                zookie = self.permissions.grant([(f"note:{note}", "reader", f"user:{reader}")])
+                self.quorate.authorize(("note", note), "edit", ("user", user))
+                zookie = self.quorate.grant(("note", note), "reader", ("user", reader))
                 self.db.execute("UPDATE notes SET zookie = ? WHERE id = ?", [zookie, note])
                 return 200, {}
             case "DELETE", ["notes", note]:
-                self.require(user, "edit", f"note:{note}")
-                # The opposite order of `create`, for the same reason.
+                self.quorate.authorize(("note", note), "edit", ("user", user))
+                # The opposite order of `create`, for the same reason. Without the row, nobody can read the note.
                 self.db.execute("DELETE FROM notes WHERE id = ?", [note])
-                self.permissions.forget(f"note:{note}")
+                self.quorate.delete_object(("note", note), wait=False)
                 return 200, {}
         return 404, {"error": "no such path"}
 
@@ -95,23 +107,21 @@ class Notes:
             body = request["wsgi.input"].read(int(request.get("CONTENT_LENGTH") or 0)).decode()
             path, query = request["PATH_INFO"].strip("/").split("/"), dict(parse_qsl(request["QUERY_STRING"]))
             status, answer = self.route(user, request["REQUEST_METHOD"], path, query, body)
-        except PermissionError:
+        except Denied:
             status, answer = 403, {"error": "denied"}
-        except ValueError:
-            status, answer = 400, {"error": "malformed request"}
-        except grpc.RpcError as error:
+        except QuorateError as error:
             # An error never allows anything.
-            status, answer = STATUS_OF_ERROR.get(error.code(), 503), {"error": error.details()}
+            status, answer = STATUS_OF_ERROR.get(type(error), 503), {"error": str(error)}
             if status == 503:
                 answer["hint"] = "see `quorate cluster status`"
+        except ValueError:
+            status, answer = 400, {"error": "malformed request"}
         start(f"{status} {HTTPStatus(status).phrase}", [("Content-Type", "application/json")])
         return [json.dumps(answer).encode() + b"\n"]
 
 
 if __name__ == "__main__":
-    setting = os.environ.get
-    endpoints = setting("QUORATE_ENDPOINT", "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053")
-    quorate = Permissions(endpoints, setting("QUORATE_KEY", "quorate-dev"), setting("QUORATE_STORE", "notes"))
-    server = make_server("127.0.0.1", int(setting("PORT", "8000")), Notes(quorate, setting("NOTES_DATABASE", "notes.db")))
+    notes = Notes(Client.from_env(), os.environ.get("NOTES_DATABASE", "notes.db"))
+    server = make_server("127.0.0.1", int(os.environ.get("PORT", "8000")), notes)
     print(f"listening on http://127.0.0.1:{server.server_port}", flush=True)
     server.serve_forever()

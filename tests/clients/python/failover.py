@@ -103,13 +103,13 @@ def retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error(fol
     script: list[grpc.StatusCode | None] = []
     seen: list[dict[str, str]] = []
 
-    def write(_: bytes, context: grpc.ServicerContext) -> bytes:
+    def answer(_: bytes, context: grpc.ServicerContext) -> bytes:
         seen.append(dict(context.invocation_metadata()))
         if code := script.pop(0):
             context.abort(code, "as scripted")
         return b""
 
-    methods = {"WriteRelationships": grpc.unary_unary_rpc_method_handler(write)}
+    methods = {name: grpc.unary_unary_rpc_method_handler(answer) for name in ("WriteRelationships", "CheckPermission")}
     server = grpc.server(ThreadPoolExecutor(), [grpc.method_handlers_generic_handler("authzed.api.v1.PermissionsService", methods)])
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
@@ -124,6 +124,10 @@ def retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error(fol
                 *grant, revocation = [metadata["quorate-idempotency-key"] for metadata in seen]
                 assert len(grant) == 3 and len(set(grant)) == 1 and revocation not in grant, (driver.language, seen)
                 assert [metadata.get("quorate-await") for metadata in seen] == [None, None, None, "required"], driver.language
+                # An older edge refuses a check that has a key.
+                script[:] = [None]
+                driver.expect("check", 1, "denied")
+                assert "quorate-idempotency-key" not in seen[-1], driver.language
     finally:
         server.stop(None).wait()
 

@@ -85,7 +85,7 @@ def the_readme_can_be_pasted_into_zsh() -> None:
 
 
 def the_tutorial_quotes_the_application() -> None:
-    sources = " ".join(words((NOTES / name).read_text()) for name in ("schema.zed", "app.py", "permissions.py"))
+    sources = " ".join(words((NOTES / name).read_text()) for name in ("schema.zed", "app.py"))
     for language, block in blocks("docs/start/tutorial.md"):
         assert language in ("sh", "diff") or words(block) in sources, block
 
