@@ -2,12 +2,17 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { copyFileSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { connect as connectTcp } from 'node:net';
+import { pipeline } from 'node:stream';
 import { test } from 'node:test';
-import { promisify } from 'node:util';
+import { createServer as createTlsServer } from 'node:tls';
+import { inspect, promisify } from 'node:util';
 import * as sdk from 'quorate-client';
 
-const { Client, Denied, Everyone, InvalidRequest, everyone, matching, members, sql, touch, value } = sdk;
+const { Client, Denied, Everyone, InvalidRequest, Unavailable, everyone, matching, members, sql, touch, value } = sdk;
 
 const SCHEMA = `
 use attributes
@@ -42,7 +47,7 @@ test('require and import give the same classes and functions', () => {
 });
 
 test('a script ends by itself, without close', async () => {
-  const script = `require('quorate-client').Client.fromEnv({ key: 'k' }).writeSchema('definition user {}').then(() => console.log(1))`;
+  const script = `require('quorate-client').Client.fromEnv().writeSchema('definition user {}').then(() => console.log(1))`;
   assert.equal((await promisify(execFile)(process.execPath, ['-e', script])).stdout, '1\n');
 });
 
@@ -96,7 +101,6 @@ test('what a compiler would find is refused, and writes nothing', async (t) => {
 });
 
 test('no error and no inspection shows the key', async () => {
-  const { inspect } = await import('node:util');
   assert.doesNotMatch(
     inspect(new Client({ endpoints: '127.0.0.1:1', key: 'secret' }), { depth: null, showHidden: true }),
     /secret/,
@@ -182,4 +186,22 @@ test('a watch ends quietly when its signal aborts or its client closes', async (
   quorate.close();
   await closed;
   await assert.rejects(quorate.check('note:7', 'view', 'user:ann'), /the client is closed/);
+});
+
+test('a CA that is rotated in its file is used without a restart', async (t) => {
+  for (const name of ['old', 'new']) {
+    const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost';
+    await promisify(execFile)('openssl', `${request} -keyout ${name}.key -out ${name}.pem`.split(' '));
+  }
+  const [host, port] = process.env.QUORATE_ENDPOINT.split(':');
+  const identity = { cert: readFileSync('new.pem'), key: readFileSync('new.key'), ALPNProtocols: ['h2'] };
+  const proxy = createTlsServer(identity, (socket) => pipeline(socket, connectTcp(port, host), socket, () => {}));
+  t.after(() => proxy.close());
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+
+  const quorate = new Client({ endpoints: `localhost:${proxy.address().port}`, ca: 'old.pem' });
+  t.after(() => quorate.close());
+  await assert.rejects(quorate.call('GetStore', {}, { timeoutMs: 500 }), Unavailable);
+  copyFileSync('new.pem', 'old.pem');
+  assert.equal((await quorate.call('GetStore', {}, { timeoutMs: 120_000 })).store.name, 'default');
 });

@@ -268,7 +268,7 @@ export class Client {
     return { zookie: response.writtenAt?.token ?? '', ...edges };
   }
 
-  /** Creates a store with a schema, and returns its client. If the schema is refused, the store stays: the effect is `partial`. */
+  /** Creates a store with a schema, and returns its client. If only the schema fails, the effect is `partial`. */
   async createStore(name: string, schema: string, options: Pick<WriteOptions, 'reason' | 'timeoutMs'> = {}): Promise<Client> {
     requireOptions(options, ['reason', 'timeoutMs']);
     requireText('the schema', schema);

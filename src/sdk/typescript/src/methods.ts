@@ -8,8 +8,8 @@ import type { Call } from './transport.js';
 
 /** A method with another name counts as a write. */
 const READS = new RegExp(
-  '^(Experimental|Bulk)?(Check|Computable|ContentChangeCheck|Count|Dependent|Diff|Digest|Expand|Export|Filter|Get|List|Lookup|' +
-    'Overview|Plan|Read|Reflect|Status|Validate|Wait)(?![a-z])',
+  '^(Experimental|Bulk)?(Check|Computable|ContentChangeCheck|Count|Dependent|Diff|Digest|Expand|Export|Filter|Get|List|' +
+    'Lookup|Overview|Plan|Read|Reflect|Status|Validate|Wait)(?![a-z])',
 );
 
 /** The writes that remember an idempotency key: see docs/reference/metadata.md. */

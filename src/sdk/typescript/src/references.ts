@@ -154,9 +154,8 @@ export class Names {
     const isInteger = typeof id === 'bigint' || Number.isSafeInteger(id);
     const text = isInteger ? String(id) : requireText(`the id of a ${objectType}, if not an integer,`, id);
     if (!mayBeAnyText && (text === WILDCARD || text.includes('#') || objectType.includes('#'))) {
-      throw new InvalidRequest(
-        `${JSON.stringify(`${objectType}:${text}`.slice(0, 80))} is not one object; for several subjects, use everyone() or members()`,
-      );
+      const name = JSON.stringify(`${objectType}:${text}`.slice(0, 80));
+      throw new InvalidRequest(`${name} is not one object; for several subjects, use everyone() or members()`);
     }
     return { objectType, objectId: this.escapeIds ? escapeId(text) : text };
   }

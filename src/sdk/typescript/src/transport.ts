@@ -3,6 +3,7 @@
 // Invariants: a call has one deadline and one idempotency key. A write without a key is sent again only if it certainly had
 // no effect. A stream is read to its end here, so the application's pace never holds up the connection that calls share.
 
+import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type DescMessage, type DescMethod, type MessageInitShape, type MessageShape } from '@bufbuild/protobuf';
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
@@ -22,6 +23,8 @@ const MIN_ATTEMPT_MS = 1_000;
 const MIN_WAITING_ATTEMPT_MS = 15_000;
 const FIRST_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 1_000;
+/** What grpc-js puts around the cause of a failed connection. */
+const GRPC_BOILERPLATE = /^.*Last error: (Error: )?|\s*\. Resolution note: $/g;
 
 export type Method<Input extends DescMessage, Output extends DescMessage> = DescMethod & { input: Input; output: Output };
 
@@ -63,6 +66,8 @@ export class Transport {
     if (nodes.length === 0) throw new InvalidRequest('`endpoints` names no node');
     this.#nodes = nodes;
     this.#edges = edges;
+    // Each watch listens.
+    setMaxListeners(0, this.closing);
   }
 
   /** Is aborted when the client is closed. */
@@ -173,9 +178,9 @@ class History {
   toError(): Error {
     let failure = this.#failure ?? new Failure(Code.CANCELLED, 'the client was closed');
     if (failure.reason === undefined && failure.isTransient && this.#unanswered.length > 0) {
-      const causes = this.#unanswered.map(
-        ([it, { message }]) => `${it.address} ${it.usesTls ? 'with' : 'without'} TLS: ${message}`,
-      );
+      const causes = this.#unanswered.map(([{ address, usesTls }, { message }]) => {
+        return `${address} ${usesTls ? 'with' : 'without'} TLS: ${message.replace(GRPC_BOILERPLATE, '')}`;
+      });
       failure = new Failure(failure.code, `no node answered; ${causes.join('; ')}`);
     }
     return failure.toError(this.effect, this.call.metadata.get(IDEMPOTENCY_KEY)[0]?.toString());
