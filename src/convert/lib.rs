@@ -8,6 +8,7 @@ mod errors;
 mod filters;
 mod freshness;
 mod json;
+mod long_integers;
 mod lookups;
 mod proofs;
 mod reflection;
@@ -24,6 +25,7 @@ pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use filters::to_column_storage;
 pub use freshness::{Consistency, RequiredFreshness, from_consistency, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
+pub use long_integers::LongIntegers;
 pub use lookups::{
     encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects, to_resource_query,
     to_subject_query, with_known_objects,

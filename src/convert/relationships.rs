@@ -3,6 +3,7 @@
 
 use prost::Message as _;
 use prost_types::Timestamp;
+use quorate_core::caveat::to_stored_form;
 use quorate_core::model::{
     CaveatUse, Error, ErrorCode, Language, ObjectId, ObjectRef, Qualifiers, RelationName, SubjectRef, TimestampMs,
     Tuple, TupleKey, limits,
@@ -89,7 +90,7 @@ pub(crate) fn to_subject_like(
     Ok(subject)
 }
 
-/// A relationship for a store of this language.
+/// A relationship for a store of this language, in the form in which it is stored.
 pub fn to_tuple(language: Language, relationship: Option<wire::Relationship>) -> Result<Tuple, Error> {
     let relationship = relationship.ok_or_else(|| invalid("relationship is required"))?;
     let key = TupleKey {
@@ -97,7 +98,11 @@ pub fn to_tuple(language: Language, relationship: Option<wire::Relationship>) ->
         relation: RelationName::of(language, required("relation", &relationship.relation)?)?,
         subject: to_subject(language, relationship.subject)?,
     };
-    qualified(key, relationship.optional_caveat, relationship.optional_expires_at)
+    let mut tuple = qualified(key, relationship.optional_caveat, relationship.optional_expires_at)?;
+    if let Some(caveat) = &mut tuple.qualifiers.caveat {
+        to_stored_form(&mut caveat.context_json);
+    }
+    Ok(tuple)
 }
 
 /// A relationship that a node has stored. Its names may be of any schema language.

@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http::Extensions;
 use quorate_audit::AdminRequest;
-use quorate_convert::{Zookie, from_suspension_update, from_tuple, to_predecessor, to_questions};
+use quorate_convert::{LongIntegers, Zookie, from_suspension_update, from_tuple, to_predecessor, to_questions};
 use quorate_core::model::{
     EnforcementMode, EnforcementModes, Error, ErrorCode, Floor, Floors, PointName, Revision, RolloutBy, RolloutShare,
     SilenceLimit, TypeEnforcementMode, TypeName, TypeRelation,
@@ -49,6 +49,7 @@ impl EdgeService for Handlers {
         let call = call(&self.services, &request).await?;
         let bounds = point_limits(request.extensions())?;
         let keeps_to_scope = keeps_to_scope(request.metadata())?;
+        let integers = LongIntegers::for_caller(request.metadata());
         let mut words = request.into_inner();
         let Some(Word::Scope(scope)) = words.message().await?.and_then(|first| first.message) else {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
@@ -66,7 +67,7 @@ impl EdgeService for Handlers {
         let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
         let services = Arc::clone(&self.services);
         let responses = events.map(move |event| from_event(&services, event?));
-        let responses = responses.map(|response| response.map_err(to_status));
+        let responses = responses.map(move |response| response.map(|it| integers.adapt(it)).map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }
 
@@ -136,9 +137,11 @@ impl EdgeService for Handlers {
     ) -> Result<Response<wire::DigestScopeResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let bounds = point_limits(request.extensions())?;
+        let integers = LongIntegers::for_caller(request.metadata());
         let wire::DigestScopeRequest { questions, index } = request.into_inner();
         let questions = to_questions(call.language, questions).map_err(to_status)?;
-        let digest = self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds).await;
+        let digest =
+            self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds, integers).await;
         let digest = digest.map_err(to_status)?;
         let sum = digest.to_bytes().to_vec();
         let relationships = digest.relationships();

@@ -2,7 +2,9 @@
 //! travels as a string of its digits and a point: `"1790000000000000001."`. Every version, and SpiceDB, reads that string
 //! exactly for a numeric parameter. The point tells it from a string that a client meant as one.
 //!
-//! Stored doubles are never taken for such integers: their text has a fraction or an exponent.
+//! A relationship stores such an integer as a JSON number with all its digits. Versions before 1.3 round that number as they
+//! round a check's, so the two still match after a rollback; they would not match the string. Stored doubles are never taken
+//! for such integers: their text has a fraction or an exponent.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -21,6 +23,34 @@ pub fn long_integer(number: &Number) -> Option<String> {
 pub(super) fn read_long_integer(text: &str) -> Option<Number> {
     let number = Number::from_i128(text.strip_suffix('.')?.parse().ok()?)?;
     (long_integer(&number)? == text).then_some(number)
+}
+
+/// The double that versions before 1.3 make of the integer, if `text` is the string of a long one.
+pub fn rounded_long_integer(text: &str) -> Option<f64> {
+    read_long_integer(text)?.as_f64()
+}
+
+/// Turns the strings of long integers in the text of a relationship's context into numbers.
+pub fn to_stored_form(context_json: &mut String) {
+    /// Returns whether there was such a string.
+    fn restore(json: &mut Json) -> bool {
+        match json {
+            Json::String(text) => {
+                let Some(number) = read_long_integer(text) else { return false };
+                *json = Json::Number(number);
+                true
+            }
+            Json::Array(elements) => elements.iter_mut().map(|it| usize::from(restore(it))).sum::<usize>() > 0,
+            Json::Object(map) => map.values_mut().map(|it| usize::from(restore(it))).sum::<usize>() > 0,
+            Json::Null | Json::Bool(_) | Json::Number(_) => false,
+        }
+    }
+    if context_json.contains(".\"")
+        && let Ok(mut json) = serde_json::from_str::<Json>(context_json)
+        && restore(&mut json)
+    {
+        *context_json = json.to_string();
+    }
 }
 
 /// The numbers of one evaluation that a `Struct` may have rounded, by their bits. The exact integer from which one of them
@@ -52,8 +82,7 @@ impl RoundedNumbers {
     fn round(&self, json: &mut Json) {
         match json {
             Json::String(text) => {
-                let double = read_long_integer(text).and_then(|number| number.as_f64());
-                if let Some(double) = double.filter(|it| self.0.contains(&it.to_bits())) {
+                if let Some(double) = rounded_long_integer(text).filter(|it| self.0.contains(&it.to_bits())) {
                     *json = Json::from(double);
                 }
             }

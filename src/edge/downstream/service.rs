@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
-use quorate_convert::{to_questions, to_status};
+use quorate_convert::{LongIntegers, to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
@@ -89,6 +89,7 @@ impl EdgeService for DownstreamService {
         const STOPPING: &str = "this edge is stopping; continue at another one, from the last confirmed state";
         const WRONG: &str = "the edge above has discarded what it has sent; load everything again";
         let key_limits = self.key_limits(request.metadata().as_ref(), "Follow")?;
+        let integers = LongIntegers::for_caller(request.metadata());
         let mut requests = request.into_inner();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message())
             .await
@@ -132,7 +133,8 @@ impl EdgeService for DownstreamService {
             }
             shared.downstream.heard.notify_one();
         });
-        Ok(Response::new(ReceiverStream::new(responses).boxed()))
+        let responses = ReceiverStream::new(responses).map(move |response| response.map(|it| integers.adapt(it)));
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn list_points(&self, request: Request<ListPointsRequest>) -> Result<Response<ListPointsResponse>, Status> {
@@ -151,10 +153,15 @@ impl EdgeService for DownstreamService {
         request: Request<DigestScopeRequest>,
     ) -> Result<Response<DigestScopeResponse>, Status> {
         let key_limits = self.key_limits(request.metadata().as_ref(), "DigestScope")?;
+        // The digest depends on the version of the point that holds the relationships.
+        let agent = request.metadata().get("user-agent").cloned();
         let request = request.into_inner();
         let questions = to_questions(self.shared.language(), request.questions.clone()).map_err(to_status)?;
         key_limits.check(&questions).map_err(to_status)?;
-        let ask = self.shared.cluster.read(request, DIGEST_TIMEOUT, |channel, request| {
+        let ask = self.shared.cluster.read(request, DIGEST_TIMEOUT, |channel, mut request| {
+            if let Some(agent) = &agent {
+                request.metadata_mut().insert("user-agent", agent.clone());
+            }
             async move { EdgeServiceClient::new(channel).digest_scope(request).await }.boxed()
         });
         Ok(Response::new(ask.await?))

@@ -237,7 +237,12 @@ async fn a_scope_digest_covers_the_relationships_of_a_point_at_one_index() {
     write(&services, UpdateKind::Touch, MEMBER).await;
     let digest = async |question: &str, at| {
         let questions = follow(question, None).questions;
-        services.enforcement.digest_scope(call(), questions, at, &PointLimits::default()).await.expect("readable")
+        let integers = quorate_convert::LongIntegers::Exact;
+        services
+            .enforcement
+            .digest_scope(call(), questions, at, &PointLimits::default(), integers)
+            .await
+            .expect("readable")
     };
     let last = Revision::new(index.index() + 1);
     let before = digest("document", index).await;

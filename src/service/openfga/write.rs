@@ -7,7 +7,7 @@
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
-use quorate_core::caveat::CaveatContext;
+use quorate_core::caveat::{CaveatContext, to_stored_form};
 use quorate_core::model::{
     Error, ErrorCode, IdempotencyKey, ModelUlid, Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
 };
@@ -142,6 +142,7 @@ fn in_one_form(tuple: &mut Tuple) {
         && let Ok(context) = CaveatContext::from_json_text(&caveat.context_json)
     {
         caveat.context_json = if context.is_empty() { String::new() } else { context.to_json_text() };
+        to_stored_form(&mut caveat.context_json);
     }
 }
 
