@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use futures::future::BoxFuture;
 use quorate_audit::AuditLog;
-use quorate_core::model::limits;
+use quorate_core::model::{IdEscaping, limits};
 use quorate_gate::authzen::PublicAddress;
 use quorate_runtime::log_warn;
 use quorate_runtime::security::{Keyring, Listener};
@@ -113,6 +113,8 @@ pub struct Listeners {
     pub gateway: Option<Listener>,
     /// Where clients reach the gateway; `None` if nobody knows.
     pub gateway_address: Option<PublicAddress>,
+    /// How AuthZEN escapes ids.
+    pub id_escaping: IdEscaping,
     /// Origins of web pages that may call the gateway from a browser.
     pub allowed_origins: Vec<String>,
     pub console: Option<Listener>,
@@ -175,7 +177,8 @@ pub(crate) async fn serve_routes(
     let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
     let gateway = async {
         let router = || {
-            let router = gateway::router(routes.clone(), key.clone(), languages, listeners.gateway_address);
+            let (address, escaping) = (listeners.gateway_address, listeners.id_escaping);
+            let router = gateway::router(routes.clone(), key.clone(), languages, address, escaping);
             let needs_no_key = key.knows(&http::HeaderMap::new());
             let router = if needs_no_key { gateway::refuse_pages(router, &listeners.allowed_origins) } else { router };
             gateway::allow(monitoring::with_probes(router, &readiness), &listeners.allowed_origins)

@@ -163,6 +163,7 @@ impl Server {
                 grpc: Listener::new(listener, settings).expect("bound"),
                 gateway: None,
                 gateway_address: None,
+                id_escaping: Default::default(),
                 allowed_origins: Vec::new(),
                 console: None,
                 metrics: None,

@@ -11,7 +11,7 @@ use quorate_core::model::{Decision, EnforcementMode, TypeName};
 use crate::claims::{Tokens, Trust};
 use crate::decide::{Answer, Cause, Decide, QueryContext};
 use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
-use crate::id_encoding::encode_query;
+use crate::id_encoding::IdEncoding;
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
 
@@ -59,20 +59,20 @@ impl<D: Decide> Gate<D> {
             // After the timeout, the token is verified with the keys from before.
             let _ = Box::pin(tokio::time::timeout(KEY_FETCH_TIMEOUT, fetch)).await;
         }
-        let explained = {
+        let (explained, ids) = {
             let current = self.rules.current();
             if let Some(alias) = alias(original.headers, current.rules.trusted_headers()) {
                 return GateDecision::Denied(format!("the application could take the header {alias} for another one"));
             }
-            explain(&current.rules, &current.tokens, original)
+            (explain(&current.rules, &current.tokens, original), current.rules.actions().ids(self.decider.language()))
         };
         match self.mode(&explained) {
             EnforcementMode::Off => GateDecision::Allowed(Grant::Elsewhere(None)),
             EnforcementMode::Shadow => {
-                let decision = self.own_decision(explained.mapped, original).await;
+                let decision = self.own_decision(explained.mapped, ids, original).await;
                 GateDecision::Allowed(Grant::Elsewhere(Some(Box::new(decision))))
             }
-            EnforcementMode::Enforce => self.own_decision(explained.mapped, original).await,
+            EnforcementMode::Enforce => self.own_decision(explained.mapped, ids, original).await,
         }
     }
 
@@ -95,7 +95,7 @@ impl<D: Decide> Gate<D> {
     }
 
     /// This system's own decision.
-    async fn own_decision(&self, mapped: RuleResult, original: &OriginalRequest<'_>) -> GateDecision {
+    async fn own_decision(&self, mapped: RuleResult, ids: IdEncoding, original: &OriginalRequest<'_>) -> GateDecision {
         let (item, freshness) = match mapped {
             RuleResult::Open => return GateDecision::Allowed(Grant::Open),
             RuleResult::Refused(why) => return GateDecision::Denied(why),
@@ -109,7 +109,7 @@ impl<D: Decide> Gate<D> {
             }
             RuleResult::Query { item, freshness } => (item, freshness),
         };
-        let item = match encode_query(self.decider.language(), *item) {
+        let item = match ids.encode_query(*item) {
             Ok(item) => Box::new(item),
             Err(error) => return GateDecision::Denied(error.to_string()),
         };

@@ -11,7 +11,7 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, StoreRecord, SubjectFilter,
     SubjectRelationFilter, Suspension, SuspensionScope, SuspensionTerms, TupleFilter, TypeName, escaped_object, limits,
-    unescaped_object,
+    other_spelling, unescaped_object,
 };
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
@@ -228,7 +228,10 @@ impl SuspensionService {
         origin: Option<SourceName>,
     ) -> BoxFuture<'_, Result<ResumeAnswer, Error>> {
         Box::pin(async move {
-            let subjects = in_all_forms(all_stores, subjects)?;
+            let mut subjects = in_all_forms(all_stores, subjects)?;
+            // A suspension under the other spelling of an id would still deny its subject.
+            let others: Vec<ObjectRef> = subjects.iter().filter_map(other_spelling).map(|(_, other)| other).collect();
+            subjects.extend(others);
             let change = SuspensionChange::Resume { origin };
             let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
             let wanted = move |suspension: &Suspension| subjects.contains(&suspension.subject);

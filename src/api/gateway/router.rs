@@ -5,6 +5,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::routing::{get, post};
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use quorate_core::model::IdEscaping;
 use quorate_gate::authzen::{PublicAddress, description as describe_authzen};
 use tonic::Status;
 use tonic::service::Routes;
@@ -28,13 +29,14 @@ pub(crate) fn router(
     key: RequireKey,
     languages: LanguageLookup,
     address: Option<PublicAddress>,
+    id_escaping: IdEscaping,
 ) -> Router {
     let methods = methods();
     let description = openapi::describe(&methods).to_string();
     let health = services.clone();
     let services = with_middleware(services);
     let openfga = openfga::router(Gateway::new(services.clone(), key.clone()));
-    authzen::add(call_router(methods, &services, &key), &services, &key, languages)
+    authzen::add(call_router(methods, &services, &key), &services, &key, languages, id_escaping)
         .merge(describe_authzen(address.ok_or(UNKNOWN_ADDRESS)))
         .merge(openfga)
         .route("/healthz", get(async move || answer_health(health).await))

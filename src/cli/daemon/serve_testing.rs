@@ -8,7 +8,7 @@ use quorate::node::TestServer;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
 use quorate_cli_common::text_file::{self, Disk};
-use quorate_core::model::StoreName;
+use quorate_core::model::{IdEscaping, StoreName};
 use quorate_io::wall_clock;
 use quorate_runtime::config::{OpenfgaOverrides, parse_origin, variable};
 use quorate_runtime::telemetry::{LineFormat, start_logging};
@@ -58,6 +58,9 @@ pub struct ServeTestingArgs {
     /// all [default: none]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = parse_origin)]
     gateway_allowed_origins: Vec<String>,
+    /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal
+    #[arg(long, value_name = "VARIANT", default_value_t = IdEscaping::Minimal)]
+    gateway_id_escaping: IdEscaping,
     /// Files with the schema and the relationships that each key begins with, separated by commas; STORE=FILE for a named
     /// store [default: none]
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
@@ -84,6 +87,7 @@ pub(super) async fn run(args: ServeTestingArgs) -> Result<Exit, Failure> {
         client: args.client_listen,
         gateway: args.gateway_listen,
         allowed_origins: args.gateway_allowed_origins,
+        id_escaping: args.gateway_id_escaping,
         stores: args.stores.map_or(fitting, |stores| usize::try_from(stores).unwrap_or(usize::MAX)),
         data,
     };

@@ -426,7 +426,14 @@ mod tests {
     #[tokio::test]
     async fn a_resumption_that_arrives_late_does_not_end_the_next_suspension() {
         let client = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
-        let server = TestServer { client, gateway: None, allowed_origins: Vec::new(), stores: 2, data: Vec::new() };
+        let server = TestServer {
+            client,
+            gateway: None,
+            allowed_origins: Vec::new(),
+            id_escaping: Default::default(),
+            stores: 2,
+            data: Vec::new(),
+        };
         let serving = tokio::spawn(serve_tests(server, CancellationToken::new()));
         while tokio::net::TcpStream::connect(client).await.is_err() {
             assert!(!serving.is_finished(), "the server has not started");

@@ -39,7 +39,10 @@ pub use error::{Effect, Error, ErrorCode};
 pub use filter::{Counter, SubjectFilter, SubjectRelationFilter, TraitFilter, TupleFilter};
 pub use filter_index::FilterIndex;
 pub(crate) use id_escaping::is_unescaped;
-pub use id_escaping::{escape_id, escaped_object, needs_escape, unescape_id, unescaped_object};
+pub use id_escaping::{
+    IdEscaping, escape_id, escaped_object, needs_escape, other_spelling, spelling_warning, unescape_id,
+    unescaped_object,
+};
 pub use ids::{Lineage, NodeId, NodeIdentity};
 pub use key_binding::KeyBinding;
 pub use language::Language;

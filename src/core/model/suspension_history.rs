@@ -4,6 +4,9 @@
 //! A suspension holds in the snapshots `from <= revision < to`. So every node gives the same answer at the same index,
 //! whatever has ended since. Clones of the history share their common parts, so a change costs little, however many
 //! suspensions there are.
+//!
+//! A suspension also denies the [other spelling](other_spelling) of its subject's id. That is not stored, so it holds for the
+//! suspensions that earlier versions made, and edges of any version are sent both spellings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ObjectRef, Revision, SourceName, StoreId, SubjectMap, SuspendedSubjects, SuspensionLookup, SuspensionStart,
-    SuspensionStatus, SuspensionUpdate, SuspensionUpdateKind, TimestampMs,
+    SuspensionStatus, SuspensionUpdate, SuspensionUpdateKind, TimestampMs, other_spelling,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,9 +78,28 @@ type BySubject = SubjectMap<Vec<Arc<Suspension>>>;
 #[derive(Debug, Clone, Default)]
 struct ScopeSuspensions {
     by_subject: BySubject,
+    /// The entries of `by_subject` whose id has another spelling, under that spelling.
+    by_other_spelling: BySubject,
     /// The entries that began or ended a suspension, each with its subject. `None` is only the bound of searches.
     journal: RedBlackTreeSetSync<(Revision, Option<ObjectRef>)>,
     in_force: usize,
+}
+
+impl ScopeSuspensions {
+    /// Replaces all suspensions of `subject`.
+    fn set(&mut self, subject: &ObjectRef, all: Vec<Arc<Suspension>>) {
+        let set = |map: &mut BySubject, subject: ObjectRef, all: Vec<Arc<Suspension>>| {
+            if all.is_empty() {
+                map.remove_mut(&subject);
+            } else {
+                map.insert_mut(subject, all);
+            }
+        };
+        if let Some((_, other)) = other_spelling(subject) {
+            set(&mut self.by_other_spelling, other, all.clone());
+        }
+        set(&mut self.by_subject, subject.clone(), all);
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -100,7 +122,7 @@ impl SuspensionHistory {
         let mut of_scope = self.by_scope.get(scope).cloned().unwrap_or_default();
         let mut of_subject = of_scope.by_subject.get(subject).cloned().unwrap_or_default();
         of_subject.push(Arc::clone(&suspension));
-        of_scope.by_subject.insert_mut(subject.clone(), of_subject);
+        of_scope.set(subject, of_subject);
         of_scope.journal.insert_mut((*from, Some(subject.clone())));
         if let Some(to) = to {
             of_scope.journal.insert_mut((*to, Some(subject.clone())));
@@ -125,11 +147,7 @@ impl SuspensionHistory {
                 of_scope.journal.remove_mut(&(at, Some(subject.clone())));
             }
         }
-        if others.is_empty() {
-            of_scope.by_subject.remove_mut(subject);
-        } else {
-            of_scope.by_subject.insert_mut(subject.clone(), others);
-        }
+        of_scope.set(subject, others);
         if let Some(to) = to {
             self.ended.remove_mut(&(*to, *from, subject.clone()));
         } else {
@@ -227,16 +245,17 @@ impl SuspensionHistory {
 
     /// What the entries in `(after, through]` changed in `store`, in their order.
     pub fn changes(&self, store: StoreId, after: Revision, through: Revision) -> Vec<SuspensionUpdate> {
-        let mut touched: BTreeMap<Revision, BTreeSet<&ObjectRef>> = BTreeMap::new();
+        let mut touched: BTreeMap<Revision, BTreeSet<ObjectRef>> = BTreeMap::new();
         let first = Revision::new(after.index().saturating_add(1));
         for of_scope in self.covering(store) {
             for (at, subject) in of_scope.journal.range((first, None)..).take_while(|(at, _)| *at <= through) {
-                touched.entry(*at).or_default().extend(subject);
+                let other = subject.as_ref().and_then(other_spelling).map(|(_, other)| other);
+                touched.entry(*at).or_default().extend(subject.iter().cloned().chain(other));
             }
         }
-        let update = |(index, subjects): (Revision, BTreeSet<&ObjectRef>)| {
+        let update = |(index, subjects): (Revision, BTreeSet<ObjectRef>)| {
             let state = self.state(store, index, false);
-            let subjects = subjects.into_iter().map(|subject| (subject.clone(), state.start(subject))).collect();
+            let subjects = subjects.into_iter().map(|subject| (subject.clone(), state.start(&subject))).collect();
             SuspensionUpdate { index, kind: SuspensionUpdateKind::Change, subjects }
         };
         touched.into_iter().map(update).collect()
@@ -253,7 +272,8 @@ impl SuspensionHistory {
     }
 
     fn state(&self, store: StoreId, at: Revision, refuses_later: bool) -> StateSuspensions {
-        let of_scope = |scope| self.by_scope.get(&scope).map(|of_scope| of_scope.by_subject.clone());
+        let of_scope =
+            |scope| self.by_scope.get(&scope).map(|it| [it.by_subject.clone(), it.by_other_spelling.clone()]);
         StateSuspensions { scopes: SuspensionScope::covering(store).map(of_scope), at, refuses_later }
     }
 }
@@ -261,14 +281,18 @@ impl SuspensionHistory {
 /// The suspensions of one store, seen from one state.
 #[derive(Debug)]
 struct StateSuspensions {
-    scopes: [Option<BySubject>; 2],
+    scopes: [Option<[BySubject; 2]>; 2],
     at: Revision,
     refuses_later: bool,
 }
 
 impl StateSuspensions {
+    fn maps(&self) -> impl Iterator<Item = &BySubject> {
+        self.scopes.iter().flatten().flatten().filter(|map| !map.is_empty())
+    }
+
     fn earliest(&self, subject: &ObjectRef, counts: impl Fn(&Suspension) -> bool) -> Option<SuspensionStart> {
-        let all = self.scopes.iter().flatten().filter_map(|by_subject| by_subject.get(subject)).flatten();
+        let all = self.maps().filter_map(|by_subject| by_subject.get(subject)).flatten();
         all.filter(|suspension| counts(suspension)).map(|suspension| suspension.start).min()
     }
 
@@ -289,7 +313,7 @@ impl SuspensionLookup for StateSuspensions {
     }
 
     fn subjects(&self) -> Box<dyn Iterator<Item = &ObjectRef> + '_> {
-        let known = self.scopes.iter().flatten().flat_map(|by_subject| by_subject.keys());
+        let known = self.maps().flat_map(|by_subject| by_subject.keys());
         Box::new(known.filter(|subject| self.status(subject).is_some()))
     }
 }
@@ -366,6 +390,31 @@ mod tests {
                 assert_eq!(copy, whole(at + 1), "store {store} from {first} at {}", at + 1);
             }
         }
+    }
+
+    #[test]
+    fn a_suspension_covers_both_spellings_also_in_a_copy() {
+        let ids = ["uid=3Dtom=40corp", "uid=tom=40corp"];
+        let all = [
+            suspension(ids[0], SuspensionScope::Store(STORE), 2, Some(4)),
+            suspension(ids[1], SuspensionScope::Store(STORE), 3, Some(5)),
+            suspension(ids[1], SuspensionScope::AllStores, 6, None),
+        ];
+        let mut history = SuspensionHistory::default();
+        all.iter().for_each(|suspension| history.insert(suspension.clone()));
+        let mut copy = SubjectMap::default();
+        for (at, since) in [(1, None), (2, Some(2)), (3, Some(2)), (4, Some(3)), (5, None), (6, Some(6))] {
+            let changes = history.changes(STORE, Revision::new(at - 1), Revision::new(at));
+            changes.iter().for_each(|change| change.apply_to(&mut copy));
+            let state = history.subjects(STORE, Revision::new(at), false);
+            for subject in ids.map(user) {
+                let expected = since.map(|since| SuspensionStatus::InState(start(since)));
+                assert_eq!([state.status(&subject), copy.status(&subject)], [expected; 2], "{subject} at {at}");
+                assert_eq!(state.subjects().any(|it| *it == subject), since.is_some(), "{subject} at {at}");
+            }
+        }
+        history.remove(&all[0]);
+        assert_eq!(history.subjects(STORE, Revision::new(2), false).subjects().count(), 0);
     }
 
     #[test]

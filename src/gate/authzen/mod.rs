@@ -106,7 +106,7 @@ async fn respond<D: Decide>(
         Endpoint::Evaluations => evaluation::several(decide, actions, &fields, &asking).await,
         Endpoint::SearchSubject => search::subjects(decide, actions, &fields, &asking).await,
         Endpoint::SearchResource => search::resources(decide, actions, &fields, &asking).await,
-        Endpoint::SearchAction => search::actions(decide, &fields, &asking).await,
+        Endpoint::SearchAction => search::actions(decide, actions, &fields, &asking).await,
     }
 }
 

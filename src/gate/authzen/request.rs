@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
+use quorate_core::model::{IdEscaping, Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
 use serde_json::{Map, Value};
 
 use super::reply::Refusal;
 use crate::decide::{Cause, DecisionError};
-use crate::id_encoding::to_id_in;
+use crate::id_encoding::IdEncoding;
 
 #[derive(Debug, Clone)]
 pub(super) struct Fields {
@@ -156,16 +156,27 @@ fn missing(name: &str) -> Refusal {
 
 /// The names of actions. An action that is not listed asks for the permission of its own name: in lower case, and with
 /// `_` in place of characters that names of permissions cannot have, so that `GET` is `get` and `can-read` is
-/// `can_read`. OpenFGA's relations can have these names.
+/// `can_read`. OpenFGA's relations can have these names. Also says how the ids of requests are escaped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Actions {
     named: BTreeMap<String, RelationName>,
+    id_escaping: IdEscaping,
 }
 
 impl Actions {
     /// The given names, each with its permission.
     pub fn new(named: BTreeMap<String, RelationName>) -> Self {
-        Self { named }
+        Self { named, id_escaping: IdEscaping::Minimal }
+    }
+
+    /// The same, with this variant for ids.
+    pub fn with_id_escaping(self, id_escaping: IdEscaping) -> Self {
+        Self { id_escaping, ..self }
+    }
+
+    /// How ids are converted for a store of this language.
+    pub(crate) fn ids(&self, language: Language) -> IdEncoding {
+        IdEncoding { language, escaping: self.id_escaping }
     }
 
     /// The permission for an action in a store of this language; `None` if no name is possible.
@@ -200,19 +211,19 @@ pub(super) fn query(language: Language, actions: &Actions, fields: &Fields) -> R
     let context = fields.context().map_err(EvaluationError::Invalid)?;
     let item = || {
         Ok::<_, DecisionError>(CheckItem {
-            resource: object(language, &resource)?,
+            resource: object(actions.ids(language), &resource)?,
             permission: permission(language, actions, &action)?,
-            subject: SubjectRef::direct(object(language, &subject)?),
+            subject: SubjectRef::direct(object(actions.ids(language), &subject)?),
             context: check_context(language, [&subject.properties, &resource.properties, &action.properties], context)?,
         })
     };
     item().map_err(EvaluationError::Unanswerable)
 }
 
-pub(super) fn object(language: Language, entity: &Entity) -> Result<ObjectRef, DecisionError> {
+pub(super) fn object(ids: IdEncoding, entity: &Entity) -> Result<ObjectRef, DecisionError> {
     let malformed = |error: NameError| DecisionError::new(Cause::Malformed, error.to_string());
-    let object_id = to_id_in(language, &entity.id).map_err(malformed)?;
-    Ok(ObjectRef { object_type: object_type(language, &entity.kind)?, object_id })
+    let object_id = ids.to_id(&entity.id).map_err(malformed)?;
+    Ok(ObjectRef { object_type: object_type(ids.language, &entity.kind)?, object_id })
 }
 
 pub(super) fn object_type(language: Language, kind: &str) -> Result<TypeName, DecisionError> {

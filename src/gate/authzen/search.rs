@@ -2,7 +2,7 @@
 //! evaluation.
 
 use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
-use quorate_core::model::{Decision, Language, ObjectId, RelationName, SubjectRef};
+use quorate_core::model::{Decision, ObjectId, RelationName, SubjectRef};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -10,7 +10,7 @@ use super::reply::{Refusal, Reply};
 use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
 use crate::check_messages::{context_bytes, limit_contexts};
 use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QueryContext};
-use crate::id_encoding::from_id_in;
+use crate::id_encoding::IdEncoding;
 
 /// The results. The page comes first, as the protocol recommends.
 #[derive(Serialize)]
@@ -54,7 +54,7 @@ pub(super) async fn subjects<D: Decide>(
     let page = page(fields.paging()?);
     let query = || {
         let query = SubjectQuery {
-            resource: object(language, &resource)?,
+            resource: object(actions.ids(language), &resource)?,
             permission: permission(language, actions, &action)?,
             subject_type: object_type(language, &subject.kind)?,
             subject_relation: None,
@@ -66,7 +66,7 @@ pub(super) async fn subjects<D: Decide>(
         Ok((query, context)) => decide.subjects(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
-    entities(language, &subject.kind, found)
+    entities(actions.ids(language), &subject.kind, found)
 }
 
 /// `/access/v1/search/resource`.
@@ -86,7 +86,7 @@ pub(super) async fn resources<D: Decide>(
         let query = ResourceQuery {
             resource_type: object_type(language, &resource.kind)?,
             permission: permission(language, actions, &action)?,
-            subject: SubjectRef::direct(object(language, &subject)?),
+            subject: SubjectRef::direct(object(actions.ids(language), &subject)?),
         };
         let of = [&subject.properties, &resource.properties, &action.properties];
         Ok::<_, DecisionError>((query, check_context(language, of, context)?))
@@ -95,12 +95,13 @@ pub(super) async fn resources<D: Decide>(
         Ok((query, context)) => decide.resources(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
-    entities(language, &resource.kind, found)
+    entities(actions.ids(language), &resource.kind, found)
 }
 
 /// `/access/v1/search/action`: checks each permission of the resource's type, all in one state.
 pub(super) async fn actions<D: Decide>(
     decide: &D,
+    actions: &Actions,
     fields: &Fields,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
@@ -110,8 +111,8 @@ pub(super) async fn actions<D: Decide>(
     let _ = fields.paging()?;
     let language = decide.language();
     let found = async {
-        let subject_ref = SubjectRef::direct(object(language, &subject)?);
-        let resource_ref = object(language, &resource)?;
+        let subject_ref = SubjectRef::direct(object(actions.ids(language), &subject)?);
+        let resource_ref = object(actions.ids(language), &resource)?;
         let context = check_context(language, [&subject.properties, &resource.properties, &Map::new()], context)?;
         let mut permissions = decide.permissions(&resource_ref.object_type, asking).await?;
         // Nodes and edges know them in different orders.
@@ -149,9 +150,9 @@ fn page(Paging { limit, token }: Paging) -> Page {
 }
 
 /// The reply for the entities found.
-fn entities(language: Language, kind: &str, found: Result<FoundObjects, DecisionError>) -> Result<Reply, Refusal> {
+fn entities(encoding: IdEncoding, kind: &str, found: Result<FoundObjects, DecisionError>) -> Result<Reply, Refusal> {
     let FoundObjects { ids, everybody_but, next, zookie } = nothing_if_unknown(found)?;
-    let name = |id: &ObjectId| from_id_in(language, id);
+    let name = |id: &ObjectId| encoding.to_text(id);
     let names = |ids: &[ObjectId]| ids.iter().map(name).collect::<Vec<_>>();
     let context = everybody_but.map(|but| json!({ "everybody": true, "except": names(&but) }));
     let results: Vec<_> = ids.iter().map(|id| FoundEntity { r#type: kind, id: name(id) }).collect();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use http::HeaderName;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{RelationName, TypeName};
+use quorate_core::model::{IdEscaping, RelationName, TypeName};
 use quorate_core::schema::{Definition, Schema};
 use serde_json::{Map, Value};
 
@@ -19,6 +19,7 @@ use crate::decide::Freshness;
 pub(super) struct Defaults {
     pub(super) subject: Option<Placed<String>>,
     pub(super) freshness: Freshness,
+    pub(super) id_escaping: IdEscaping,
     /// The headers that the gateway sets or removes; `None` in a file that does not say so.
     pub(super) trusted: Option<Vec<HeaderName>>,
 }
@@ -275,7 +276,7 @@ impl QueryTemplate {
         let context = table.named("context")?;
         let context = context.into_iter().map(|(name, text)| Ok((name, template(&text)?, text.at)));
         let context = context.collect::<Result<Vec<_>, SpannedError>>()?;
-        let reference = Reference::parse(&subject, names)?;
+        let reference = Reference::parse(&subject, names, defaults.id_escaping)?;
         let read = reference.headers().map(|header| (subject.at, header));
         let read = read.chain(context.iter().flat_map(|(_, text, at)| text.headers().map(|header| (*at, header))));
         let untrusted = read.map(|(at, header)| (at, header.clone())).collect();
@@ -287,7 +288,7 @@ impl QueryTemplate {
             freshness: freshness(table.text("consistency")?)?.unwrap_or_else(|| defaults.freshness.clone()),
             zookie: table.text("zookie")?.as_ref().map(template).transpose()?,
             context: context.into_iter().map(|(name, text, _)| (name, text)).collect(),
-            resource: Reference::parse(&resource, names)?,
+            resource: Reference::parse(&resource, names, defaults.id_escaping)?,
         };
         if asked.resource.relation().is_some() {
             return Err(SpannedError::new(resource.at, "a resource is TYPE:ID, without a relation"));

@@ -6,7 +6,7 @@ use std::fmt;
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_core::model::{RelationName, TypeName};
+use quorate_core::model::{IdEscaping, RelationName, TypeName};
 use quorate_core::schema::Schema;
 use quorate_core::text_encoding::line_and_column;
 use quorate_io::Proxy;
@@ -100,7 +100,15 @@ impl Rules {
         let mut table = Table::parse(text)?;
         let trusted = table.texts("trusted_headers")?;
         let trusted = trusted.map(|all| all.iter().map(header_name).collect::<Result<Vec<_>, _>>()).transpose()?;
+        let id_escaping = match table.text("id_escaping")? {
+            None => IdEscaping::Minimal,
+            Some(text) => text
+                .value
+                .parse()
+                .map_err(|_| SpannedError::new(text.at, "`id_escaping` is either \"full\" or \"minimal\""))?,
+        };
         let defaults = Defaults {
+            id_escaping,
             subject: table.text("subject")?,
             freshness: freshness(table.text("consistency")?)?.unwrap_or_default(),
             trusted,
@@ -122,7 +130,9 @@ impl Rules {
         let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
         let examples = table.tables("test")?.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;
-        table.end("subject, trusted_headers, consistency, odd_paths, [actions], [jwt], [[rule]] and [[test]]")?;
+        table.end(
+            "subject, trusted_headers, consistency, odd_paths, id_escaping, [actions], [jwt], [[rule]] and [[test]]",
+        )?;
         let first_claim = rules.iter().find(|rule| rule.needs_claims()).map(|rule| rule.at);
         let no_audience = tokens_at.or(first_claim).filter(|_| jwt.audience.is_none());
         if let (true, Some(at)) = (is_strict, no_audience) {
@@ -136,7 +146,8 @@ impl Rules {
             first_claim: first_claim.map(line),
             action_lines: actions.iter().map(|(_, permission, line)| (permission.clone(), *line)).collect(),
             warnings: warnings(file, &rules, no_audience.filter(|_| first_claim.is_some()), &line),
-            actions: Actions::new(actions.into_iter().map(|(name, permission, _)| (name, permission)).collect()),
+            actions: Actions::new(actions.into_iter().map(|(name, permission, _)| (name, permission)).collect())
+                .with_id_escaping(id_escaping),
             jwt,
             discovery_proxy,
             rules,

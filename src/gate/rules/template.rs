@@ -7,12 +7,12 @@
 use std::cell::OnceCell;
 
 use http::{HeaderMap, HeaderName};
-use quorate_core::model::{NameError, ObjectRef, RelationName, SubjectRef, TypeName};
+use quorate_core::model::{IdEscaping, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
 use serde_json::{Map, Value};
 
 use super::path_pattern::PathValues;
 use super::toml_table::{Placed, SpannedError};
-use crate::id_encoding::to_id;
+use crate::id_encoding::IdEncoding;
 
 /// The claims of a request's token, or why there are none. The token is read only if a rule needs it.
 pub(crate) struct Claims<'a> {
@@ -178,11 +178,12 @@ pub(super) fn fixed_name<T>(text: &str, parse: fn(&str) -> Result<T, NameError>)
 pub(super) struct Reference {
     object_type: TypeName,
     id: Template,
+    escaping: IdEscaping,
     relation: Option<RelationName>,
 }
 
 impl Reference {
-    pub(super) fn parse(text: &Placed<String>, names: &[&str]) -> Result<Self, SpannedError> {
+    pub(super) fn parse(text: &Placed<String>, names: &[&str], escaping: IdEscaping) -> Result<Self, SpannedError> {
         let wrong = |message: String| SpannedError::new(text.at, message);
         let (object_type, id) = text.value.split_once(':').ok_or_else(|| {
             wrong(format!("{:?} is not an object; write TYPE:ID, such as order:{{order}}", text.value))
@@ -198,15 +199,17 @@ impl Reference {
         let id = Template::parse(id, names).map_err(wrong)?;
         for piece in &id.pieces {
             if let Piece::Text(literal) = piece
-                && !to_id(literal).is_ok_and(|id| id.as_str() == literal)
+                && !IdEncoding::escaped(escaping).to_id(literal).is_ok_and(|id| id.as_str() == literal)
             {
-                return Err(wrong(format!("{literal:?} is not allowed in an id: use a-z, A-Z, 0-9 and / _ | - = +")));
+                let signs =
+                    if escaping == IdEscaping::Full { "/ _ | - + (with full escaping, no =)" } else { "/ _ | - = +" };
+                return Err(wrong(format!("{literal:?} is not allowed in an id: use a-z, A-Z, 0-9 and {signs}")));
             }
         }
         if id.pieces.is_empty() {
             return Err(wrong("the id is empty".to_owned()));
         }
-        Ok(Self { object_type, id, relation })
+        Ok(Self { object_type, id, escaping, relation })
     }
 
     pub(super) fn object_type(&self) -> &TypeName {
@@ -226,7 +229,8 @@ impl Reference {
     }
 
     pub(super) fn fill(&self, given: &RequestValues<'_>) -> Result<SubjectRef, String> {
-        let object_id = to_id(&self.id.fill(given)?).map_err(|error| error.to_string())?;
+        let object_id =
+            IdEncoding::escaped(self.escaping).to_id(&self.id.fill(given)?).map_err(|error| error.to_string())?;
         let object = ObjectRef { object_type: self.object_type.clone(), object_id };
         Ok(SubjectRef { object, relation: self.relation.clone() })
     }
@@ -248,7 +252,8 @@ mod tests {
         let find = || Ok(claims.as_object().expect("an object").clone());
         let given = RequestValues { path: &path, headers: &headers, claims: &Claims::new(&find) };
         let text = Placed { at: 0, value: text.to_owned() };
-        let reference = Reference::parse(&text, &["id", "who"]).map_err(|wrong| format!("wrong: {}", wrong.message))?;
+        let reference = Reference::parse(&text, &["id", "who"], IdEscaping::Minimal)
+            .map_err(|wrong| format!("wrong: {}", wrong.message))?;
         reference.fill(&given).map(|subject| subject.to_string())
     }
 

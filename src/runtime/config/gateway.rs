@@ -6,6 +6,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
+use quorate_core::model::IdEscaping;
 use quorate_io::PublicAddress;
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,9 @@ section! {
         /// commas; * for all [default: none]
         #[arg(value_name = "ORIGIN", value_delimiter = ',')]
         allowed_origins: Vec<String> = Vec::new(), "gateway-allowed-origins", "QUORATE_GATEWAY_ALLOWED_ORIGINS";
+        /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal [default: minimal]
+        #[arg(value_name = "VARIANT")]
+        id_escaping: IdEscaping = IdEscaping::Minimal, "gateway-id-escaping", "QUORATE_GATEWAY_ID_ESCAPING";
     }
 }
 

@@ -82,6 +82,7 @@ impl BackupServer {
             grpc: start_listener(bound, "client", Protocol::Http2, connections, &None)?,
             gateway: None,
             gateway_address: None,
+            id_escaping: Default::default(),
             allowed_origins: Vec::new(),
             console: None,
             metrics: None,

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_api::Listeners;
+use quorate_core::model::IdEscaping;
 use quorate_gate::authzen::PublicAddress;
 use quorate_runtime::config::{LimitsSection, NodeConfig};
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, Tls};
@@ -23,6 +24,7 @@ pub(super) struct BoundListeners {
     peer: TcpListener,
     gateway: Option<TcpListener>,
     gateway_address: Option<PublicAddress>,
+    id_escaping: IdEscaping,
     allowed_origins: Vec<String>,
     console: Option<TcpListener>,
     metrics: Option<TcpListener>,
@@ -51,6 +53,7 @@ impl BoundListeners {
             peer,
             gateway,
             gateway_address: config.gateway.address().ok().flatten().or(listening),
+            id_escaping: config.gateway.id_escaping,
             allowed_origins: config.gateway.allowed_origins.clone(),
             console: optional(config.console.listen.address(), "the console").await?,
             metrics: optional(config.metrics.listen.address(), "metrics").await?,
@@ -98,9 +101,19 @@ impl BoundListeners {
         let console = console.transpose()?;
         let metrics = metrics.transpose()?;
         let gateway_address = self.gateway_address;
+        let id_escaping = self.id_escaping;
         let allowed_origins = self.allowed_origins;
         let connection_age = self.limits.connection_age();
-        let listeners = Listeners { grpc, gateway, gateway_address, allowed_origins, console, metrics, connection_age };
+        let listeners = Listeners {
+            grpc,
+            gateway,
+            gateway_address,
+            id_escaping,
+            allowed_origins,
+            console,
+            metrics,
+            connection_age,
+        };
         Ok((peer, listeners, announcement))
     }
 }

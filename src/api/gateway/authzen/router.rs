@@ -9,6 +9,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use quorate_convert::STORE_METADATA;
+use quorate_core::model::IdEscaping;
 use quorate_gate::DecisionError;
 use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
 use quorate_runtime::security::ConnectionHandle;
@@ -32,6 +33,7 @@ struct AuthZen {
     key: RequireKey,
     languages: LanguageLookup,
     memory: MemoryBudget,
+    actions: Actions,
 }
 
 /// Adds these paths to `router`, answered by `services`, which check the key themselves. Nothing is read from a client
@@ -41,8 +43,11 @@ pub(in crate::gateway) fn add(
     services: &Services,
     key: &RequireKey,
     languages: LanguageLookup,
+    id_escaping: IdEscaping,
 ) -> Router {
-    let authzen = AuthZen { services: services.clone(), key: key.clone(), languages, memory: MemoryBudget::default() };
+    let actions = Actions::default().with_id_escaping(id_escaping);
+    let authzen =
+        AuthZen { services: services.clone(), key: key.clone(), languages, memory: MemoryBudget::default(), actions };
     Endpoint::ALL.into_iter().fold(router, |router, endpoint| {
         let here = authzen.clone();
         let there = authzen.clone();
@@ -70,7 +75,7 @@ impl AuthZen {
             Ok(asker) => match whole(body, &self.memory.of(&asker.client)).await {
                 Ok((text, _share)) => match asker.in_language(&self.languages).await {
                     Ok(asker) => {
-                        let answer = answer(&asker, &Actions::default(), endpoint, &parts.headers, &text).await;
+                        let answer = answer(&asker, &self.actions, endpoint, &parts.headers, &text).await;
                         return answer.map(Body::from);
                     }
                     Err(why) => refuse(why).map(Body::from),

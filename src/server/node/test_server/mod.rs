@@ -39,6 +39,8 @@ pub struct TestServer {
     pub gateway: Option<SocketAddr>,
     /// Origins of web pages that may use the gateway from a browser.
     pub allowed_origins: Vec<String>,
+    /// How AuthZEN escapes ids.
+    pub id_escaping: quorate_core::model::IdEscaping,
     /// Limit of stores at the same time. The least recently used one is dropped for a new one.
     pub stores: usize,
     /// What each key begins with.
@@ -105,6 +107,7 @@ async fn run(server: TestServer, openfga: OpenfgaSection, shutdown: Cancellation
         grpc,
         gateway,
         gateway_address,
+        id_escaping: server.id_escaping,
         allowed_origins,
         console: None,
         metrics: None,
