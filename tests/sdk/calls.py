@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 from drivers import Driver, Handle, fn, raises
 from harness import Cluster, wait_for
-from relay import Relay, cut_after, lose_request, lose_response, pass_on
+from relay import Relay, cut_after, exhausted, lose_request, lose_response, pass_on
 
 SCHEMA = """
 use expiration
@@ -267,6 +267,20 @@ def a_write_whose_answer_is_lost_takes_effect_once(store: Store) -> None:
         assert client.check(*ANN) is False
 
 
+def a_slow_call_gets_more_time_and_a_rate_limit_a_pause(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port, timeout=100)
+        relay.script("CheckPermission", lambda call: call.fail(grpc.StatusCode.DEADLINE_EXCEEDED))
+        client.check(*ANN)
+        assert relay.calls[0].seconds_left < 21 < relay.calls[1].seconds_left
+        relay.script("WriteRelationships", exhausted("RATE_LIMITED", "key", retry_after_ms=400))
+        client.grant("note:1", "viewer", "user:ann")
+        assert relay.calls[1].arrived_at - relay.calls[0].arrived_at > 0.35
+        relay.script("WriteRelationships", exhausted("RESOURCE_EXHAUSTED", "disk"))
+        with raises("QuorateError", effect="none", code="RESOURCE_EXHAUSTED"):
+            client.grant("note:2", "viewer", "user:ann")
+
+
 def a_long_list_that_breaks_goes_on_or_raises(store: Store) -> None:
     ids = [f"{number:04}" for number in range(1020)]
     for part in ids[:600], ids[600:]:
@@ -341,6 +355,7 @@ SCENARIOS = [
     the_generic_call_reaches_the_whole_api,
     reads_are_fully_consistent_and_revocations_wait,
     a_write_whose_answer_is_lost_takes_effect_once,
+    a_slow_call_gets_more_time_and_a_rate_limit_a_pause,
     a_long_list_that_breaks_goes_on_or_raises,
     a_watch_resumes_without_gaps_or_raises,
     plain_text_reaches_another_machine_only_on_request,

@@ -58,6 +58,7 @@ fn = Functions()
 class Driver:
     def __init__(self, name: str, process: "subprocess.Popen[bytes]") -> None:
         self.name, self.process, self.numbers = name, process, itertools.count()
+        self.clients: list[Handle] = []
 
     def send(self, command: dict[str, Any]) -> Any:
         assert self.process.stdin and self.process.stdout
@@ -73,12 +74,19 @@ class Driver:
     def connect(self, *ports: int, **options: object) -> "Handle":
         client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, "timeout": 60}
         self.send({"client": client.name, "call": "connect", "args": [], "options": usual | options})
+        self.clients.append(client)
         return client
 
     def from_env(self, variables: dict[str, str], **options: object) -> "Handle":
         client = Handle(self)
         self.send({"client": client.name, "call": "from_env", "args": [variables], "options": options})
+        self.clients.append(client)
         return client
+
+    def close_clients(self) -> None:
+        """They would keep connecting to servers that are gone."""
+        while self.clients:
+            self.clients.pop().close()
 
 
 class Handle:

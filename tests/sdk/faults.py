@@ -1,10 +1,12 @@
 """Scenarios in which nodes and edges fail. All drivers go through each fault together, and leave the cluster healthy."""
 
+import shutil
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import TypeVar
 
 from calls import ANN, SCHEMA, Store, next_updates
@@ -141,15 +143,19 @@ def a_revocation_is_enforced_beside_an_edge(stores: list[Store]) -> None:
     together(stores, revoke_beside_edges)
 
 
-def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None:
-    """These nodes may be an hour behind, so no write is enforced while one of them is down."""
-    folder, binary = stores[0].cluster.folder / "tls", stores[0].cluster.binary
-    folder.mkdir()
-    certificate = folder / "localhost.pem"
+def self_signed(certificate: Path) -> Path:
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
     extensions = "-addext subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
     files = ["-out", str(certificate), "-keyout", f"{certificate}.key"]
     subprocess.run([*request.split(), *extensions.split(), *files], check=True, capture_output=True)
+    return certificate
+
+
+def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None:
+    """These nodes may be an hour behind, so no write is enforced while one of them is down."""
+    folder, binary = stores[0].cluster.folder / "tls", stores[0].cluster.binary
+    folder.mkdir()
+    certificate, stranger = self_signed(folder / "localhost.pem"), self_signed(folder / "stranger.pem")
     identity = {"QUORATE_CERTIFICATE": str(certificate), "QUORATE_CERTIFICATE_KEY": f"{certificate}.key"}
     flags = [f"--client-tls-ca={certificate}", "--max-staleness-ms=3600000"]
     with Cluster(folder, binary, flags=flags, certificate=certificate) as cluster:
@@ -158,11 +164,18 @@ def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None
         endpoints = ",".join(f"localhost:{port}" for port in cluster.clients)
 
         def connect(driver: Driver) -> Handle:
-            for options in {}, {"ca": str(certificate)}:
+            ca = shutil.copy(stranger, folder / f"{driver.name}-ca.pem")
+            variables = {"QUORATE_ENDPOINT": endpoints, "QUORATE_KEY": KEY, "QUORATE_CA": str(ca), **identity}
+            distrustful = driver.from_env(variables, timeout=60)
+            without_identity = driver.connect(*cluster.clients), driver.connect(*cluster.clients, ca=str(certificate))
+            for refused in distrustful, *without_identity:
                 with raises("Unavailable"):
-                    driver.connect(*cluster.clients, timeout=1, **options).call("GetStore", {})
-            variables = {"QUORATE_ENDPOINT": endpoints, "QUORATE_KEY": KEY, "QUORATE_CA": str(certificate), **identity}
-            driver.from_env(variables, timeout=60).create_store(driver.name, SCHEMA)
+                    refused.call("GetStore", {}, timeout=0.5)
+            for refused in without_identity:
+                refused.close()
+            # A rotation of the files needs no new client.
+            shutil.copy(certificate, ca)
+            distrustful.create_store(driver.name, SCHEMA)
             client = driver.from_env({"QUORATE_STORE": driver.name}, timeout=60)
             work(client, "")
             return client

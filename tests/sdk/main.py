@@ -49,6 +49,7 @@ def main() -> None:
             start, outcome = time.monotonic(), "ok"
             try:
                 scenarios[name](together(drivers, partial(new_store, cluster, number)))
+                together(drivers, Driver.close_clients)
             except Exception:  # noqa: BLE001 (the next scenarios still tell something)
                 traceback.print_exc()
                 failed, outcome = failed + 1, "FAILED"

@@ -1,9 +1,11 @@
 """A proxy in front of a real node, which records calls, and loses or cuts their responses as a scenario says."""
 
 import itertools
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from importlib import import_module
 from typing import Any, NoReturn, Self
 
 import grpc
@@ -16,6 +18,8 @@ class Call:
     metadata: dict[str, Any]
     context: Any
     forward: Callable[[], Iterator[bytes]]
+    arrived_at: float
+    seconds_left: float
 
     def fail(self, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> NoReturn:
         self.context.abort(code, "as scripted")
@@ -38,6 +42,20 @@ def lose_response(meanwhile: Callable[[], object] = lambda: None) -> Fault:
         list(call.forward())
         meanwhile()
         call.fail()
+
+    return fault
+
+
+def exhausted(reason: str, limit_of: str, retry_after_ms: int = 0) -> Fault:
+    """Refuses a call as a node does that has reached a limit."""
+    details, status = import_module("google.rpc.error_details_pb2"), import_module("google.rpc.status_pb2").Status(code=8)
+    status.details.add().Pack(details.ErrorInfo(reason=reason, domain="quorate", metadata={"limit_of": limit_of}))
+    if retry_after_ms:
+        status.details.add().Pack(details.RetryInfo(retry_delay={"nanos": retry_after_ms * 1_000_000}))
+
+    def fault(call: Call) -> Iterator[bytes]:
+        call.context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
+        call.fail(grpc.StatusCode.RESOURCE_EXHAUSTED)
 
     return fault
 
@@ -87,7 +105,8 @@ class Relay(grpc.GenericRpcHandler):
                     context.set_trailing_metadata(responses.trailing_metadata())
                     context.abort(responses.code(), responses.details())
 
-            call = Call(details.method.rpartition("/")[2], request, metadata, context, forward)
+            method = details.method.rpartition("/")[2]
+            call = Call(method, request, metadata, context, forward, time.monotonic(), context.time_remaining())
             self.calls.append(call)
             yield from next(self.faults.get(call.method, iter([pass_on])))(call)
 

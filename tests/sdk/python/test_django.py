@@ -1,6 +1,7 @@
 """Filters in Django's kinds of queries. tests/filters has the types of columns, in all databases."""
 
 import asyncio
+import pickle
 import uuid
 from collections.abc import Iterator
 from typing import Any
@@ -74,6 +75,17 @@ def test_filters_work_together_in_subqueries_and_through_joins(client: Client) -
     assert ids(Note.objects.filter(reply_to__in=Note.objects.filter(ann))) == [2, 3]
     assert ids(Note.objects.filter(ann, permitted(client, Note, "view", "user:ann", through="reply_to"))) == [2]
     assert Note.objects.filter(bob).update(author="cleo") == 3 and not ann.filter.incomplete
+
+
+def test_a_filter_can_be_combined_grouped_and_pickled(client: Client) -> None:
+    ann, bob = (permitted(client, Note, "view", user) for user in ("user:ann", "user:bob"))
+    assert ids(Note.objects.filter(models.Q(ann) & models.Q(bob))) == ids(Note.objects.filter(ann & bob)) == [2]
+    assert len({ann, bob}) == 2 and ids(Note.objects.filter(ann) & Note.objects.filter(bob)) == [2]
+    assert Note.objects.aggregate(visible=models.Count("id", filter=models.Q(bob))) == {"visible": 3}
+    counted = (
+        Note.objects.filter(pickle.loads(pickle.dumps(ann))).values_list("author").annotate(models.Count("id")).order_by("author")
+    )
+    assert list(counted) == [("ann", 1), ("bob", 1)]
 
 
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:

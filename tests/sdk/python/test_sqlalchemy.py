@@ -11,7 +11,7 @@ from quorate_client import AsyncClient, Client, Column, InvalidRequest, Resource
 from quorate_client.sqlalchemy import assert_filter_matches_checks, permitted
 from sqlalchemy.dialects import mysql, postgresql
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, aliased, joinedload, mapped_column, relationship
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, aliased, joinedload, mapped_column, relationship, selectinload
 
 ORG = uuid.UUID("0b9e6d1c-7a3f-4c52-9d10-5e8f2a6b4c7d")
 
@@ -77,6 +77,16 @@ def test_a_filter_works_in_eager_loads_updates_and_deletions(client: Client, ses
     session.execute(sa.update(Note).where(ann).values(reply_to=None))
     session.execute(sa.delete(Note).where(ann))
     assert session.scalars(sa.select(Note.id).where(Note.reply_to.is_not(None))).all() == [3, 4]
+
+
+@pytest.mark.parametrize("load", [joinedload, selectinload])
+def test_related_rows_are_filtered_by_a_loaders_criteria(client: Client, session: Session, load: Any) -> None:
+    for user, expected in ("bob", {1: [2], 2: [3], 3: [4], 4: []}), ("ann", {1: [2], 2: [], 3: [], 4: []}):
+        session.commit()
+        condition = permitted(client, session, Note, "view", ("user", user))
+        notes = session.scalars(sa.select(Note).options(load(Note.replies.and_(condition)))).unique()
+        assert {note.id: [reply.id for reply in note.replies] for note in notes} == expected
+        session.expunge_all()
 
 
 def test_a_table_and_its_alias_can_be_filtered(client: Client, session: Session) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal, TypeAlias, get_args
 
+from ._api import message
 from ._errors import InvalidRequest
 
 ColumnType: TypeAlias = Literal[
@@ -47,8 +48,9 @@ def as_column(column: Column | str) -> Column:
     return Column(column) if isinstance(column, str) else column
 
 
-def encode_column(column: Column) -> dict[str, Any]:
+def encode_column(column: Column) -> Any:
     if column.type is not None and column.type not in get_args(ColumnType):
         raise InvalidRequest(f"the type of the column {column.name} is {column.type!r}, not one of {get_args(ColumnType)}")
     fields = {name: getattr(column, name) for name in ("not_null", "lower", "trim", "prefix", "true_value", "false_value")}
-    return {"type": "TYPE_" + (column.type or "unspecified").upper().replace("-", "_"), **fields}
+    # A message, since older versions of protobuf take no dictionary as the value of a map.
+    return message("quorate.v1.FilterColumn")(type="TYPE_" + (column.type or "unspecified").upper().replace("-", "_"), **fields)

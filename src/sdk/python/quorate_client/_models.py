@@ -51,7 +51,7 @@ def fill(condition: str, text: Callable[[str], str], column: Callable[[int], str
     return "(" + "".join([*parts, text(condition[end:])]) + ")"
 
 
-@dataclass
+@dataclass(eq=False)
 class Model:
     """A model's `Resource`, completed by the ORM's types."""
 
