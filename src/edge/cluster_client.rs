@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_client::internal::{Attempt, CallError, CallKind, Failover, Health, Probing, Timeout};
 use quorate_convert::STORE_METADATA;
-use quorate_io::{ClientTls, GrpcEndpoint};
+use quorate_io::{ClientTls, GrpcEndpoint, http2_limits};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -55,21 +55,38 @@ impl ClusterEndpoints {
     }
 }
 
+/// Who determines how fast a node's answer is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// The edge reads the whole answer at once.
+    Edge,
+    /// The edge relays a list as fast as its client reads, which may be never.
+    Client,
+}
+
 /// Makes single calls. Connections are opened when they are needed, and kept.
 pub(crate) struct ClusterClient {
     pub(crate) endpoints: ClusterEndpoints,
     pub(crate) tls: Option<ClientTls>,
     failover: Failover,
+    /// For [`Pace::Client`]. On connections of their own, unread lists use up no stream that a check needs.
+    relayed_lists: Failover,
 }
 
 impl ClusterClient {
     /// `endpoints` must have a node.
     pub(crate) fn new(endpoints: ClusterEndpoints, tls: Option<ClientTls>) -> Self {
-        let with_tls = |node: &Endpoint| GrpcEndpoint { endpoint: node.clone(), tls: tls.clone() };
-        let nodes = endpoints.nodes.iter().map(|node| (node.uri().to_string(), with_tls(node))).collect();
-        // Each call brings its own time limit.
-        let failover = Failover::with_probing(nodes, Timeout::Streams, Probing::Eager);
-        Self { endpoints, tls, failover: failover.expect("an edge without nodes does not start") }
+        let connect = |configure: fn(Endpoint) -> Endpoint| {
+            let with_tls = |node: &Endpoint| GrpcEndpoint { endpoint: configure(node.clone()), tls: tls.clone() };
+            let nodes = endpoints.nodes.iter().map(|node| (node.uri().to_string(), with_tls(node))).collect();
+            // Each call brings its own time limit.
+            let failover = Failover::with_probing(nodes, Timeout::Streams, Probing::Eager);
+            failover.expect("an edge without nodes does not start")
+        };
+        let failover = connect(|node| node);
+        // The window is what the edge holds of each unread list.
+        let relayed_lists = connect(|node| node.initial_stream_window_size(http2_limits::STREAM_WINDOW_BYTES));
+        Self { endpoints, tls, failover, relayed_lists }
     }
 
     /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing.
@@ -79,12 +96,27 @@ impl ClusterClient {
         time_limit: Duration,
         call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
     ) -> Result<A, Status> {
+        self.read_at(Pace::Edge, message, time_limit, call).await
+    }
+
+    /// Like [`Self::read`], for an answer that is read at this pace.
+    pub(crate) async fn read_at<T: Clone, A>(
+        &self,
+        pace: Pace,
+        message: T,
+        time_limit: Duration,
+        call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
+    ) -> Result<A, Status> {
+        let failover = match pace {
+            Pace::Edge => &self.failover,
+            Pace::Client => &self.relayed_lists,
+        };
         let send = |attempt: Attempt| {
             let mut request = self.endpoints.request(message.clone());
             request.set_timeout(attempt.timeout);
             call(attempt.channel, request)
         };
-        let response = self.failover.call_within(Timeout::Total(time_limit), CallKind::Read, send).await;
+        let response = failover.call_within(Timeout::Total(time_limit), CallKind::Read, send).await;
         response.map(Response::into_inner).map_err(CallError::into_status)
     }
 

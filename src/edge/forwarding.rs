@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::answer::NoAnswer;
 use crate::call_record::note_forwarding;
+use crate::cluster_client::Pace;
 use crate::shared::Shared;
 
 /// The time limit for the nodes. An awaited write may wait for an answer that is on its way, and must not wait longer
@@ -65,6 +66,7 @@ impl Shared {
         &self,
         why: NoAnswer,
         required: RequiredFreshness,
+        pace: Pace,
         message: T,
         call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
     ) -> Result<A, ForwardError> {
@@ -83,7 +85,7 @@ impl Shared {
             required.add_to(request.metadata_mut());
             call(channel, request)
         };
-        let answer = self.cluster.read(message, FORWARD_TIMEOUT, call).await.map_err(ForwardError::There)?;
+        let answer = self.cluster.read_at(pace, message, FORWARD_TIMEOUT, call).await.map_err(ForwardError::There)?;
         if self.may_answer(&point, ticket.as_ref()) { Ok(answer) } else { Err(refuse(NoAnswer::Unavailable)) }
     }
 

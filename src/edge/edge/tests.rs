@@ -12,6 +12,7 @@ use tonic::{Response, Status};
 
 use super::*;
 use crate::clock;
+use crate::cluster_client::Pace;
 use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
 use crate::testing::{Node, RELATIONS, SCHEMA, changes, following, progress, question, schema, until};
@@ -170,7 +171,7 @@ async fn forwarded(edge: &Edge, meanwhile: impl Future<Output = ()>) -> Result<b
     let asked = Arc::new(Notify::new());
     let answer = Arc::new(Notify::new());
     let heard = (Arc::clone(&asked), Arc::clone(&answer));
-    let question = edge.shared.forward(NoAnswer::NotHeld, Default::default(), (), move |_, _| {
+    let question = edge.shared.forward(NoAnswer::NotHeld, Default::default(), Pace::Edge, (), move |_, _| {
         let (asked, answer) = heard.clone();
         async move {
             asked.notify_one();
@@ -193,7 +194,7 @@ async fn an_answer_of_a_node_holds_up_confirmations_and_does_not_outlive_the_lea
     let edge = Edge::connect(Settings { forwards: true, ..settings(&node) }).expect("it begins");
     let mut stream = node.stream().await;
     stream.begin(5, &["document:a#viewer@user:tom"]).await;
-    let unleased = edge.shared.forward(NoAnswer::NotFresh, Default::default(), (), |_, _| {
+    let unleased = edge.shared.forward(NoAnswer::NotFresh, Default::default(), Pace::Edge, (), |_, _| {
         async { Ok::<_, Status>(Response::new(true)) }.boxed()
     });
     assert!(matches!(unleased.await, Err(ForwardError::Here(_))), "it has no lease");

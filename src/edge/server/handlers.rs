@@ -25,6 +25,7 @@ use super::forwarded_search::is_of_node;
 use super::keys;
 use crate::answer::{Answer, NoAnswer};
 use crate::call_record::note_forwarded;
+use crate::cluster_client::Pace;
 use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
 use crate::queries::ListResult;
@@ -120,7 +121,7 @@ async fn forward_check(
     request.with_tracing = front.trace().is_some();
     let recipient = ProofRecipient { binding, form: front.trace().unwrap_or(ProofForm::Trace) };
     let upstream_form = recipient.upstream_form();
-    let call = shared.forward(why, required, request, move |channel, request| {
+    let call = shared.forward(why, required, Pace::Edge, request, move |channel, request| {
         let request = upstream_form.request::<CheckPermissionRequest>(request);
         async move { node(channel).check_permission(request).await }.boxed()
     });
@@ -175,7 +176,7 @@ async fn forward_bulk(
     request.with_tracing = front.trace().is_some();
     let recipient = ProofRecipient { binding, form: front.trace().unwrap_or(ProofForm::Trace) };
     let upstream_form = recipient.upstream_form();
-    let call = shared.forward(why, required, request, move |channel, request| {
+    let call = shared.forward(why, required, Pace::Edge, request, move |channel, request| {
         let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
         async move { node(channel).check_bulk_permissions(request).await }.boxed()
     });
@@ -281,6 +282,10 @@ impl<M: Clone, A> Lookup<'_, M, A> {
         if began_here {
             return Err(shared.refuse(why).into());
         }
-        shared.forward(why, required, self.message, self.send).await.map(LookupResult::Forwarded)
+        let pace = match self.front {
+            Front::Grpc { .. } => Pace::Client,
+            Front::Gateway(_) => Pace::Edge,
+        };
+        shared.forward(why, required, pace, self.message, self.send).await.map(LookupResult::Forwarded)
     }
 }

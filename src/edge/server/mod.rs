@@ -8,6 +8,7 @@ mod handlers;
 mod health;
 mod key_use;
 mod keys;
+mod list_relay;
 mod metadata;
 mod pagination;
 mod permissions;

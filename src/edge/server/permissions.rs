@@ -27,7 +27,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::handlers::{self, Front, Lookup, LookupResult, NodeResponse, Paging, node};
-use super::metadata;
+use super::{list_relay, metadata};
 use crate::forwarding::forwarded_consistency;
 use crate::queries::ListResult;
 use crate::shared::Shared;
@@ -51,7 +51,7 @@ fn listed(all: Vec<Bytes>) -> Response<Answers<Bytes>> {
 }
 
 fn relayed<T: CallMessage>(list: NodeStream<T>) -> Response<Answers<Bytes>> {
-    Response::new(list.into_inner().map(|message| message.map(T::into_bytes)).boxed())
+    Response::new(list_relay::relay(list.into_inner().map(|message| message.map(T::into_bytes)).boxed()))
 }
 
 /// The request for a list without its time limit: [`Shared::forward`] limits the time until the list begins, but a node
