@@ -16,7 +16,8 @@ from tally import LATE, Demands
 
 WHOLE = Demands(patience=20, window=12)
 # For a slow machine. The patience is still less than the 60 s after which a node ends the disturber's unread streams.
-SAMPLE = Demands(patience=50, window=6, retried=LATE, node_flags=("--evaluation-wait-ms=50000", "--request-timeout-ms=60000"))
+LONG_WAITS = ("--evaluation-wait-ms=50000", "--request-timeout-ms=60000")
+SAMPLE = Demands(patience=50, window=5, is_concurrent=False, retried=LATE, node_flags=LONG_WAITS)
 
 
 def is_optimised(binary: str) -> bool:

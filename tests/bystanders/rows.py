@@ -63,4 +63,8 @@ ROWS = {
 }
 
 # A sample has one row of each group. The other rows take too long in an unoptimised build, or their outcome depends on speed.
-SAMPLE_GROUPS = [["hung-watches", "slow-watches"], ["unread-lookups-at-an-edge", "steady-lookups", "exports"]]
+SAMPLE_GROUPS = [
+    ["hung-watches", "slow-watches"],
+    ["unread-lookups-at-an-edge", "unread-lookups"],
+    ["exports", "steady-lookups"],
+]

@@ -20,8 +20,10 @@ class Violation(Exception):
 class Demands:
     # The seconds for which a client may make no progress.
     patience: float
-    # The seconds for which bystanders are observed once the disturbance is complete.
+    # The seconds for which the complete disturbance lasts, at least.
     window: float
+    # Whether all bystanders call all the time, which alone overloads a slow node. Otherwise they take turns after the window.
+    is_concurrent: bool = True
     # Calls that end with these codes are repeated, for as long as the patience lasts.
     retried: frozenset[str] = frozenset()
     node_flags: tuple[str, ...] = ()

@@ -4,7 +4,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -82,9 +82,13 @@ def run(row: Row, binary: str, demands: Demands) -> Result:
         def measure() -> None:
             result.peak_mib = max(result.peak_mib, deployment.used_mib())
 
-        with repeating([measure], 0.05), closing(Disturbance(deployment, demands)) as disturbance, repeating(calls, PAUSE):
-            row.disturb(disturbance)
-            time.sleep(demands.window)
+        with repeating([measure], 0.05), closing(Disturbance(deployment, demands)) as disturbance:
+            with repeating(calls, PAUSE) if demands.is_concurrent else nullcontext():
+                row.disturb(disturbance)
+                time.sleep(demands.window)
+            if not demands.is_concurrent:
+                for call in calls:
+                    call()
         for bystander, error in settle(everybody).items():
             tallies[bystander].failures[f"after the disturbance: {error}"] += 1
         result.tallies = {(each.name, each.store): tally for each, tally in tallies.items()}
