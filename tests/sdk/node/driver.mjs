@@ -57,7 +57,7 @@ async function run(command) {
     return toResult(items);
   }
   const result = await target[camel(call)](...toArguments(command));
-  if (command.as) return void named.set(command.as, result);
+  if (command.as) return void named.set(command.as, result[Symbol.asyncIterator]?.() ?? result);
   return call === 'call' ? result : toResult(result);
 }
 

@@ -12,7 +12,21 @@ import { createServer as createTlsServer } from 'node:tls';
 import { inspect, promisify } from 'node:util';
 import * as sdk from 'quorate-client';
 
-const { Client, Denied, Everyone, InvalidRequest, Unavailable, everyone, matching, members, sql, touch, value } = sdk;
+const {
+  Client,
+  Denied,
+  Everyone,
+  InvalidRequest,
+  PreconditionFailed,
+  Unavailable,
+  everyone,
+  matching,
+  members,
+  mustExist,
+  sql,
+  touch,
+  value,
+} = sdk;
 
 const SCHEMA = `
 use attributes
@@ -88,6 +102,9 @@ test('what a compiler would find is refused, and writes nothing', async (t) => {
     () => quorate.call('CheckPermission', { permision: 'view' }),
     () => quorate.call('ImportBulkRelationships'),
     () => quorate.withStore(undefined),
+    () => Client.fromEnv({ store: undefined }),
+    () => Client.fromEnv({ edges: '127.0.0.1:1' }),
+    () => quorate.suspend('user:ann'),
     () => sql`SELECT ${Promise.resolve()}`,
     () => new Client({ endpoint: '127.0.0.1:1' }),
     () => new Client({ endpoints: '127.0.0.1:1', store: '' }),
@@ -163,11 +180,47 @@ test('lists and watches that nobody reads hold up no other call', async (t) => {
   const ids = Array.from({ length: 1_500 }, (_, at) => String(at).padStart(900, '0'));
   for (const part of [ids.slice(0, 750), ids.slice(750)])
     await quorate.write(part.map((id) => touch(['note', id], 'viewer', 'user:ann')));
-  const lists = [1, 2, 3].map(() => quorate.lookupResources('note', 'view', 'user:ann'));
+  const lists = [1, 2, 3].map(() => quorate.lookupResources('note', 'view', 'user:ann')[Symbol.asyncIterator]());
   const watch = quorate.watch({ existing: true });
   const [first] = await Promise.all([...lists, watch].map((it) => it.next()));
   assert.equal(await quorate.check(['note', ids[0]], 'view', 'user:ann'), true);
-  assert.deepEqual([first.value, ...(await lists[0].toArray())].sort(), ids);
+  const found = [first.value];
+  for await (const id of lists[0]) found.push(id);
+  assert.deepEqual(found.sort(), ids);
+});
+
+test('subjects come in pages, and a list that is read again is not empty', async (t) => {
+  const quorate = await connect(t);
+  const ids = Array.from({ length: 1_000 }, (_, at) => String(1_000 + at));
+  await quorate.write(ids.map((id) => touch('note:7', 'viewer', ['user', id])));
+  await quorate.write([touch('note:7', 'viewer', everyone('user')), touch('note:7', 'banned', 'user:eve')]);
+  const found = await quorate.lookupSubjects('note:7', 'view', 'user').toArray();
+  assert.deepEqual([found.pop(), found.sort()], [new Everyone(['eve']), ids]);
+  const failing = quorate.lookupSubjects('note:7', 'veiw', 'user');
+  for (const _ of [1, 2]) await assert.rejects(failing.toArray(), { reason: 'UNKNOWN_RELATION_OR_PERMISSION' });
+});
+
+test('two bare ids are not taken for a suspended subject, and a deletion needs its preconditions', async (t) => {
+  const quorate = await connect(t);
+  await quorate.grant('note:7', 'viewer', 'user:ann');
+  await assert.rejects(quorate.suspend(['ann', 'bob'], { reason: 'test' }), { name: 'InvalidRequest', effect: 'partial' });
+  const preconditions = [mustExist(matching({ resource: 'note:8' }))];
+  await assert.rejects(quorate.deleteRelationships(matching({ resource: 'note:7' }), { preconditions }), PreconditionFailed);
+  assert.equal(await quorate.check('note:7', 'view', 'user:ann'), true);
+  await quorate.suspend(['user', 'ann'], { reason: 'test' });
+  assert.equal(await quorate.check('note:7', 'view', 'user:ann'), false);
+});
+
+test('a fixed value is spelled as its column needs, and queries nest', async (t) => {
+  const quorate = await connect(t, { escapeIds: true });
+  await quorate.grant('note:7', 'viewer', 'user:ann');
+  const filter = (fixed) => quorate.filter('note', 'view', 'user:ann', { columns: { banned: 'b', label: 'l' }, fixed });
+  await assert.rejects(filter({ banned: 'a@b' }), InvalidRequest);
+  const visible = await filter({ banned: ['user', 'a@b'], label: value('eu west') });
+  assert.deepEqual(visible.parameters.toSorted(), ['7', 'a@b', 'eu west']);
+  const { text, values } = sql`${'first'} ${sql`'$1' ${visible} ${['x']}`}${sql``} ${null}`;
+  assert.deepEqual(values, ['first', ...visible.parameters, ['x'], null]);
+  assert.deepEqual([...new Set(text.match(/'?\$\d+/g))], ['$1', "'$1", '$2', '$3', '$4', '$5', '$6']);
 });
 
 test('a watch ends quietly when its signal aborts or its client closes', async (t) => {

@@ -22,13 +22,14 @@ import { requireOptions, requireText, toContext, toFlag, toTimeoutMs, toTimestam
 import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
 import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
 import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships.js';
-import { type Decision, type DeletedObject, type List, type Resumed, type Suspended, type Written, toList } from './results.js';
+import { type Decision, type DeletedObject, List, type Resumed, type Suspended, type Written } from './results.js';
 import { Session, toZookie } from './session.js';
 import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
 import { AWAIT, type Call, IDEMPOTENCY_KEY, type Method } from './transport.js';
 import { type Change, type WatchOptions, watch } from './watch.js';
 
 type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
+type ConditionalWriteOptions = WriteOptions & { preconditions?: readonly Precondition[] };
 type Answer = Pick<permissions.CheckPermissionResponse, 'permissionship' | 'partialCaveatInfo'>;
 
 const PERMISSIONS = permissions.PermissionsService.method;
@@ -123,17 +124,17 @@ export class Client {
 
   /** The ids of the objects of `type` on which the subject has the permission. Conditional results are left out. */
   lookupResources(type: string, permission: string, subject: SubjectName, options?: CheckOptions): List<string> {
-    return toList(this.#lookupResources(type, permission, subject, options));
+    return new List(() => this.#lookupResources(type, permission, subject, options));
   }
 
   /** The ids of the subjects of `type` that have the permission, and an `Everyone` for a wildcard. */
   lookupSubjects(resource: ObjectName, permission: string, type: string, options?: CheckOptions): List<string | Everyone> {
-    return toList(this.#lookupSubjects(resource, permission, type, options));
+    return new List(() => this.#lookupSubjects(resource, permission, type, options));
   }
 
   /** The stored relationships that match. */
   relationships(pattern: Matching, options?: ReadOptions): List<Relationship> {
-    return toList(this.#relationships(pattern, options));
+    return new List(() => this.#relationships(pattern, options));
   }
 
   /** A condition for your database that selects the objects of `type` on which the subject has the permission. */
@@ -196,26 +197,28 @@ export class Client {
   }
 
   /** Applies all updates or none. */
-  async write(
-    updates: readonly Update[],
-    options: WriteOptions & { preconditions?: readonly Precondition[] } = {},
-  ): Promise<Written> {
+  async write(updates: readonly Update[], options: ConditionalWriteOptions = {}): Promise<Written> {
     requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
     const session = this.#session;
-    const preconditions = requireArray('preconditions', options.preconditions ?? []);
     const request = {
       updates: requireArray('the updates', updates).map((it) => Part.toWire('update', it, session.names)),
-      optionalPreconditions: preconditions.map((it) => Part.toWire('precondition', it, session.names)),
+      optionalPreconditions: this.#preconditions(options),
     };
     const { response, ...edges } = await session.unary(PERMISSIONS.writeRelationships, request, session.write(options, false));
     return { zookie: response.writtenAt?.token ?? '', ...edges };
   }
 
   /** Deletes all relationships that match, and waits until that is enforced. */
-  async deleteRelationships(pattern: Matching, options: WriteOptions = {}): Promise<Written & { readonly deleted: number }> {
-    requireOptions(options, WRITE_OPTIONS);
+  async deleteRelationships(
+    pattern: Matching,
+    options: ConditionalWriteOptions = {},
+  ): Promise<Written & { readonly deleted: number }> {
+    requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
     const session = this.#session;
-    const request = { relationshipFilter: Part.toWire('pattern', pattern, session.names) };
+    const request = {
+      relationshipFilter: Part.toWire('pattern', pattern, session.names),
+      optionalPreconditions: this.#preconditions(options),
+    };
     const { response, ...edges } = await session.unary(PERMISSIONS.deleteRelationships, request, session.write(options, true));
     return { zookie: response.deletedAt?.token ?? '', ...edges, deleted: Number(response.relationshipsDeletedCount) };
   }
@@ -237,13 +240,18 @@ export class Client {
 
   /** Denies every check of a subject, or of several, and waits until that is enforced. */
   async suspend(subjects: ObjectName | readonly ObjectName[], options: SuspendOptions): Promise<Suspended> {
+    const reason = requireText('the option `reason`', options?.reason);
     requireOptions(options, [...WRITE_OPTIONS, 'until', 'allStores', 'origin']);
     const session = this.#session;
-    const reason = requireText('reason', options.reason);
     const request = { ...this.#suspension(subjects, options), reason, until: toTimestamp('until', options.until) };
     const { response, ...edges } = await session.unary(SuspensionService.method.suspend, request, session.write(options, true));
     const spell = (objects: WireObject[]): string[] => objects.map((it) => String(session.names.reference(it)));
-    const { zookie, unknownSubjects, longerSuspended } = response;
+    const { zookie, unknownSubjects, longerSuspended, unknownTypes } = response;
+    // `['ann', 'bob']` is the one subject `ann:bob`, so Ann and Bob still have access.
+    if (isPair(subjects) && unknownTypes.length > 0) {
+      const message = `${spell(request.subjects)} was suspended, but the schema has no such type; write 'type:id'`;
+      throw new InvalidRequest(message, { effect: 'partial', zookie });
+    }
     return { zookie, ...edges, unknownSubjects: spell(unknownSubjects), longerSuspended: spell(longerSuspended) };
   }
 
@@ -322,6 +330,10 @@ export class Client {
     };
   }
 
+  #preconditions({ preconditions = [] }: ConditionalWriteOptions) {
+    return requireArray('preconditions', preconditions).map((it) => Part.toWire('precondition', it, this.#session.names));
+  }
+
   #requireAllowed(decision: Decision, check: Check): Decision {
     if (decision.allowed) return decision;
     const { missingContext, zookie } = decision;
@@ -357,7 +369,8 @@ export class Client {
   async *#lookupResources(type: string, permission: string, subject: SubjectName, options: CheckOptions = {}) {
     requireOptions(options, CHECK_OPTIONS);
     const call = this.#session.read(options);
-    const request = { ...this.#resourceQuery(type, permission, subject, options), consistency: call.consistency };
+    const query = this.#resourceQuery(type, permission, subject, options);
+    const request = { ...query, consistency: call.consistency, optionalLimit: PAGE_SIZE };
     for await (const found of this.#pages(PERMISSIONS.lookupResources, request, call)) {
       const id = this.#session.names.id(found.resourceObjectId);
       if (found.permissionship === FOUND && id !== undefined) yield id;
@@ -366,9 +379,10 @@ export class Client {
 
   async *#lookupSubjects(resource: ObjectName, permission: string, type: string, options: CheckOptions = {}) {
     requireOptions(options, CHECK_OPTIONS);
-    const { names, transport } = this.#session;
+    const { names } = this.#session;
     const call = this.#session.read(options);
     const request = {
+      optionalConcreteLimit: PAGE_SIZE,
       resource: names.object(resource),
       permission: requireText('the permission', permission),
       subjectObjectType: requireText('the type', type),
@@ -377,7 +391,7 @@ export class Client {
     };
     const ids = (subjects: permissions.ResolvedSubject[]): string[] =>
       subjects.flatMap((it) => names.id(it.subjectObjectId) ?? []);
-    for (const { subject, excludedSubjects } of (await transport.send(PERMISSIONS.lookupSubjects, request, call)).messages) {
+    for await (const { subject, excludedSubjects } of this.#pages(PERMISSIONS.lookupSubjects, request, call)) {
       if (subject?.permissionship !== FOUND) continue;
       // An exclusion that is conditional counts too.
       yield* subject.subjectObjectId === '*' ? [new Everyone(ids(excludedSubjects))] : ids([subject]);
@@ -388,7 +402,8 @@ export class Client {
     requireOptions(options, READ_OPTIONS);
     const { names } = this.#session;
     const call = this.#session.read(options);
-    const request = { relationshipFilter: Part.toWire('pattern', pattern, names), consistency: call.consistency };
+    const relationshipFilter = Part.toWire('pattern', pattern, names);
+    const request = { relationshipFilter, consistency: call.consistency, optionalLimit: PAGE_SIZE };
     for await (const found of this.#pages(PERMISSIONS.readRelationships, request, call)) {
       yield toRelationship(found.relationship, names);
     }
@@ -402,11 +417,7 @@ export class Client {
   ): AsyncGenerator<MessageShape<Output>, void, undefined> {
     let optionalCursor: Cursor | undefined;
     for (;;) {
-      const { messages } = await this.#session.transport.send(
-        method,
-        { ...request, optionalLimit: PAGE_SIZE, optionalCursor },
-        call,
-      );
+      const { messages } = await this.#session.transport.send(method, { ...request, optionalCursor }, call);
       yield* messages;
       if (messages.length < PAGE_SIZE) return;
       optionalCursor = (messages.at(-1) as { afterResultCursor?: Cursor }).afterResultCursor;
@@ -415,14 +426,18 @@ export class Client {
   }
 
   #suspension(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions) {
-    // A pair begins with a type, which has no colon.
-    const isList = Array.isArray(subjects) && !(typeof subjects[0] === 'string' && !subjects[0].includes(':'));
+    const isList = Array.isArray(subjects) && !isPair(subjects);
     return {
       subjects: ((isList ? subjects : [subjects]) as ObjectName[]).map((it) => this.#session.names.object(it)),
       allStores: toFlag('allStores', options.allStores),
       origin: optionalText('origin', options.origin),
     };
   }
+}
+
+/** Unlike a list of objects, a pair begins with a type, which has no colon. */
+function isPair(given: unknown): boolean {
+  return Array.isArray(given) && typeof given[0] === 'string' && !given[0].includes(':');
 }
 
 function toDecision({ permissionship, partialCaveatInfo }: Answer, zookie = ''): Decision {

@@ -4,7 +4,7 @@ import { type JsonValue, type MessageInitShape, toJson } from '@bufbuild/protobu
 import { ValueSchema } from '@bufbuild/protobuf/wkt';
 import * as wire from '../generated/quorate/v1/filter_pb.js';
 import { InvalidRequest, QuorateError } from './errors.js';
-import { type CheckOptions, invalid, optionalText, requireObject, requireOptions, requireText, toFlag } from './options.js';
+import { type CheckOptions, invalid, optionalText, requireObject, requireOptions, toFlag } from './options.js';
 import type { Names, ObjectName } from './references.js';
 
 export type ColumnType =
@@ -32,7 +32,7 @@ export interface Table {
   id?: Column | string;
   /** The relations and attributes that the table has as columns, by their names in the schema. */
   columns?: Readonly<Record<string, Column | string>>;
-  /** Selects only rows with these values in some of `columns`. Name the object of a relation as a pair. */
+  /** Selects only rows with these values in some of `columns`. For a relation, give a pair. */
   fixed?: Readonly<Record<string, string | number | bigint | boolean | ObjectName>>;
 }
 
@@ -79,20 +79,42 @@ export class Filter {
   }
 }
 
+/** The argument of `pool.query` in `pg`. */
+export interface Query {
+  text: string;
+  values: unknown[];
+}
+
+/** The template of each query, to number its parameters again inside another query. */
+const templates = new WeakMap<object, [parts: readonly string[], inserted: unknown[]]>();
+
 /**
- * A query for `pg`. Each filter becomes its condition, and any other value becomes a parameter:
+ * A query for `pg`. A filter becomes its condition, another `sql` becomes its text, and any other value becomes a parameter:
  * `` pool.query(sql`SELECT * FROM notes WHERE ${visible} LIMIT ${size}`) ``.
  */
-export function sql(parts: TemplateStringsArray, ...inserted: unknown[]): { text: string; values: unknown[] } {
+export function sql(parts: TemplateStringsArray, ...inserted: unknown[]): Query {
   if (!Array.isArray(parts)) throw new InvalidRequest('`sql` is a template tag: write sql`…`, without parentheses');
-  let text = parts[0] ?? '';
-  let values: unknown[] = [];
+  const query: Query = { text: '', values: [] };
+  append(query, parts, inserted);
+  templates.set(query, [parts, inserted]);
+  return query;
+}
+
+function append(query: Query, parts: readonly string[], inserted: unknown[]): void {
+  query.text += parts[0];
   for (const [at, given] of inserted.entries()) {
     if (given instanceof Promise) throw invalid('a value in `sql`', 'a filter or a parameter', given);
-    text += `${given instanceof Filter ? given.after(values.length) : `$${values.length + 1}`}${parts[at + 1]}`;
-    values = values.concat(given instanceof Filter ? given.parameters : [given]);
+    const template = templates.get(given as object);
+    if (template) {
+      append(query, ...template);
+    } else if (given instanceof Filter) {
+      query.text += given.after(query.values.length);
+      query.values = query.values.concat(given.parameters);
+    } else {
+      query.text += `$${query.values.push(given)}`;
+    }
+    query.text += parts[at + 1];
   }
-  return { text, values };
 }
 
 export type PlanOperand = { operator: string; operands: PlanOperand[] } | { name: string } | { value: JsonValue };
@@ -159,11 +181,10 @@ export function describe(options: FilterOptions, names: Names, isPlan: boolean):
   const columns = Object.entries(requireObject('columns', options.columns ?? {})).map(([field, it]) =>
     toColumn(field, it, field),
   );
-  const fixed = Object.entries(requireObject('fixed', options.fixed ?? {})).map(([field, given]) => {
-    if (typeof given === 'object') return [field, names.object(given).objectId];
-    const isScalar = typeof given === 'boolean' || typeof given === 'bigint' || Number.isSafeInteger(given);
-    return [field, isScalar ? String(given) : requireText(`the fixed value of \`${field}\``, given)];
-  });
+  const fixed = Object.entries(requireObject('fixed', options.fixed ?? {})).map(([field, given]) => [
+    field,
+    names.fixedValue(`the fixed value of \`${field}\``, given),
+  ]);
   return {
     format: isPlan ? Format.PLAN : lookUp('dialect', FORMATS, options.dialect),
     escapedIds: names.escapeIds,

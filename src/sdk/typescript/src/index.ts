@@ -19,7 +19,7 @@ export type { Id, ObjectName, Reference, SubjectName, Value, ValueType } from '.
 export { create, matching, mustExist, mustNotExist, remove, touch } from './relationships.js';
 export type { Matching, Pattern, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
 export { sql } from './filters.js';
-export type { Column, ColumnType, Filter, FilterOptions, PlanOperand, QueryPlan, Table } from './filters.js';
+export type { Column, ColumnType, Filter, FilterOptions, PlanOperand, Query, QueryPlan, Table } from './filters.js';
 export type { Change, WatchOptions } from './watch.js';
 export {
   AlreadyExists,

@@ -54,6 +54,9 @@ export class Reference {
   }
 }
 
+/** @internal The result of `value`. Its `id` is the value as people write it. */
+export class AttributeValue extends Reference {}
+
 /** The result of `members`. The client escapes the object's id later, if it is set to. */
 export class Members {
   readonly #object: ObjectName;
@@ -89,7 +92,7 @@ export function members(object: ObjectName, relation: string): Members {
 /** The value of an attribute, as the subject of a relationship. Without `type`, a whole number is an `int`. */
 export function value(given: Value, type: ValueType = typeOf(given)): Reference {
   const text = spell(given, type);
-  return new Reference(type, text, undefined, escapeId(text) || '=');
+  return new AttributeValue(type, text, undefined, escapeId(text) || '=');
 }
 
 function typeOf(given: Value): ValueType {
@@ -142,6 +145,16 @@ export class Names {
     const bytes = storedId.replace(/=([0-9A-F]{2})/g, (_, digits: string) => String.fromCharCode(parseInt(digits, 16)));
     const text = Buffer.from(bytes, 'latin1').toString();
     return escapeId(text) === storedId ? text : undefined;
+  }
+
+  /** A fixed value of a filter. A node takes the id of a relation's object escaped, but the value of an attribute plain. */
+  fixedValue(what: string, given: Id | boolean | ObjectName): string {
+    if (given instanceof AttributeValue) return given.id;
+    if (typeof given === 'object') return this.object(given).objectId;
+    if (typeof given === 'boolean' || typeof given === 'bigint' || Number.isSafeInteger(given)) return String(given);
+    const text = requireText(what, given);
+    if (!this.escapeIds || escapeId(text) === text) return text;
+    throw invalid(what, "['type', id] for a relation, or value(…) for an attribute", given);
   }
 
   reference(object: WireObject | undefined, relation?: string): Reference {

@@ -36,16 +36,22 @@ export interface Resumed extends Written {
   readonly remaining: number;
 }
 
-/** The results of a lookup, for `for await`. It can be read once, and throws if it cannot go on. */
-export interface List<T> extends AsyncGenerator<T, void, undefined> {
-  toArray(): Promise<T[]>;
-}
+/** The results of a lookup, for `for await`. Each iteration reads the list anew, and throws if it cannot go on. */
+export class List<T> implements AsyncIterable<T> {
+  readonly #read: () => AsyncIterator<T>;
 
-export function toList<T>(items: AsyncGenerator<T, void, undefined>): List<T> {
-  async function toArray(): Promise<T[]> {
+  /** @internal */
+  constructor(read: () => AsyncIterator<T>) {
+    this.#read = read;
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<T> {
+    return this.#read();
+  }
+
+  async toArray(): Promise<T[]> {
     const all = [];
-    for await (const item of items) all.push(item);
+    for await (const item of this) all.push(item);
     return all;
   }
-  return Object.assign(items, { toArray });
 }

@@ -43,7 +43,13 @@ export class Session {
     this.waitTimeoutMs = toTimeoutMs('waitTimeoutMs', settings.waitTimeoutMs, 60_000);
     // A key from a file ends with a line break.
     if (key !== undefined) this.#metadata.set('authorization', `Bearer ${toHeader('key', key?.trimEnd?.())}`);
-    if (store !== undefined) this.#metadata.set('quorate-store', toHeader('store', store));
+    // A tenant whose name is missing must not reach the default store.
+    if ('store' in settings) this.#metadata.set('quorate-store', toHeader('store', store));
+    else if (settings.edges?.length) {
+      throw new InvalidRequest(
+        "with `edges`, set `store`, such as 'default': otherwise an edge answers from whichever store it has",
+      );
+    }
     // grpc-js sends only ASCII.
     if (actor !== undefined) this.#metadata.set('quorate-actor', requireText('actor', actor).replace(/[^ -~]+/g, encodeURI));
     this.#settings = { ...settings };

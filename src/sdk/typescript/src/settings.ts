@@ -5,12 +5,12 @@ import type { Consistency } from './options.js';
 export interface Settings {
   /** The nodes, as a list or with commas: `https://HOST:PORT`, `http://HOST:PORT`, or `HOST:PORT`. */
   endpoints: string | readonly string[];
-  /** Edges, in the same form. Checks go there first. */
+  /** Edges, in the same form. Checks go there first. With edges, `store` must be set. */
   edges?: string | readonly string[] | undefined;
   /** The API key, or a token. */
   key?: string | undefined;
   /** By name or id. The default is the store that the key is bound to, else `default`. */
-  store?: string | undefined;
+  store?: string;
   /** On whose behalf the client acts, for the audit log. */
   actor?: string | undefined;
   /** The path of a PEM file with the CAs to trust, instead of Node's. */
@@ -41,9 +41,10 @@ const VARIABLES = {
 
 export const SETTINGS = [...Object.keys(VARIABLES), 'edges', 'consistency', 'escapeIds', 'timeoutMs', 'waitTimeoutMs'];
 
-/** An empty variable counts as unset, and so does an override that is undefined. */
+/** An empty variable counts as unset, and so does an override that is undefined, except for the store. */
 export function fromEnvironment(overrides: Partial<Settings>): Settings {
   const variables = Object.entries(VARIABLES).map(([setting, variable]) => [setting, process.env[variable] || undefined]);
-  const given = [...variables, ...Object.entries(overrides)].filter(([, setting]) => setting !== undefined);
+  const overriding = Object.entries(overrides).filter(([name, setting]) => setting !== undefined || name === 'store');
+  const given = [...variables.filter(([, setting]) => setting !== undefined), ...overriding];
   return { endpoints: '127.0.0.1:50051', ...Object.fromEntries(given) };
 }
