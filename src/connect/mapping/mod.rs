@@ -97,6 +97,14 @@ impl TableMapping {
     pub fn looks_up(&self) -> bool {
         self.entries.iter().any(|entry| entry.relationship.lookups().next().is_some())
     }
+
+    /// For each relationship: its object type, its relation, and the tables in which it looks up values.
+    pub fn targets(&self) -> impl Iterator<Item = (&TypeName, &RelationName, Vec<&TableName>)> {
+        self.entries.iter().map(|Entry { relationship, .. }| {
+            let looked_up = relationship.lookups().map(|lookup| &lookup.table).collect();
+            (&relationship.resource_type, &relationship.relation, looked_up)
+        })
+    }
 }
 
 impl Mapping {
