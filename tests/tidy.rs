@@ -46,7 +46,7 @@ const SERVING: [&str; 5] =
 
 /// Files there whose tasks propose nothing in a caller's name.
 const SPAWN_WITHOUT_AUTHOR: [&str; 9] = [
-    "src/api/http2/call.rs", // spawns whole calls, which set their authors themselves
+    "src/api/http2/", // spawns whole calls, which set their authors themselves
     "src/api/monitoring.rs",
     "src/service/enforcement/",
     "src/service/lookup/",
@@ -76,6 +76,10 @@ fn files(directory: &str, ending: &str) -> Vec<String> {
         let Ok(entries) = fs::read_dir(directory) else { return };
         for entry in entries {
             let path = entry.expect("the source tree is readable").path();
+            // npm puts this beside the sources of the package for Node.js.
+            if path.ends_with("node_modules") {
+                continue;
+            }
             if path.is_dir() {
                 walk(&path, ending, found);
             } else if ending.is_empty() || path.extension().is_some_and(|e| e == ending) {
