@@ -73,7 +73,7 @@ fn outcome(table: &BoundTable, values: &[ColumnValue], lookups: &RowLookups) -> 
 }
 
 /// The relationships in the change of a row, certain or not.
-pub(crate) fn relationships_of(change: &wire::RowChange) -> impl Iterator<Item = &Relationship> {
+pub fn relationships_of(change: &wire::RowChange) -> impl Iterator<Item = &Relationship> {
     let [certain, uncertain]: [&[Relationship]; 2] = match &change.change {
         Some(row_change::Change::Gives(gives)) => [gives.relationships.as_slice(), &[]],
         Some(row_change::Change::Fails(fails)) => [fails.relationships.as_slice(), fails.uncertain.as_slice()],

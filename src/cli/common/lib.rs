@@ -11,6 +11,7 @@ pub mod consistency;
 pub mod duration;
 pub mod failure;
 pub mod file_permissions;
+pub mod id_spelling;
 pub mod idempotency_key;
 pub mod input_file;
 pub mod interrupt;

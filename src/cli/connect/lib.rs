@@ -25,7 +25,9 @@ use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::id_spelling;
 use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi};
+use quorate_connect::row_relationships::relationships_of;
 use quorate_wire::quorate::v1;
 use tonic::Code;
 
@@ -120,6 +122,8 @@ impl ConnectorApi for ConnectorClient {
     }
 
     async fn ingest(&self, request: v1::IngestRequest) -> ClusterResult<v1::IngestResponse> {
+        let warning = id_spelling::first_warning(request.changes.iter().flat_map(relationships_of));
+        id_spelling::warn(&self.1, warning).await;
         call!(self, request, ingest)
     }
 

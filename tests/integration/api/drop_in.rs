@@ -185,6 +185,37 @@ async fn a_long_integer_differs_from_its_neighbour() {
 }
 
 #[tokio::test]
+async fn a_person_whose_id_has_an_equals_sign_is_one_subject() {
+    let home = tempfile::tempdir().expect("there is room");
+    let file = |name: &str, text: &str| {
+        std::fs::write(home.path().join(name), text).expect("writable");
+        home.path().join(name).display().to_string()
+    };
+    let grants = file("grants", "note:a#reader@user:uid=tom@corp\nnote:a#reader@user:YWI=\n");
+    let leavers = file("leavers", "user:uid=tom@corp\n");
+    for variant in ["minimal", "full"] {
+        let server = Fixture(Server::start(&["--gateway-listen", "127.0.0.1:0", "--gateway-id-escaping", variant]));
+        server.expect("/v1/schema/write", json!({ "schema": SCHEMA }), 200, "").await;
+        let imported = server.run(&format!("relationship import {grants} --escape")).await;
+        assert_eq!((imported.code, imported.err.matches("id escaping").count()), (Some(0), 1), "{imported:?}");
+        let tom = with(evaluation("a", &json!({})), "subject", json!({ "type": "user", "id": "uid=tom@corp" }));
+        let expect = async |is_allowed: bool| {
+            server.expect("/access/v1/evaluation", tom.clone(), 200, &format!(r#""decision":{is_allowed}"#)).await;
+        };
+        expect(variant == "full").await;
+        if variant == "full" {
+            server.expect("/access/v1/search/subject", tom.clone(), 200, r#""uid=tom@corp""#).await;
+        }
+        server.run("relationship touch note:a#reader@user:uid=tom=40corp").await;
+        expect(true).await;
+        server.run(&format!("subject suspend --file {leavers} --escape --reason left")).await;
+        expect(false).await;
+        server.run("subject resume user:uid=tom=40corp").await;
+        expect(true).await;
+    }
+}
+
+#[tokio::test]
 async fn a_store_id_that_could_not_be_listed_is_refused() {
     let server = Fixture::start().await;
     for (start, status) in [("01", 201), ("76", 201), ("7Z", 400), ("00", 400)] {

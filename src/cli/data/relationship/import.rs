@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::id_spelling;
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{counted, note, print_line, progress};
@@ -128,7 +129,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
             let items = values.last_values(items).await;
-            let sent = import_batches::send(cluster, write_request(&items, Operation::Touch)).await;
+            let request = write_request(&items, Operation::Touch);
+            let warning = id_spelling::first_warning(request.updates.iter().filter_map(|it| it.relationship.as_ref()));
+            id_spelling::warn(connection, warning).await;
+            let sent = import_batches::send(cluster, request).await;
             sent.inspect(|sent| {
                 stored.fetch_add(items.len() as u64, Ordering::Relaxed);
                 sent.zookie.iter().for_each(|zookie| written.add(&zookie.token));
