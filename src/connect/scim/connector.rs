@@ -1,7 +1,7 @@
 //! The main loop of the SCIM connector, which holds the lease on a source (the cluster's record of one identity
 //! provider). Applies queued requests, one after the other, to the *directory* (the users and groups in memory), and
 //! answers each request once the cluster has stored its changes. If storing fails, the directory is dropped and read
-//! again from the cluster.
+//! again from the cluster. After a change of the mapping, all rows are derived again between requests.
 //!
 //! At the first connection and after a restore, the stored rows may differ from the provider's. The source is
 //! then *incomplete*, and a new *round* (a full resync) begins: every row that the provider writes or asks for by name
@@ -42,6 +42,8 @@ const MAX_ROWS_PER_READ: u32 = 2_000;
 const MAX_QUEUED_REQUESTS: usize = 256;
 /// The time between two looks whether somebody has confirmed.
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The most calls of a sweep between two requests.
+const SWEEP_CALLS_PER_TURN: usize = 4;
 
 pub struct ScimConnector {
     /// The mapping, with its settings for SCIM.
@@ -113,8 +115,18 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
         let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source());
         let is_settled = opened.phase() == wire::ReconcilePhase::None;
-        let mut session =
-            Session { holder: self, lease, position, directory, leavers, newest: None, is_settled, listener };
+        let mut session = Session {
+            holder: self,
+            lease,
+            position,
+            directory,
+            leavers,
+            newest: None,
+            is_settled,
+            underived: Vec::new(),
+            sweep_cursor: None,
+            listener,
+        };
         let mut queue = self.queue.lock().await;
         let ended = async {
             session.begin(&opened, reload_reason.is_some()).await?;
@@ -143,6 +155,10 @@ struct Session<'s, C, R> {
     newest: Option<Arc<StoredState>>,
     /// Whether no reconcile is under way.
     is_settled: bool,
+    /// The rows that the present mapping has yet to derive, the next one last.
+    underived: Vec<RowId>,
+    /// Where the sweep continues, while it can.
+    sweep_cursor: Option<Vec<u8>>,
     listener: EventListener<'s>,
 }
 
@@ -178,13 +194,11 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             self.is_settled = false;
             self.lease.begin_reconcile(self.lease.findings.within(self.position.to_bytes())).await?;
         }
-        self.load().await?;
+        let unfinished = self.load().await?;
+        self.finish(unfinished).await?;
         if self.position.is_deriving {
-            let all: Vec<RowId> = self.directory.rows_before(u64::MAX).collect();
-            for rows in all.chunks(PREFERRED_CALL_ROWS) {
-                self.store_rows(rows.to_vec()).await?;
-            }
-            self.position.is_deriving = false;
+            self.underived = self.directory.rows_before(u64::MAX).collect();
+            self.underived.reverse();
         }
         if self.lease.findings.incomplete {
             (self.listener)(ConnectorEvent::Note(incomplete(self.source())));
@@ -193,7 +207,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         self.store(Batch::default()).await
     }
 
-    async fn load(&mut self) -> Result<(), ConnectorError> {
+    /// Reads the directory. Returns the ids of the users and groups of a change that was stored only in part.
+    async fn load(&mut self) -> Result<Vec<String>, ConnectorError> {
+        let mut unfinished = Vec::new();
         let mut request = wire::ReadSourceRowsRequest { limit: MAX_ROWS_PER_READ, ..Default::default() };
         loop {
             let page = self.lease.rows(request.clone()).await?;
@@ -205,14 +221,33 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                     "the row {key} of {table} cannot be read; use a newer version"
                 )));
             }
+            if let Some(since) = self.position.unfinished_since {
+                for row in page.rows.iter().filter(|row| row.version >= since).filter_map(row_of) {
+                    if let RowId::User(id) | RowId::Group(id) = row {
+                        unfinished.push(id);
+                    }
+                }
+            }
             self.directory.take_changed();
             self.keep().await?;
             if page.cursor.is_empty() {
                 self.directory.round = self.position.round;
-                return Ok(());
+                return Ok(unfinished);
             }
             request.cursor = page.cursor;
         }
+    }
+
+    /// Derives the `unfinished` users and groups again, with the rows that depend on them. A repeated request cannot do that: it
+    /// finds its group renamed already, for example, while the members still have the former name.
+    async fn finish(&mut self, unfinished: Vec<String>) -> Result<(), ConnectorError> {
+        unfinished.iter().for_each(|id| self.directory.touch(id));
+        let rows = self.directory.take_changed();
+        if !rows.is_empty() {
+            self.store_rows(rows.into_iter().collect()).await?;
+        }
+        self.position.unfinished_since = None;
+        Ok(())
     }
 
     /// Renews the lease if a heartbeat is due.
@@ -225,11 +260,13 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let mut jobs = Vec::new();
+            let has_backlog = self.position.is_deriving || self.sweep_cursor.is_some();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 _ = looks.tick() => {}
                 _ = queue.recv_many(&mut jobs, MAX_QUEUED_REQUESTS) => {}
+                () = tokio::task::yield_now(), if has_backlog => {}
             }
             // Before requests too: after a pause of this process, another connector may have changed everything.
             self.keep().await?;
@@ -410,7 +447,10 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         let has_changes = !batch.is_empty();
         self.position.version += u64::from(has_changes);
         let version = self.position.version;
-        for (at, call) in batch.into_calls(version).into_iter().enumerate() {
+        let calls = batch.into_calls(version);
+        let (count, unfinished) = (calls.len(), self.position.unfinished_since);
+        for (at, call) in calls.into_iter().enumerate() {
+            self.position.unfinished_since = unfinished.or((at + 1 < count).then_some(version));
             // Each call with changes needs a position of its own.
             self.position.version += u64::from(at > 0);
             self.position.peer = Some(self.holder.server.peer());
@@ -425,7 +465,8 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         Ok(())
     }
 
-    /// Does what no request asks for: suspensions that are missing, rows that are to be tried again, and a reconcile.
+    /// Does what no request asks for: suspensions that are missing, rows that are to be tried again, and the next step of a
+    /// reconcile.
     async fn maintain(&mut self) -> Result<(), ConnectorError> {
         self.position.last_refusal = self.holder.server.last_refusal().or(self.position.last_refusal.take());
         let differing =
@@ -442,6 +483,16 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         if self.lease.counts().retries > 0 {
             self.retry().await?;
         }
+        if self.position.is_deriving {
+            let rows = self.underived.split_off(self.underived.len().saturating_sub(PREFERRED_CALL_ROWS));
+            self.store_rows(rows).await?;
+            // The sweep would remove the rows that are not derived yet.
+            if !self.underived.is_empty() {
+                return Ok(());
+            }
+            self.underived.shrink_to_fit();
+            self.position.is_deriving = false;
+        }
         if self.lease.findings.incomplete {
             let request = wire::ListSourcesRequest { source: self.source().to_owned() };
             let listed = self.holder.server.cluster.list(request).await?;
@@ -456,15 +507,24 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                 return Ok(());
             }
         }
-        let mut cursor = Vec::new();
-        while !self.is_settled {
+        if self.is_settled { Ok(()) } else { self.sweep().await }
+    }
+
+    /// Continues to remove what the reconcile did not store again.
+    async fn sweep(&mut self) -> Result<(), ConnectorError> {
+        let mut cursor = self.sweep_cursor.take().unwrap_or_default();
+        for _ in 0..SWEEP_CALLS_PER_TURN {
             match self.lease.sweep(self.position.version, false, &mut cursor).await? {
-                SweepResult::Done => self.is_settled = true,
+                SweepResult::Done => {
+                    self.is_settled = true;
+                    return Ok(());
+                }
                 SweepResult::More => {}
                 // Others wrote relationships that the source owns now; the findings say so.
-                SweepResult::Asks(_) => break,
+                SweepResult::Asks(_) => return Ok(()),
             }
         }
+        self.sweep_cursor = Some(cursor);
         Ok(())
     }
 

@@ -298,6 +298,12 @@ impl Directory {
         all.map(|(group, member)| (group.to_owned(), member.to_owned())).collect()
     }
 
+    /// Notes the row of `id`, and those that depend on it.
+    pub(super) fn touch(&mut self, id: &str) {
+        self.changed.extend(self.resources.get(id).map(|resource| RowId::resource(resource.kind(), id)));
+        self.touch_dependents(id);
+    }
+
     /// Notes the rows that can look up a value of `id`.
     pub(super) fn touch_dependents(&mut self, id: &str) {
         let memberships = self.memberships(id).into_iter().map(|(group, member)| RowId::Membership { group, member });

@@ -114,11 +114,19 @@ impl<'o> Operations<'o> {
 
     fn create(&mut self, kind: ResourceKind, request: &ScimRequest) -> Result<(), ScimError> {
         let id = &request.new_id;
-        if self.directory.get(id).is_some() {
-            self.written = Some(id.clone());
-            return Ok(());
+        let draft = Draft::from_document(kind, &Value::Null, &body(request)?)?;
+        let Some(mut created) = self.directory.get(id).cloned() else { return self.write(kind, id, draft) };
+        // A repetition. The resource's row was stored first, so the rest of the request may be missing.
+        if let Some(leaver) = self.take_over(id, &mut created) {
+            self.delete(&leaver);
         }
-        self.write(kind, id, Draft::from_document(kind, &Value::Null, &body(request)?)?)
+        for member in &draft.added {
+            if self.directory.get(member).is_some() {
+                self.confirm_membership(id, member);
+            }
+        }
+        self.written = Some(id.clone());
+        Ok(())
     }
 
     fn update(&mut self, kind: ResourceKind, id: &str, request: &ScimRequest) -> Result<(), ScimError> {

@@ -19,6 +19,9 @@ pub(super) struct ScimPosition {
     pub(super) round: u64,
     /// Whether the rows have yet to be derived by the present mapping.
     pub(super) is_deriving: bool,
+    /// Set while only some parts of a change are stored: rows from this version on may disagree with those that depend on them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) unfinished_since: Option<u64>,
     /// Where the connector that holds the source listens.
     pub(super) peer: Option<Peer>,
     pub(super) last_call: Option<String>,

@@ -1,6 +1,7 @@
 //! The SCIM connector's HTTP server: checks the identity provider's token, and routes each request to the active
 //! connector (the holder of the lease), which may be this process. While no connector is active, a request waits, since
-//! Okta gives up on a group whose push has failed.
+//! Okta gives up on a group whose push has failed. If a connector is still loading after that wait, the answer is 429, which
+//! Okta repeats by itself.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,6 +50,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LAST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two readings of the token and the certificate.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a request that has waited in vain asks the cluster for the reason.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a standby waits for the cluster at a probe, and repeats its answer.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_TOKEN_BYTES: usize = 32;
@@ -149,7 +152,7 @@ pub(super) struct Server<C> {
     awaits: bool,
     /// Whether this connector holds the source, and has read it.
     is_holder: watch::Sender<bool>,
-    /// Whether another connector held the source at the last probe, and when that was.
+    /// Whether some connector held the source at the last probe, and when that was.
     knows_holder: tokio::sync::Mutex<Option<(Instant, bool)>>,
     jobs: mpsc::Sender<Job>,
     permits: Semaphore,
@@ -271,17 +274,25 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         }
     }
 
-    /// Whether this connector holds the source, or knows one that does. A probe needs no token, so probes share one answer.
+    /// Whether some connector holds the source. One that is still loading counts, since a load balancer would otherwise answer
+    /// with an error that no provider repeats soon. A probe needs no token, so probes share one answer.
     async fn is_ready(&self) -> bool {
         if *self.is_holder.borrow() {
             return true;
         }
         let mut known = self.knows_holder.lock().await;
         if known.is_none_or(|(at, _)| at.elapsed() >= PROBE_INTERVAL) {
-            let holder = tokio::time::timeout(PROBE_INTERVAL, self.holder()).await;
-            *known = Some((Instant::now(), holder.is_ok_and(|holder| holder.is_some())));
+            let is_held = self.is_held(PROBE_INTERVAL).await;
+            *known = Some((Instant::now(), is_held));
         }
         known.is_some_and(|(_, knows)| knows)
+    }
+
+    /// Whether the cluster says within `timeout` that a connector has the lease, be it this one.
+    async fn is_held(&self, timeout: Duration) -> bool {
+        let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() });
+        let listed = tokio::time::timeout(timeout, listed).await;
+        listed.is_ok_and(|listed| listed.is_ok_and(|listed| listed.sources.iter().any(|source| source.held)))
     }
 
     /// The other connector that holds the source.
@@ -310,13 +321,11 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 Ok(Err(NoResponse::Unknown)) | Err(_) => request.is_repeated = true,
             }
             if is_passed_on || Instant::now() >= deadline {
-                let outcome = if request.is_repeated { "the outcome is unknown" } else { "nothing was changed" };
-                let detail =
-                    format!("no connector can write to the cluster, and {outcome}; see `quorate connect sources list`");
-                let mut response = to_http(ScimError::new(StatusCode::SERVICE_UNAVAILABLE, detail).into());
-                let outcome = HeaderValue::from_static(if request.is_repeated { "unknown" } else { "unsent" });
-                response.headers_mut().insert(NOT_HELD, outcome);
-                return response;
+                let is_held = !is_passed_on && self.is_held(DIAGNOSIS_TIMEOUT).await;
+                // Only this repetition has the id of what the first attempt has created, so it waits longer.
+                if !(is_held && request.is_repeated && Instant::now() < deadline + LAST_ATTEMPT_TIMEOUT) {
+                    return unserved(&request, is_held);
+                }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -366,6 +375,21 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     }
 }
 
+/// The answer to a request that no connector has served. `is_held` says that one has the lease.
+fn unserved(request: &ScimRequest, is_held: bool) -> Response<Body> {
+    let (outcome, not_held) =
+        if request.is_repeated { ("the outcome is unknown", "unknown") } else { ("nothing was changed", "unsent") };
+    let (status, problem) = if is_held {
+        (StatusCode::TOO_MANY_REQUESTS, "the active connector is still loading the directory, or cannot be reached")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "no connector can write to the cluster")
+    };
+    let detail = format!("{problem}, and {outcome}; try again, or see `quorate connect sources list`");
+    let mut response = to_http(ScimError::new(status, detail).into());
+    response.headers_mut().insert(NOT_HELD, HeaderValue::from_static(not_held));
+    response
+}
+
 fn header(head: &Parts, name: &str) -> Option<String> {
     head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
@@ -408,7 +432,7 @@ fn to_http(ScimResponse { status, body, etag, location }: ScimResponse) -> Respo
     let headers = [
         (CONTENT_TYPE, fixed(body.is_some(), "application/scim+json")),
         (WWW_AUTHENTICATE, fixed(status == StatusCode::UNAUTHORIZED, "Bearer")),
-        (RETRY_AFTER, fixed(status == StatusCode::SERVICE_UNAVAILABLE, "5")),
+        (RETRY_AFTER, fixed([StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status), "5")),
         (ETAG, etag),
         (LOCATION, location.filter(|_| status == StatusCode::CREATED)),
     ];

@@ -18,6 +18,8 @@ use crate::harness::{
     run, run_at, touch, within,
 };
 
+mod large;
+
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const MAPPING: &str = r#"
 source = "idp"
@@ -64,10 +66,16 @@ impl Provider {
 
     /// A connector that may have a deliberate bug.
     async fn connector_with(&self, cluster: &Cluster, name: &str, mutant: Option<&str>) -> Connector {
+        self.connector_at(&cluster.nodes[0].client_address, name, "3s", mutant).await
+    }
+
+    async fn connector_at(&self, endpoint: &str, name: &str, takeover: &str, mutant: Option<&str>) -> Connector {
         let mut command = binary();
         command.envs(mutant.map(|mutant| ("QUORATE_MUTANT", mutant)));
-        command.args(["connect", "run", "--name", name, "--takeover", "3s", "--key", KEY]).arg(self.path("idp.toml"));
-        command.args(["--endpoint", &cluster.nodes[0].client_address]).stdin(Stdio::null());
+        command
+            .args(["connect", "run", "--name", name, "--takeover", takeover, "--key", KEY])
+            .arg(self.path("idp.toml"));
+        command.args(["--endpoint", endpoint]).stdin(Stdio::null());
         command.stderr(std::fs::File::create(self.path(name)).expect("writable"));
         let process = Command::from(command).kill_on_drop(true).spawn().expect("the binary starts");
         let address = eventually("the connector listens", SETTLE_LIMIT, async || {
