@@ -157,8 +157,9 @@ pub(super) async fn ask(
     Ok(answer)
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, mut args: FilterArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
+    args.context.adapt(connection).await;
     let request = to_request(&args)?;
     if args.verification.verify.is_some() {
         return filter_verify::run(connection, &args.verification, request).await;
