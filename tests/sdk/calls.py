@@ -15,12 +15,13 @@ use expiration
 use attributes
 caveat below(amount int, most int) { amount <= most }
 caveat same(one string, other string) { one == other }
+caveat listed(request map<any>) { request.account == 9007199254740995 }
 definition user { attribute department: string }
 definition group { relation member: user }
 definition note {
     relation owner: user
     relation viewer: user | user:* | group#member | user with below | user with expiration
-    relation banned: user | user with below
+    relation banned: user | user with below | user with listed
     attribute department: string
     attribute weight: double
     attribute ends: timestamp
@@ -55,6 +56,7 @@ def a_grant_allows_until_it_is_revoked(store: Store) -> None:
     client = store.client
     zookie = client.grant("note:1", "viewer", "user:ann", reason="100% geprüft")["zookie"]
     assert client.check(*ANN, at_least=zookie) is True and client.authorize(*ANN, at_least=[zookie, zookie]) is None
+    assert client.check(*ANN, at_least=[f"{number}" for number in range(1001)]) is True
     assert client.check_many([("note:2", "view", "user:ann"), ANN]) == [False, True] and client.check_many([]) == []
     assert client.decide(*ANN, at_least=client.authorize_change(*ANN))["allowed"] is True
     assert "100% geprüft" in store.command("relationship", "log", "note:1", "--json")
@@ -87,6 +89,9 @@ def a_conditional_answer_is_never_true(store: Store) -> None:
     assert client.lookup_resources("note", "view", "user:ann", context={"amount": 5}).all() == ["1"]
     # A double cannot tell these two amounts apart.
     assert [client.check(*ANN, context={"amount": fn.bigint(str(2**53 + it))}) for it in (0, 1)] == [True, False]
+    client.write([fn.touch("note:3", "owner", "user:ann"), fn.touch("note:3", "banned", "user:ann", caveat="listed")])
+    requests = [{"request": {"account": fn.bigint(str(2**53 + it))}} for it in (3, 4)]
+    assert [client.check("note:3", "view", "user:ann", context=it) for it in requests] == [False, True]
 
 
 def expirations_usersets_and_attributes_count(store: Store) -> None:
@@ -176,6 +181,15 @@ def escaped_ids_agree_in_checks_lists_filters_and_suspensions(store: Store) -> N
         database.executemany("INSERT INTO notes VALUES (?, ?)", [(it, "s=t@x.com") for it in ids] + [("other", "bob")])
         rows = database.execute(f"SELECT name FROM notes WHERE {found['condition']}", found["parameters"])
         assert [name for (name,) in rows] == ids[:-1]
+        client.set_attribute(user, "department", "R&D")
+        columns, fixed = {"owner": owner, "department": "department"}, {"owner": fn.pair("user", "s=t@x.com")}
+        found = client.filter(
+            "note", "audit", user, dialect="sqlite", columns=columns, fixed=fixed | {"department": fn.value("R&D")}
+        )
+        query = f"SELECT count(*) FROM (SELECT *, name AS id, 'R&D' AS department FROM notes) WHERE {found['condition']}"
+        assert database.execute(query, found["parameters"]).fetchone() == (len(ids),)
+    with raises("InvalidRequest"):
+        client.filter("note", "audit", user, dialect="sqlite", columns=columns, fixed={"department": "R&D"})
     assert client.suspend([user, "user:no@body"], reason="test")["unknown_subjects"] == ["user:no@body"]
     assert client.check("note:a@b", "view", user) is False
 
@@ -287,7 +301,7 @@ def a_long_list_that_breaks_goes_on_or_raises(store: Store) -> None:
         store.client.write([fn.touch(f"note:{it}", "viewer", "user:ann") for it in part])
     assert len(set(store.client.relationships(fn.matching(resource_type="note")).all())) == len(ids)
     with Relay(store.cluster.clients[0]) as relay:
-        client = store.connect(relay.port, timeout=140)
+        client = store.connect(relay.port)
         relay.script("LookupResources", cut_after(10), pass_on, cut_after(10))
         found = client.lookup_resources("note", "view", "user:ann")
         first = found.next(1)

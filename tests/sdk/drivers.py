@@ -19,8 +19,8 @@ from typing import Any
 
 from harness import KEY
 
-# No test demands a speed: only a driver that hangs takes this long.
-PATIENCE_SECONDS = 150
+# No test demands a speed: a first attempt gets a fifth of this time, which only a call that hangs takes.
+PATIENT = {"timeout": 300, "wait_timeout": 300}
 RETURN_A_HANDLE = ("with_store", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
 
 
@@ -64,7 +64,7 @@ class Driver:
         assert self.process.stdin and self.process.stdout
         self.process.stdin.write(json.dumps(command).encode() + b"\n")
         self.process.stdin.flush()
-        assert select.select([self.process.stdout], [], [], PATIENCE_SECONDS)[0], f"no answer to {command}"
+        assert select.select([self.process.stdout], [], [], PATIENT["timeout"] + 30)[0], f"no answer to {command}"
         answer = json.loads(self.process.stdout.readline() or "null")
         assert answer, f"the driver has ended at {command}"
         if answer.get("error"):
@@ -72,14 +72,14 @@ class Driver:
         return answer.get("result")
 
     def connect(self, *ports: int, **options: object) -> "Handle":
-        client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, "timeout": 60}
+        client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, **PATIENT}
         self.send({"client": client.name, "call": "connect", "args": [], "options": usual | options})
         self.clients.append(client)
         return client
 
     def from_env(self, variables: dict[str, str], **options: object) -> "Handle":
         client = Handle(self)
-        self.send({"client": client.name, "call": "from_env", "args": [variables], "options": options})
+        self.send({"client": client.name, "call": "from_env", "args": [variables], "options": PATIENT | options})
         self.clients.append(client)
         return client
 

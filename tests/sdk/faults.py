@@ -123,12 +123,14 @@ def a_revocation_is_enforced_beside_an_edge(stores: list[Store]) -> None:
             )
 
             def answered_by_the_edge() -> Handle | None:
-                client = store.connect(relay.port, edges=[f"localhost:{port}"], consistency="fast", timeout=20)
+                client = store.connect(relay.port, edges=[f"localhost:{port}"], consistency="fast")
                 relay.calls.clear()
                 return client if client.check(*ANN) and client.check_many([ANN]) == [True] and not relay.calls else None
 
             store.client.grant("note:1", "viewer", "user:ann", wait=True)
             client = wait_for("the edge answers", answered_by_the_edge)
+            with raises("InvalidRequest"):
+                store.driver.connect(relay.port, edges=[f"localhost:{port}"])
             # The edge holds another store than this one, so a node must answer.
             with raises("NotFound", reason="UNKNOWN_STORE"):
                 client.with_store("absent").check(*ANN)
@@ -166,7 +168,7 @@ def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None
         def connect(driver: Driver) -> Handle:
             ca = shutil.copy(stranger, folder / f"{driver.name}-ca.pem")
             variables = {"QUORATE_ENDPOINT": endpoints, "QUORATE_KEY": KEY, "QUORATE_CA": str(ca), **identity}
-            distrustful = driver.from_env(variables, timeout=60)
+            distrustful = driver.from_env(variables)
             without_identity = driver.connect(*cluster.clients), driver.connect(*cluster.clients, ca=str(certificate))
             for refused in distrustful, *without_identity:
                 with raises("Unavailable"):
@@ -176,7 +178,7 @@ def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None
             # A rotation of the files needs no new client.
             shutil.copy(certificate, ca)
             distrustful.create_store(driver.name, SCHEMA)
-            client = driver.from_env({"QUORATE_STORE": driver.name}, timeout=60)
+            client = driver.from_env({"QUORATE_STORE": driver.name})
             work(client, "")
             return client
 

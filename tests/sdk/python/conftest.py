@@ -1,5 +1,7 @@
 """The schema of the Python package's own tests, which use the package's fixtures."""
 
+from typing import Any
+
 import pytest
 from quorate_client import Client
 
@@ -19,6 +21,12 @@ definition note {
     attribute address: ipaddress
     permission view = (owner + viewer + org->member) - banned
 }"""
+
+
+@pytest.fixture
+def quorate_options() -> dict[str, Any]:
+    """No test demands a speed."""
+    return {"timeout": 300}
 
 
 @pytest.fixture

@@ -11,12 +11,25 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime, timedelta, timezone
+from decimal import Decimal
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
 import pytest
-from quorate_client import AsyncClient, Client, Denied, InvalidRequest, delete, everyone, matching, members, touch, value
+from quorate_client import (
+    AsyncClient,
+    Client,
+    Denied,
+    InvalidRequest,
+    QuorateError,
+    delete,
+    everyone,
+    matching,
+    members,
+    touch,
+    value,
+)
 
 ANN = ("note:1", "view", "user:ann")
 
@@ -85,6 +98,50 @@ def test_what_was_read_can_be_deleted(client: Client, escape_ids: bool) -> None:
     with Client.from_env(escape_ids=escape_ids) as other:
         other.write([delete(it.resource, it.relation, it.subject) for it in other.relationships(matching(resource_type="note"))])
     assert list(client.relationships(matching(resource_type="note"))) == []
+
+
+def test_values_from_files_and_databases_are_accepted(client: Client) -> None:
+    with Client.from_env(key=os.environ["QUORATE_KEY"] + "\n", actor="Zoë") as other:
+        other.write_schema("""
+            caveat fits(price double, count int, digest bytes) { price == 19.99 && count == 3 && digest == b"ab" }
+            definition user {}
+            definition note { relation view: user with fits }""")
+        written = other.grant(*ANN, caveat="fits")
+        results: list[Any] = [written, other.decide(*ANN), other.delete_object("note:2")]
+        assert other.check(*ANN, context={"price": Decimal("19.99"), "count": Decimal(3), "digest": b"ab"}, at_least=results)
+
+
+def test_the_refusal_of_an_address_names_the_setting(client: Client) -> None:
+    with pytest.raises(InvalidRequest, match="escape_ids"):
+        client.grant("note:1", "viewer", "user:ann@example.com")
+    with pytest.raises(InvalidRequest, match="escape_ids"):
+        client.check("note:1", "view", "user:ann@example.com")
+
+
+def test_a_list_that_has_raised_does_not_look_finished(client: Client, async_quorate: AsyncClient) -> None:
+    async def read(items: Any) -> object:
+        return [it async for it in items]
+
+    found = client.lookup_resources("note", "veiw", "user:ann")
+    async_found = async_quorate.lookup_resources("note", "veiw", "user:ann")
+    for _ in range(2):
+        with pytest.raises(QuorateError, match="veiw"):
+            list(found)
+        with pytest.raises(QuorateError, match="veiw"):
+            asyncio.run(read(async_found))
+
+
+def test_a_watch_whose_read_was_cancelled_does_not_look_finished(client: Client, async_quorate: AsyncClient) -> None:
+    async def read_after_cancelling() -> None:
+        changes = async_quorate.watch(after=client.grant("note:1", "viewer", "user:ann"))
+        reading = asyncio.ensure_future(anext(changes))
+        await asyncio.sleep(0)
+        reading.cancel()
+        await asyncio.wait([reading])
+        await anext(changes)
+
+    with pytest.raises(QuorateError, match="cancelled"):
+        asyncio.run(read_after_cancelling())
 
 
 def test_only_a_subject_can_be_many(client: Client) -> None:

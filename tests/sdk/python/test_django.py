@@ -88,6 +88,16 @@ def test_a_filter_can_be_combined_grouped_and_pickled(client: Client) -> None:
     assert list(counted) == [("ann", 1), ("bob", 1)]
 
 
+def test_a_filter_refuses_another_model_and_a_truth_test(client: Client) -> None:
+    ann = permitted(client, Note, "view", "user:ann")
+    for query, condition in (Org.objects, ann), (Note.objects, permitted(client, Note, "view", "user:ann", through="org")):
+        with pytest.raises(InvalidRequest, match="through"):
+            query.filter(condition)
+    assert Org.objects.filter(models.Exists(Note.objects.filter(ann, org=models.OuterRef("pk")))).count() == 1
+    with pytest.raises(TypeError, match="not with `and`"):
+        Note.objects.filter(ann and models.Q(id__gt=0))
+
+
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:
     assert ids(Note.objects.filter(asyncio.run(permitted(async_quorate, Note, "view", "user:ann")))) == [1, 2]
 

@@ -53,7 +53,7 @@ def test_two_filters_in_one_query_keep_their_own_values(client: Client, session:
     ann, bob = (permitted(client, session, Note, "view", user) for user in ("user:ann", "user:bob"))
     assert session.scalars(sa.select(Note.id).where(ann, bob)).all() == [2]
     assert session.scalars(sa.intersect(sa.select(Note.id).where(ann), sa.select(Note.id).where(bob))).all() == [2]
-    assert session.scalar(sa.select(sa.func.count()).where(ann)) == 2
+    assert session.scalar(sa.select(sa.func.count()).select_from(Note).where(ann)) == 2
     assert not str(sa.select(Note).where(ann).compile(session.get_bind())).endswith("= 1")
 
 
@@ -68,6 +68,15 @@ def test_each_side_of_a_self_join_has_its_own_filter(client: Client, session: Se
         conditions = [permitted(client, session, side, "view", "user:ann") for side in (Note, reply)]
         query = sa.select(Note.id, reply.id).join(reply, reply.reply_to == Note.id).where(*conditions)
         assert [tuple(row) for row in session.execute(query)] == [(1, 2)]
+
+
+def test_a_query_that_lacks_the_filters_table_fails(client: Client, session: Session) -> None:
+    other = aliased(Note)
+    for selected, filtered in (other, Note), (Note, other):
+        with pytest.raises(sa.exc.OperationalError, match="no such column"):
+            session.execute(sa.select(selected.id).where(permitted(client, session, filtered, "view", "user:ann")))
+    replied_to = sa.exists().where(Note.id == other.reply_to, permitted(client, session, Note, "view", "user:ann"))
+    assert session.scalars(sa.select(other.id).where(replied_to)).all() == [2, 3]
 
 
 def test_a_filter_works_in_eager_loads_updates_and_deletions(client: Client, session: Session) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
@@ -50,9 +50,19 @@ class AsyncItems(NoTruthValue, AsyncIterator[T]):
 
     def __init__(self, items: AsyncGenerator[T, None]) -> None:
         self._items = items
+        self._error: BaseException | None = None
 
-    def __anext__(self) -> Awaitable[T]:
-        return self._items.__anext__()
+    async def __anext__(self) -> T:
+        # A generator that has raised, or was cancelled, would look like a list that has ended.
+        if self._error:
+            raise self._error
+        try:
+            return await anext(self._items)
+        except StopAsyncIteration:
+            raise
+        except BaseException as error:
+            self._error = error if isinstance(error, Exception) else QuorateError("the iteration was cancelled")
+            raise
 
     async def aclose(self) -> None:
         """Ends the iteration, and closes the connection of a watch."""
@@ -175,7 +185,7 @@ class AsyncClient(BaseClient):
                 return [response async for response in call], ()
             return await call, () if method.is_read else list(await call.initial_metadata())
         except grpc.RpcError as error:
-            raise from_rpc_error(error, method.is_read, str(step.endpoint)) from None
+            raise from_rpc_error(error, method.is_read, str(step.endpoint), step.request) from None
 
 
 class _Subscription:

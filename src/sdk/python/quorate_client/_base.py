@@ -3,22 +3,28 @@
 import copy
 import math
 import os
+import string
 import uuid
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from urllib.parse import quote
 
 from ._api import Method, method
 from ._endpoints import Channels, Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
-from ._results import WriteResult
+from ._results import Change, Decision, Filter, WriteResult
 from ._retries import call_nodes
 from ._steps import Flow, Metadata
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-Zookies: TypeAlias = str | WriteResult | Iterable[str | None] | None
+_Zookie: TypeAlias = str | Change | Decision | Filter | WriteResult | None
+Zookies: TypeAlias = _Zookie | Iterable[_Zookie]
+
+_FULL = {"fully_consistent": True}
+_MAX_ZOOKIES = 1_000
 
 
 class BaseClient:
@@ -53,12 +59,14 @@ class BaseClient:
         self._nodes, self._edges = Endpoints(endpoints, files, bool(key)), Endpoints(edges, files, bool(key))
         if not self._nodes.all:
             raise InvalidRequest("no endpoint is named")
+        if self._edges.all and not store:
+            raise InvalidRequest('with `edges`, name the `store`, even "default": an edge would answer from its own store')
         self._metadata = [
-            *header("authorization", f"Bearer {key}" if key else None),
+            *header("authorization", f"Bearer {key.strip()}" if key else None),
             *header("quorate-store", None if store is None else required(store, "store")),
-            *header("quorate-actor", actor),
+            *header("quorate-actor", percent_encoded(actor)),
         ]
-        self._default_consistency = {"fully_consistent" if consistency == "full" else "minimize_latency": True}
+        self._default_consistency = _FULL if consistency == "full" else {"minimize_latency": True}
         self._spelling = Spelling(escape_ids)
         self._timeout, self._wait_timeout = seconds(timeout, 0), seconds(wait_timeout, 0)
         # By process id, and for asyncio by event loop too. A forked child leaves its parent's channels alone.
@@ -78,15 +86,15 @@ class BaseClient:
         return other
 
     def _consistency(self, at_least: Zookies) -> Mapping[str, Any]:
-        if isinstance(at_least, WriteResult):
-            at_least = at_least.zookie
-        elif at_least is not None and not isinstance(at_least, str):
-            zookies = list(at_least)
-            # An object without a zookie needs the client's consistency, and a full one includes every zookie.
-            if not all(zookies) and "fully_consistent" in self._default_consistency:
-                return self._default_consistency
-            at_least = ",".join(dict.fromkeys(zookie for zookie in zookies if zookie))
-        return {"at_least_as_fresh": {"token": at_least}} if at_least else self._default_consistency
+        if at_least is None:
+            return self._default_consistency
+        given = at_least if isinstance(at_least, Iterable) and not isinstance(at_least, str) else [at_least]
+        zookies = dict.fromkeys(it if it is None or isinstance(it, str) else it.zookie for it in given)
+        # Full consistency includes every zookie. An object without a zookie needs the client's consistency.
+        if len(zookies) > _MAX_ZOOKIES or not all(zookies) and self._default_consistency == _FULL:
+            return _FULL
+        token = ",".join(zookie for zookie in zookies if zookie)
+        return {"at_least_as_fresh": {"token": token}} if token else self._default_consistency
 
     def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None) -> Flow[Any]:
         called = method(name)
@@ -123,6 +131,10 @@ def header(name: str, text: str | None) -> Metadata:
     if not isinstance(text, str) or not text.isascii() or not text.isprintable():
         raise InvalidRequest(f"{name} cannot be sent: gRPC's metadata has only printable ASCII characters")
     return [(name, text)]
+
+
+def percent_encoded(text: str | None) -> str | None:
+    return quote(text.strip(), safe=" " + string.punctuation.replace("%", "")) if text else None
 
 
 def replaced(metadata: Metadata, replacements: Metadata) -> list[tuple[str, str | bytes]]:

@@ -10,7 +10,7 @@ from . import _reads
 from ._base import BaseClient, Zookies
 from ._columns import Column, ColumnType, Resource, as_column
 from ._errors import InvalidRequest
-from ._references import Id, Name, Reference
+from ._references import Id, Name
 from ._relationships import Context
 from ._results import Filter
 from ._steps import Flow
@@ -25,7 +25,7 @@ _SLOT = re.compile(r"""["`]quorate_column_(\d+)["`]|:p(\d+)\b""")
 
 
 class FilterOptions(TypedDict, total=False):
-    fixed: Mapping[str, Id | Reference]
+    fixed: Mapping[str, Id | Name]
     at_least: Zookies
     context: Context | None
     timeout: float | None

@@ -8,7 +8,7 @@ from ._api import method
 from ._base import BaseClient, Zookies, seconds
 from ._columns import Column, as_column, encode_column
 from ._errors import Denied, InvalidRequest, QuorateError, Unavailable, from_status
-from ._references import Id, Name, Reference, escape, id_text
+from ._references import Id, Name, Reference
 from ._relationships import Context, Match, Relationship, Update, decode_relationship, encode_context, encode_match
 from ._results import Answers, Change, Decision, Everyone, Filter
 from ._retries import Backoff, call_edges_first
@@ -26,9 +26,9 @@ def _query(client: BaseClient, resource: Name, permission: str, subject: Name, c
     return {**fields, "permission": permission, "context": encode_context(context)}
 
 
-def _ask(client: BaseClient, name: str, fields: dict[str, Any], at_least: Zookies, timeout: float | None) -> Flow[Any]:
+def _ask(client: BaseClient, name: str, fields: dict[str, Any], consistency: object, timeout: float | None) -> Flow[Any]:
     called = method(name)
-    request, limit = called.request(consistency=client._consistency(at_least), **fields), seconds(timeout, client._timeout)
+    request, limit = called.request(consistency=consistency, **fields), seconds(timeout, client._timeout)
     return (yield from call_edges_first(client._edges, client._nodes, called, request, client._metadata, limit))[0]
 
 
@@ -53,7 +53,8 @@ def check(
     timeout: float | None = None,
 ) -> Flow[bool]:
     """Whether the subject has the permission. False if that depends on a value that `context` lacks."""
-    answer = yield from _ask(self, "CheckPermission", _query(self, resource, permission, subject, context), at_least, timeout)
+    query = _query(self, resource, permission, subject, context)
+    answer = yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)
     return bool(answer.permissionship == _CHECK_ALLOWS)
 
 
@@ -69,7 +70,7 @@ def authorize(
 ) -> Flow[None]:
     """Raises Denied unless the subject has the permission."""
     query = _query(self, resource, permission, subject, context)
-    _require_allowed((yield from _ask(self, "CheckPermission", query, at_least, timeout)), query)
+    _require_allowed((yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)), query)
 
 
 def decide(
@@ -83,7 +84,8 @@ def decide(
     timeout: float | None = None,
 ) -> Flow[Decision]:
     """Like `check`, with the missing context and the zookie of the answer."""
-    answer = yield from _ask(self, "CheckPermission", _query(self, resource, permission, subject, context), at_least, timeout)
+    query = _query(self, resource, permission, subject, context)
+    answer = yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)
     missing = tuple(answer.partial_caveat_info.missing_required_context)
     return Decision(answer.permissionship == _CHECK_ALLOWS, missing, answer.checked_at.token)
 
@@ -98,10 +100,10 @@ def check_many(
 ) -> Flow[list[bool]]:
     """The answer to each (resource, permission, subject), in order. Raises if one of them cannot be answered."""
     items, answers = [_query(self, *one, context) for one in checks], Answers()
-    at_least = list(at_least) if isinstance(at_least, Iterable) and not isinstance(at_least, str) else at_least
+    consistency = self._consistency(at_least)
     for start in range(0, len(items), _CHECKS_PER_CALL):
         batch = {"items": items[start : start + _CHECKS_PER_CALL]}
-        for pair in (yield from _ask(self, "CheckBulkPermissions", batch, at_least, timeout)).pairs:
+        for pair in (yield from _ask(self, "CheckBulkPermissions", batch, consistency, timeout)).pairs:
             if pair.HasField("error"):
                 raise from_status(pair.error, is_read=True)
             answers.append(pair.item.permissionship == _CHECK_ALLOWS)
@@ -203,7 +205,7 @@ def filter_resources(
     dialect: Literal["postgresql", "mysql", "sqlite", "elasticsearch"],
     id: Column | str | None = None,
     columns: Mapping[str, Column | str] | None = None,
-    fixed: Mapping[str, Id | Reference] | None = None,
+    fixed: Mapping[str, Id | Name] | None = None,
     placeholder: str = "",
     placeholder_offset: int = 0,
     at_least: Zookies = None,
@@ -231,7 +233,7 @@ def filter_resources(
         "columns": list(described),
         "column_names": {name: column.name for name, column in described.items()},
         "column_types": {name: encode_column(column) for name, column in described.items()},
-        "fixed_values": {name: _fixed_value(self, it) for name, it in (fixed or {}).items()},
+        "fixed_values": {name: self._spelling.fixed_value(it) for name, it in (fixed or {}).items()},
         "placeholder": placeholder,
         "placeholder_offset": placeholder_offset,
     }
@@ -245,17 +247,10 @@ def filter_resources(
     )
 
 
-def _fixed_value(client: BaseClient, given: Id | Reference) -> str:
-    if isinstance(given, Reference):
-        return client._spelling.object(given)["object_id"]
-    text = str(given).lower() if isinstance(given, bool) else id_text(given)
-    return escape(text) if client._spelling.escapes else text
-
-
 def watch(
     self: BaseClient, *, after: str | None = None, existing: bool = False, types: Iterable[str] = (), timeout: float | None = None
 ) -> ItemFlow[Change]:
-    """Every change of relationships after a zookie, or from now on, once and in order. Resumes at another node by itself.
+    """Every change after a zookie, or from the first read on, once and in order. Resumes at another node by itself.
 
     existing: begin with all existing relationships. A change without updates then has the first zookie.
     timeout: raise Unavailable after this long without a node; `wait_timeout` by default.

@@ -147,6 +147,20 @@ class Spelling:
             return {"object": {"object_type": name.type, "object_id": "*"}}
         return {"object": self.object(Reference(name.type, name.id, "", name.verbatim)), "optional_relation": name.relation}
 
+    def fixed_value(self, given: Id | Name) -> str:
+        """A filter takes the id of a relation's subject as it is stored, but the value of an attribute in its plain form."""
+        if isinstance(given, tuple | Reference):
+            stored = self.object(given)
+            if stored["object_type"] != "string":
+                return stored["object_id"]
+            return "" if stored["object_id"] == "=" else unquote(stored["object_id"].replace("=", "%"))
+        text = str(given).lower() if isinstance(given, bool) else id_text(given)
+        if self.escapes and escape(text) != text:
+            raise InvalidRequest(
+                f'with escape_ids, write ("TYPE", {text!r}) to fix a relation, or value({text!r}) for an attribute'
+            )
+        return text
+
     def plain_id(self, stored: str) -> str | None:
         """The id that the application writes for a stored id. None if it can write none: no check would allow that id."""
         if not self.escapes:

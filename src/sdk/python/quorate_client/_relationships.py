@@ -1,9 +1,11 @@
 """Relationships, the updates and preconditions of a write, and the values for caveats."""
 
+import base64
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from decimal import Decimal
 from ipaddress import IPv4Address, IPv6Address
 from types import EllipsisType
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
@@ -180,8 +182,12 @@ def _as_json(given: object) -> Any:
     if given is None or isinstance(given, bool | str) or isinstance(given, float) and math.isfinite(given):
         return given
     if isinstance(given, int):
-        # The API's numbers are doubles, which would round a larger integer.
-        return given if abs(given) <= 2**53 else str(int(given))
+        # The API's numbers are doubles, which would round a larger integer. The point makes it a number even in `any`.
+        return given if abs(given) <= 2**53 else f"{int(given)}."
+    if isinstance(given, Decimal) and given.is_finite():
+        return _as_json(int(given) if given == given.to_integral_value() else float(given))
+    if isinstance(given, bytes):
+        return base64.b64encode(given).decode()
     if isinstance(given, Mapping):
         return {key: _as_json(item) for key, item in given.items()}
     if isinstance(given, list | tuple | set | frozenset):

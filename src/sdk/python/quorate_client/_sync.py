@@ -29,9 +29,19 @@ class Items(NoTruthValue, Iterator[T]):
 
     def __init__(self, items: Generator[T, None, None]) -> None:
         self._items = items
+        self._error: BaseException | None = None
 
     def __next__(self) -> T:
-        return next(self._items)
+        # A generator that has raised would look like a list that has ended.
+        if self._error:
+            raise self._error
+        try:
+            return next(self._items)
+        except StopIteration:
+            raise
+        except BaseException as error:
+            self._error = error if isinstance(error, Exception) else QuorateError("the iteration was interrupted")
+            raise
 
     def close(self) -> None:
         """Ends the iteration, and closes the connection of a watch."""
@@ -139,7 +149,7 @@ class Client(BaseClient):
             response, call = send.with_call(request, step.timeout, step.metadata)
             return response, call.initial_metadata()
         except grpc.RpcError as error:
-            raise from_rpc_error(error, method.is_read, str(step.endpoint)) from None
+            raise from_rpc_error(error, method.is_read, str(step.endpoint), step.request) from None
 
 
 class _Subscription:

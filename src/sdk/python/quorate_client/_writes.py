@@ -8,12 +8,11 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
-from urllib.parse import quote
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 
 from ._api import POOL, method
-from ._base import BaseClient, header, seconds
+from ._base import BaseClient, header, percent_encoded, seconds
 from ._errors import AlreadyExists, InvalidRequest, QuorateError
 from ._references import Name, Reference, Value, value
 from ._relationships import (
@@ -48,7 +47,7 @@ def _write(
 ) -> Flow[tuple[Any, tuple[str, ...]]]:
     metadata = [
         *header("quorate-await", "required" if wait else None),
-        *header("quorate-reason", quote(reason, safe="") if reason else None),
+        *header("quorate-reason", percent_encoded(reason)),
         *header("quorate-idempotency-key", idempotency_key),
     ]
     called = method(name)

@@ -33,9 +33,27 @@ __all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
 class _Condition(models.Func):
     output_field = models.BooleanField()
 
-    def __init__(self, model: Model, result: Filter) -> None:
-        super().__init__(*model.expressions)
-        self.dialect, self.filter = model.dialect, result
+    def __init__(self, model: type[models.Model], through: str, described: Model, result: Filter) -> None:
+        super().__init__(*described.expressions)
+        self.model, self.through, self.dialect, self.filter = model, through, described.dialect, result
+
+    @property
+    def is_resolved(self) -> bool:
+        return not isinstance(self.source_expressions[0], models.F)
+
+    def resolve_expression(self, query: Any = None, *args: Any, **kwargs: Any) -> Any:
+        """A name such as `id` would resolve in any model, and select its rows by another model's permissions."""
+        # Django resolves a subquery again, within the outer query.
+        if not self.is_resolved:
+            reached = query.model
+            for name in filter(None, self.through.split("__")):
+                reached = reached and reached._meta.get_field(name).related_model
+            if not reached or not issubclass(reached, self.model._meta.concrete_model or self.model):
+                raise InvalidRequest(
+                    f"this filter is for {self.model.__name__}, but the query is for {query.model.__name__}: "
+                    f"pass the path from one to the other as `through`"
+                )
+        return super().resolve_expression(query, *args, **kwargs)
 
     def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
         require_dialect(self.dialect, connection.vendor)
@@ -58,6 +76,14 @@ class Permitted(models.Lookup):
     """A condition for `filter`. Combine it with others only by AND."""
 
     prepare_rhs = False
+
+    def __bool__(self) -> bool:
+        """`permitted(…) and Q(…)` would drop the filter. Django itself tests the copies that it has resolved."""
+        if not self.lhs.is_resolved:
+            raise TypeError(
+                "a filter is neither true nor false: combine it by a comma or `&`, not with `and`, or wrap it in Q(…)"
+            )
+        return True
 
     @property
     def filter(self) -> Filter:
@@ -108,7 +134,8 @@ def permitted(
     described = _describe(model, through, using)
 
     def flow() -> Flow[Permitted]:
-        return Permitted(_Condition(described, (yield from described.filter(client, permission, subject, options))), True)
+        result = yield from described.filter(client, permission, subject, options)
+        return Permitted(_Condition(model, through, described, result), True)
 
     return Pending(client._run(flow())) if isinstance(client, AsyncClient) else client._run(flow())
 
@@ -127,7 +154,7 @@ def assert_filter_matches_checks(
         raise TypeError("this assertion queries the database synchronously, and needs a Client")
     described = _describe(model, "", using)
     condition = permitted(client, model, permission, subject, using=using, context=context)
-    is_selected = models.Case(models.When(condition, then=1), default=0)
+    is_selected = models.Case(models.When(models.Q(condition), then=1), default=0)
     rows = model._base_manager.using(using).values_list(described.expressions[0], is_selected)
     client._run(described.compare(client, permission, subject, context, rows))
 

@@ -54,7 +54,8 @@ class Permitted(sqlalchemy.ColumnElement[bool]):
 
     @property
     def _from_objects(self) -> list[Any]:
-        return [table for operand in self.operands for table in operand._from_objects]
+        """None, so the database refuses a query that lacks the filter's table. A cross join with it would pass every row."""
+        return []
 
     def self_group(self, against: Any = None) -> Permitted:
         """SQLAlchemy would append `= 1`, which keeps MySQL and SQLite from using indexes."""
@@ -121,6 +122,8 @@ def assert_filter_matches_checks(
 
     if isinstance(client, AsyncClient):
         return Pending(compare(client))
+    if hasattr(session, "run_sync"):
+        raise TypeError("an async session needs an AsyncClient, such as the fixture async_quorate, and `await`")
     rows = session.execute(query(permitted(client, session, model, permission, subject, context=context)))
     return client._run(described.compare(client, permission, subject, context, rows))
 
