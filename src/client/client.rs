@@ -7,16 +7,26 @@ use std::time::Duration;
 use quorate_convert::to_decision;
 use quorate_core::model::{Decision, IdempotencyKey, StoreRef};
 use quorate_io::ClientTls;
+use quorate_wire::authzed::v1::PartialCaveatInfo;
+use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as ItemResponse;
+use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tonic::{Response, Status, Streaming};
 
 use crate::error::{Error, ErrorKind};
+use crate::filters::{Condition, Filter};
 use crate::internal::{
-    Attempt, CallKind, DEFAULT_TIMEOUT, Failover, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, STORE_HEADER, SetupError,
-    Timeout, TlsSource, authorization, endpoint, to_metadata,
+    Attempt, CallKind, DEFAULT_TIMEOUT, Failover, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, NodeChannel, STORE_HEADER,
+    SetupError, Timeout, TlsSource, authorization, endpoint, to_metadata,
 };
-use crate::requests::{Check, Write};
+use crate::lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
+use crate::requests::{Check, Write, bulk_request};
+
+/// The longest message that is read. A filter, a bulk check or a wildcard's exclusions can exceed tonic's 4 MiB.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// A client of one cluster. It connects when it is first used, and its clones share the connections.
 #[derive(Debug, Clone)]
@@ -50,14 +60,80 @@ impl Client {
     /// # Errors
     /// If a node refuses the check, or none answers it in time.
     pub async fn check(&self, check: &Check) -> Result<Decision, Error> {
-        let send = |attempt: Attempt| {
-            let mut node = PermissionsServiceClient::new(attempt.channel(self.metadata.clone()));
+        let send = |channel: NodeChannel| {
             let request = check.request.clone();
-            async move { node.check_permission(request).await }
+            async move { permissions(channel).check_permission(request).await }
         };
-        let answer = self.failover.call(CallKind::Read, send).await.map_err(Error::from_call)?.into_inner();
-        to_decision(answer.permissionship(), answer.partial_caveat_info.as_ref())
-            .ok_or_else(|| Error::new(ErrorKind::Internal, "the answer has no decision that this client knows"))
+        let answer = self.read(send).await?;
+        decision(answer.permissionship(), answer.partial_caveat_info.as_ref())
+    }
+
+    /// Makes up to 10,000 checks in one state, and returns their results in the same order. The state is as fresh as each
+    /// check requires: if they name different zookies, it is fully consistent.
+    ///
+    /// # Errors
+    /// If a node refuses the whole call, or none answers it in time. A check that fails alone has its error in the list.
+    pub async fn check_bulk(&self, checks: &[Check]) -> Result<Vec<Result<Decision, Error>>, Error> {
+        if checks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let send = |channel: NodeChannel| {
+            let request = bulk_request(checks);
+            async move { permissions(channel).check_bulk_permissions(request).await }
+        };
+        let pairs = self.read(send).await?.pairs;
+        if pairs.len() != checks.len() {
+            return Err(Error::new(ErrorKind::Internal, "the answer has another number of results than checks"));
+        }
+        let results = pairs.into_iter().map(|pair| match pair.response {
+            Some(ItemResponse::Item(item)) => decision(item.permissionship(), item.partial_caveat_info.as_ref()),
+            Some(ItemResponse::Error(status)) => Err(Error::from_item(&status)),
+            None => decision(Permissionship::Unspecified, None),
+        });
+        Ok(results.collect())
+    }
+
+    /// Returns the whole list, or the whole [page](ResourceLookup::page). If a node fails meanwhile, the next starts again.
+    ///
+    /// # Errors
+    /// If a node refuses the lookup, or none finishes it in time.
+    pub async fn lookup_resources(&self, lookup: &ResourceLookup) -> Result<Resources, Error> {
+        let send = |channel: NodeChannel| {
+            let request = lookup.request.clone();
+            async move {
+                let response = permissions(channel).lookup_resources(request).await?;
+                read_to_end(response.into_inner()).await
+            }
+        };
+        Ok(Resources::new(lookup, self.read(send).await?))
+    }
+
+    /// Returns the whole list. If a node fails meanwhile, the next starts again.
+    ///
+    /// # Errors
+    /// If a node refuses the lookup, or none finishes it in time.
+    pub async fn lookup_subjects(&self, lookup: &SubjectLookup) -> Result<Subjects, Error> {
+        let send = |channel: NodeChannel| {
+            let request = lookup.request.clone();
+            async move {
+                let response = permissions(channel).lookup_subjects(request).await?;
+                read_to_end(response.into_inner()).await
+            }
+        };
+        Ok(Subjects::new(self.read(send).await?))
+    }
+
+    /// Returns a condition for your own database. Ask for a new one for each query.
+    ///
+    /// # Errors
+    /// If a node refuses the filter, or none answers in time. Never run the query without its condition.
+    pub async fn filter(&self, filter: &Filter) -> Result<Condition, Error> {
+        let send = |channel: NodeChannel| {
+            let mut node = FilterServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
+            let request = filter.request.clone();
+            async move { node.filter_resources(request).await }
+        };
+        Condition::new(self.read(send).await?)
     }
 
     /// Makes the changes, and returns the zookie of the state that has them. While their outcome is unknown, they are sent
@@ -66,6 +142,9 @@ impl Client {
     /// # Errors
     /// If a node refuses the write, or none confirms it in time. See [`Error::effect`].
     pub async fn write(&self, write: &Write) -> Result<String, Error> {
+        if write.has_empty_pattern_part {
+            return Err(Error::new(ErrorKind::InvalidInput, "a precondition has an empty type, id or relation"));
+        }
         let key =
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
         let mut metadata = self.metadata.clone();
@@ -81,6 +160,32 @@ impl Client {
         let answer = self.failover.call(CallKind::KeyedWrite, send).await.map_err(Error::from_call)?;
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
+
+    async fn read<T, Answer>(&self, send: impl Fn(NodeChannel) -> Answer) -> Result<T, Error>
+    where
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let send = |attempt: Attempt| send(attempt.channel(self.metadata.clone()));
+        Ok(self.failover.call(CallKind::Read, send).await.map_err(Error::from_call)?.into_inner())
+    }
+}
+
+fn permissions(channel: NodeChannel) -> PermissionsServiceClient<NodeChannel> {
+    PermissionsServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
+}
+
+fn decision(found: Permissionship, missing: Option<&PartialCaveatInfo>) -> Result<Decision, Error> {
+    to_decision(found, missing)
+        .ok_or_else(|| Error::new(ErrorKind::Internal, "the answer has no decision that this client knows"))
+}
+
+/// Reads a list within its attempt: so a list that breaks off is retried, and no unread list holds up the connection.
+async fn read_to_end<T>(mut list: Streaming<T>) -> Result<Response<Vec<T>>, Status> {
+    let mut all = Vec::new();
+    while let Some(message) = list.message().await? {
+        all.push(message);
+    }
+    Ok(Response::new(all))
 }
 
 /// The settings of a [`Client`].

@@ -1,6 +1,8 @@
 //! The error type of the client: its kind, the reason that the node gave, and whether a failed write took effect.
 
 use quorate_core::model::Effect;
+use tonic::Status;
+use tonic_types::{RpcStatusExt as _, StatusExt as _};
 
 use crate::internal::{CallError, SetupError};
 
@@ -19,7 +21,7 @@ pub struct Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A setting or an idempotency key cannot be used. Nothing was sent.
+    /// A setting, a context, a pattern or an idempotency key cannot be used. Nothing was sent.
     InvalidInput,
     /// No node could serve the call now: unreachable, without a leader, or overloaded. A later call may succeed.
     Unavailable,
@@ -67,6 +69,12 @@ impl Error {
 
     pub(crate) fn from_setup(error: SetupError) -> Self {
         Self::new(ErrorKind::InvalidInput, error)
+    }
+
+    /// The error of one check in a bulk check.
+    pub(crate) fn from_item(item: &tonic_types::Status) -> Self {
+        let status = Status::with_error_details(item.code.into(), item.message.clone(), item.get_error_details());
+        Self::from_call(CallError::in_stream(status))
     }
 
     pub(crate) fn from_call(error: CallError) -> Self {

@@ -1,5 +1,5 @@
-//! A client of Quorate for Rust applications: it checks permissions and writes relationships, on whichever node of a
-//! cluster answers.
+//! A client of Quorate for Rust applications: it checks permissions, lists and filters what a subject may see, and
+//! writes relationships, on whichever node of a cluster answers.
 //!
 //! - **Failover.** A call goes to the node that answered last, then to the others. Nothing is sent to a frozen node.
 //! - **Deadlines.** A call ends within [`ClientBuilder::timeout`], with all of its attempts.
@@ -15,14 +15,22 @@
 
 mod client;
 mod error;
+mod filters;
 #[doc(hidden)]
 pub mod internal;
+mod lookups;
+mod query;
+mod relationships;
 mod requests;
 #[cfg(test)]
 mod tests;
 
 pub use client::{Client, ClientBuilder};
 pub use error::{Error, ErrorKind};
+pub use filters::{Column, ColumnType, Condition, Dialect, Filter};
+pub use lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
+pub use query::Context;
 pub use quorate_core::model::{Decision, Effect};
 pub use quorate_io::{ClientTls, ClientTlsError};
+pub use relationships::{Pattern, Relationship};
 pub use requests::{Check, Object, Subject, Write};

@@ -2,14 +2,16 @@
 //! names.
 
 use quorate_wire::authzed::v1 as wire;
-use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1::precondition::Operation as Expectation;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 
 use crate::internal::random_idempotency_key;
+use crate::query::{fully_consistent, query_options};
+use crate::relationships::{Pattern, Relationship};
 
 /// An object, such as `document:plan` or `user:emil`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Object(wire::ObjectReference);
+pub struct Object(pub(crate) wire::ObjectReference);
 
 impl Object {
     /// The object of this type with this id. As a subject, the id `*` stands for all objects of the type.
@@ -21,7 +23,7 @@ impl Object {
 
 /// Who a check or a relationship is about: an [`Object`], which converts into a subject, or a [set](Subject::set).
 #[derive(Debug, Clone, PartialEq)]
-pub struct Subject(wire::SubjectReference);
+pub struct Subject(pub(crate) wire::SubjectReference);
 
 impl Subject {
     /// All subjects that have `relation` to `object`, such as `group:staff#member`.
@@ -57,22 +59,20 @@ impl Check {
         Self { request }
     }
 
-    /// Requires a state that includes the write which returned `zookie`.
-    #[must_use]
-    pub fn at_least_as_fresh(self, zookie: impl Into<String>) -> Self {
-        self.with_requirement(Requirement::AtLeastAsFresh(wire::ZedToken { token: zookie.into() }))
-    }
+    query_options!();
+}
 
-    /// Requires a state that includes every write which was acknowledged before the check.
-    #[must_use]
-    pub fn fully_consistent(self) -> Self {
-        self.with_requirement(Requirement::FullyConsistent(true))
-    }
-
-    fn with_requirement(mut self, requirement: Requirement) -> Self {
-        self.request.consistency = Some(wire::Consistency { requirement: Some(requirement) });
-        self
-    }
+/// One request for all `checks`, with a consistency that satisfies each of them.
+pub(crate) fn bulk_request(checks: &[Check]) -> wire::CheckBulkPermissionsRequest {
+    let mut required = checks.iter().filter_map(|check| check.request.consistency.as_ref());
+    // Zookies are opaque, so the client cannot tell which of two is the later one.
+    let consistency =
+        required.next().map(|first| if required.all(|it| it == first) { first.clone() } else { fully_consistent() });
+    let items = checks.iter().map(|check| {
+        let wire::CheckPermissionRequest { resource, permission, subject, context, .. } = check.request.clone();
+        wire::CheckBulkPermissionsRequestItem { resource, permission, subject, context }
+    });
+    wire::CheckBulkPermissionsRequest { consistency, items: items.collect(), with_tracing: false }
 }
 
 /// Changes to relationships that take effect together, and once.
@@ -86,6 +86,7 @@ pub struct Write {
     pub(crate) request: wire::WriteRelationshipsRequest,
     pub(crate) idempotency_key: String,
     pub(crate) is_awaited: bool,
+    pub(crate) has_empty_pattern_part: bool,
 }
 
 impl Write {
@@ -96,25 +97,51 @@ impl Write {
             request: wire::WriteRelationshipsRequest::default(),
             idempotency_key: random_idempotency_key().to_string(),
             is_awaited: false,
+            has_empty_pattern_part: false,
         }
     }
 
     /// Writes the relationship, whether or not it exists.
     #[must_use]
     pub fn touch(self, resource: &Object, relation: impl Into<String>, subject: impl Into<Subject>) -> Self {
-        self.with_update(Operation::Touch, resource, relation.into(), subject.into())
+        self.touch_relationship(Relationship::new(resource, relation, subject))
     }
 
     /// Creates the relationship. If it exists, the whole write is refused.
     #[must_use]
     pub fn create(self, resource: &Object, relation: impl Into<String>, subject: impl Into<Subject>) -> Self {
-        self.with_update(Operation::Create, resource, relation.into(), subject.into())
+        self.create_relationship(Relationship::new(resource, relation, subject))
     }
 
     /// Deletes the relationship, if it exists.
     #[must_use]
     pub fn delete(self, resource: &Object, relation: impl Into<String>, subject: impl Into<Subject>) -> Self {
-        self.with_update(Operation::Delete, resource, relation.into(), subject.into())
+        self.with_update(Operation::Delete, Relationship::new(resource, relation, subject))
+    }
+
+    /// Like [`Self::touch`], for a relationship with a caveat or an expiration. These replace the stored ones.
+    #[must_use]
+    pub fn touch_relationship(self, relationship: Relationship) -> Self {
+        self.with_update(Operation::Touch, relationship)
+    }
+
+    /// Like [`Self::create`], for a relationship with a caveat or an expiration.
+    #[must_use]
+    pub fn create_relationship(self, relationship: Relationship) -> Self {
+        self.with_update(Operation::Create, relationship)
+    }
+
+    /// Unless a relationship matches `pattern` before the write, the whole write is refused with the
+    /// [reason](crate::Error::reason) `WRITE_OR_DELETE_PRECONDITION_FAILURE`.
+    #[must_use]
+    pub fn must_exist(self, pattern: Pattern) -> Self {
+        self.with_precondition(Expectation::MustMatch, pattern)
+    }
+
+    /// The opposite of [`Self::must_exist`]: the write is refused if a relationship matches `pattern`.
+    #[must_use]
+    pub fn must_not_exist(self, pattern: Pattern) -> Self {
+        self.with_precondition(Expectation::MustNotMatch, pattern)
     }
 
     /// Replaces the random idempotency key, so that another process can retry the write, for example after a restart: 1
@@ -132,16 +159,18 @@ impl Write {
         Self { is_awaited: true, ..self }
     }
 
-    fn with_update(mut self, operation: Operation, resource: &Object, relation: String, subject: Subject) -> Self {
-        let relationship = wire::Relationship {
-            resource: Some(resource.0.clone()),
-            relation,
-            subject: Some(subject.0),
-            ..Default::default()
-        };
+    fn with_update(mut self, operation: Operation, Relationship(relationship): Relationship) -> Self {
         self.request
             .updates
             .push(wire::RelationshipUpdate { operation: operation.into(), relationship: Some(relationship) });
+        self
+    }
+
+    fn with_precondition(mut self, expectation: Expectation, pattern: Pattern) -> Self {
+        self.has_empty_pattern_part |= pattern.has_empty_part;
+        self.request
+            .optional_preconditions
+            .push(wire::Precondition { operation: expectation.into(), filter: Some(pattern.filter) });
         self
     }
 }

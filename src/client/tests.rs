@@ -279,3 +279,18 @@ async fn a_connection_that_stays_silent_is_replaced() {
     let calls = async { while client.check(&check()).await.is_err() {} };
     tokio::time::timeout(LONG, calls).await.expect("a later call has a new connection");
 }
+
+#[test]
+fn a_bulk_check_is_as_fresh_as_each_of_its_checks_requires() {
+    let after = |zookie: &str| check().at_least_as_fresh(zookie);
+    let full = || check().fully_consistent();
+    for (checks, expected) in [
+        (vec![check(), check()], check()),
+        (vec![check(), after("a"), after("a")], after("a")),
+        (vec![after("a"), check(), after("b")], full()),
+        (vec![after("a"), full()], full()),
+        (vec![check(), full()], full()),
+    ] {
+        assert_eq!(requests::bulk_request(&checks).consistency, expected.request.consistency, "{checks:?}");
+    }
+}

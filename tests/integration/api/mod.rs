@@ -10,6 +10,7 @@ mod first_steps;
 mod openfga;
 mod openfga_command;
 mod read_after_write;
+mod rust_client;
 pub(crate) mod serve_testing;
 mod validate;
 mod zookies;
