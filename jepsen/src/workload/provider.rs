@@ -59,7 +59,7 @@ async fn call(hand: &mut ClientProcess, line: &str, body: &Value) -> (u16, Value
     loop {
         let connector = hand.random.random_range(hand.stage.cluster.connectors());
         match hand.stage.cluster.provision(connector, line, body).await {
-            Some((status, answer)) if status < 500 => return (status, answer),
+            Some((status, answer)) if status < 500 && status != 429 => return (status, answer),
             Some(_) | None => tokio::time::sleep(BACK_OFF).await,
         }
     }
