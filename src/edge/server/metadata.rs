@@ -11,6 +11,8 @@ use crate::shared::Shared;
 
 /// The prefix of the cluster's own metadata, which change the meaning of a query.
 const OWN: &str = "quorate-";
+/// Metadata of writes. A node ignores it in a query, so a client may send it with all its calls.
+const ONLY_FOR_WRITES: [&str; 4] = ["quorate-await", "quorate-idempotency-key", "quorate-operation", "quorate-reason"];
 /// The header that names a model, in stores of OpenFGA's.
 const MODEL: &str = "openfga-authorization-model-id";
 
@@ -21,6 +23,7 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
         !name.as_str().starts_with(OWN)
             || *name == KEY
             || *name == ACTOR
+            || ONLY_FOR_WRITES.contains(&name.as_str())
             || protocol.contains(name)
             || (name == STORE_METADATA && shared.follows(value.as_bytes()))
     };
@@ -75,6 +78,21 @@ mod tests {
             let headers =
                 HeaderMap::from_iter([(HeaderName::from_static(STORE_METADATA), HeaderValue::from_static(named))]);
             assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{own:?} {named}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_metadata_that_cannot_change_the_answer_is_ignored() {
+        let settings = Settings::new("test", vec!["document".parse().expect("valid")], Node::start().await.endpoints);
+        let edge = Edge::connect(settings).expect("it begins");
+        for (name, value, expected) in [
+            ("quorate-idempotency-key", "5f0c1c0e", true),
+            ("quorate-await", "required", true),
+            ("quorate-max-staleness", "250ms", false),
+            ("quorate-unknown", "1", false),
+        ] {
+            let headers = HeaderMap::from_iter([(HeaderName::from_static(name), HeaderValue::from_static(value))]);
+            assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{name}");
         }
     }
 
