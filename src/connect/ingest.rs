@@ -140,22 +140,14 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
             }
         }
         for (name, row_ids) in lacking {
-            for row_ids in row_ids.chunks(MAX_KEYS_PER_READ) {
-                let keys = row_ids.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
-                let request = wire::ReadSourceRowsRequest {
-                    table: name.to_string(),
-                    keys,
-                    limit: MAX_ROWS_PER_READ,
-                    ..wire::ReadSourceRowsRequest::default()
-                };
-                let stored = self.lease.rows(request).await?.rows;
-                for at in row_ids {
-                    let (_, key, change) = &mut changes[*at];
-                    let Some(row) = stored.iter().find(|row| row.key == key.as_str()) else { continue };
-                    let State::Present { table, values } = &mut change.state else { continue };
-                    let kept = kept(&row.content);
-                    table.fill(values, |column| kept.get(column));
-                }
+            let keys: Vec<String> = row_ids.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
+            let stored = self.stored_rows(&name.to_string(), &keys).await?;
+            for at in row_ids {
+                let (_, key, change) = &mut changes[at];
+                let Some(row) = stored.get(key.as_str()) else { continue };
+                let State::Present { table, values } = &mut change.state else { continue };
+                let kept = kept(&row.content);
+                table.fill(values, |column| kept.get(column));
             }
         }
         Ok(())
@@ -171,18 +163,11 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
             let part: Vec<_> = rows.by_ref().take(MAX_KEYS_PER_READ).collect();
-            let keys = part.iter().map(|(key, _)| key.as_str().to_owned()).collect();
-            let request = wire::ReadSourceRowsRequest {
-                table: table.to_string(),
-                keys,
-                limit: MAX_ROWS_PER_READ,
-                ..Default::default()
-            };
-            let stored = self.lease.rows(request).await?.rows;
-            let stored: HashMap<&str, &wire::SourceRow> = stored.iter().map(|row| (row.key.as_str(), row)).collect();
+            let keys: Vec<String> = part.iter().map(|(key, _)| key.as_str().to_owned()).collect();
+            let stored = self.stored_rows(&table.to_string(), &keys).await?;
             let compared = part.into_iter().map(|(key, change)| {
                 let wanted = row_change(table, &key, &change, &self.lookups);
-                (RowMatch::compare(&wanted, stored.get(key.as_str()).copied()), key, change)
+                (RowMatch::compare(&wanted, stored.get(key.as_str())), key, change)
             });
             found.extend(compared.filter(|(found, ..)| *found != RowMatch::Same));
         }
@@ -226,7 +211,7 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         for table in self.source.linked() {
             let mut cursor = Vec::new();
             loop {
-                let page = self.page(&table, cursor).await?;
+                let page = self.page(&table.to_string(), cursor).await?;
                 self.lookups.apply(page.rows.iter().filter_map(|row| self.source.stored(row)).collect());
                 if page.cursor.is_empty() {
                     break;
@@ -237,9 +222,43 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         Ok(())
     }
 
-    /// Reads a page of a table's stored rows.
-    async fn page(&self, table: &TableName, cursor: Vec<u8>) -> Result<wire::ReadSourceRowsResponse, ConnectorError> {
-        let table = table.to_string();
+    /// Loads the stored values of a looked up table, for rows that a reload may not find.
+    pub(crate) async fn learn_values(&mut self, table: &TableName) -> Result<(), ConnectorError> {
+        let mut cursor = Vec::new();
+        loop {
+            let page = self.page(&table.to_string(), cursor).await?;
+            for (table, key, change) in page.rows.iter().filter_map(|row| self.source.stored(row)) {
+                self.lookups.offer(&table, &key, &change);
+            }
+            if page.cursor.is_empty() {
+                return Ok(());
+            }
+            cursor = page.cursor;
+        }
+    }
+
+    /// The stored rows of `table` that have one of `keys`, by key.
+    pub(crate) async fn stored_rows(
+        &self,
+        table: &str,
+        keys: &[String],
+    ) -> Result<HashMap<String, wire::SourceRow>, ConnectorError> {
+        let mut found = HashMap::new();
+        for keys in keys.chunks(MAX_KEYS_PER_READ) {
+            let (table, keys) = (table.to_owned(), keys.to_vec());
+            let request = wire::ReadSourceRowsRequest { table, keys, limit: MAX_ROWS_PER_READ, ..Default::default() };
+            found.extend(self.lease.rows(request).await?.rows.into_iter().map(|row| (row.key.clone(), row)));
+        }
+        Ok(found)
+    }
+
+    /// Reads a page of a table's stored rows; of all tables if `table` is empty.
+    pub(crate) async fn page(
+        &self,
+        table: &str,
+        cursor: Vec<u8>,
+    ) -> Result<wire::ReadSourceRowsResponse, ConnectorError> {
+        let table = table.to_owned();
         let request = wire::ReadSourceRowsRequest { table, cursor, limit: MAX_ROWS_PER_READ, ..Default::default() };
         self.lease.rows(request).await
     }
@@ -261,19 +280,32 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
 
     /// Removes the relationships of a table's rows whose state is older than `version`.
     pub(crate) async fn empty(&mut self, table: &TableName, version: RowVersion) -> Result<(), ConnectorError> {
-        let mut cursor = Vec::new();
+        self.empty_except(table, version, |_, _| false).await.map(drop)
+    }
+
+    /// The same, but keeps the rows that `is_kept` accepts. Returns whether there were any.
+    pub(crate) async fn empty_except(
+        &mut self,
+        table: &TableName,
+        version: RowVersion,
+        is_kept: impl Fn(&S, &wire::SourceRow) -> bool,
+    ) -> Result<bool, ConnectorError> {
+        let (mut cursor, mut has_kept) = (Vec::new(), false);
         loop {
-            let page = self.page(table, cursor).await?;
-            let older = page.rows.iter().filter(|row| RowVersion { commit: row.version, part: row.part } < version);
-            let gone = |row: &wire::SourceRow| {
-                (table.clone(), RowKey::stored(&row.key), Change { version, state: State::Gone })
-            };
-            let gone: Vec<_> = older.map(gone).collect();
+            let page = self.page(&table.to_string(), cursor).await?;
+            let mut gone = Vec::new();
+            for row in page.rows.iter().filter(|row| RowVersion { commit: row.version, part: row.part } < version) {
+                if is_kept(&self.source, row) {
+                    has_kept = true;
+                } else {
+                    gone.push((table.clone(), RowKey::stored(&row.key), Change { version, state: State::Gone }));
+                }
+            }
             if !gone.is_empty() {
                 self.changes(gone, Position::next_step).await?;
             }
             if page.cursor.is_empty() {
-                return Ok(());
+                return Ok(has_kept);
             }
             cursor = page.cursor;
         }

@@ -14,7 +14,7 @@ use http::header::CONTENT_TYPE;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use quorate_core::model::ObjectRef;
+use quorate_core::model::{ObjectRef, SourceFindings};
 use quorate_io::{HttpListener, SecondsGauge, gauge_value, metrics, metrics_text};
 use quorate_wire::quorate::v1::{self as wire, ingest_response, open_source_response, sweep_response};
 use tokio::net::TcpListener;
@@ -161,6 +161,7 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
         let metrics = &self.metrics;
         let rows = request.changes.len() as u64;
         let progress = request.progress.as_ref().map(|progress| (progress.behind, !progress.trouble.is_empty()));
+        let findings = SourceFindings::of(&request.to);
         let answer = self.cluster.ingest(request).await?;
         if let Some(ingest_response::Result::Stored(stored)) = &answer.result {
             metrics.note_contact();
@@ -168,6 +169,9 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
             metrics.active.set(1);
             metrics.count(stored.counts);
             metrics.rows.inc_by(rows.saturating_sub(stored.outdated));
+            if !findings.incomplete {
+                metrics.unconfirmed_rows.set(gauge_value(findings.unconfirmed));
+            }
             if let Some((behind, is_troubled)) = progress {
                 metrics.behind.set(gauge_value(behind));
                 metrics.troubled.set(i64::from(is_troubled));

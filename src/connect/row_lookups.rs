@@ -137,8 +137,7 @@ impl RowLookups {
                         changed.insert(self.remember(at, key, table, values, change.version));
                     }
                     if table.is_looked_up() {
-                        let found = Packed::new(self.bound(table), table, values);
-                        self.tables[at].found.insert(key.as_str().into(), found);
+                        self.offer(name, key, change);
                     }
                     table.is_looked_up()
                 }
@@ -178,6 +177,14 @@ impl RowLookups {
             all.push((name, RowKey::stored(&row.key), Change { version: row.version, state }));
         }
         all
+    }
+
+    /// Makes the values of a row available to lookups. The row's own lookups are not followed.
+    pub(crate) fn offer(&mut self, name: &TableName, key: &RowKey, change: &Change) {
+        if let State::Present { table, values } = &change.state {
+            let (at, found) = (self.table(name), Packed::new(self.bound(table), table, values));
+            self.tables[at].found.insert(key.as_str().into(), found);
+        }
     }
 
     /// If the source repeats changes, drops states that are older than the known state of their row.

@@ -77,6 +77,8 @@ pub struct SourceLease<'c, C> {
     pub(crate) current_at_ms: u64,
     /// Whether the connector can read all rows again by itself.
     pub(crate) can_reload: bool,
+    /// The relations of which the last reload could not read all rows.
+    pub(crate) incomplete: Vec<wire::SourceRelation>,
 }
 
 /// The result of one call that removes rows that a reload did not send.
@@ -123,6 +125,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     cluster_time: watch::Sender::new(None),
                     current_at_ms: 0,
                     can_reload: false,
+                    incomplete: Vec::new(),
                 };
                 Ok((lease, opened))
             }
@@ -282,8 +285,17 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         let source = self.source.clone();
         let epoch = self.epoch;
         let holder = self.holder.clone();
-        let request =
-            wire::SweepRequest { source, epoch, holder, version, share: 0, confirmed, cursor: cursor.clone() };
+        let incomplete = self.incomplete.clone();
+        let request = wire::SweepRequest {
+            source,
+            epoch,
+            holder,
+            version,
+            share: 0,
+            confirmed,
+            cursor: cursor.clone(),
+            incomplete,
+        };
         match self.cluster.sweep(request).await?.result {
             Some(sweep_response::Result::Swept(swept)) => {
                 self.last_heard = Instant::now();
@@ -298,6 +310,19 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 Ok(SweepResult::Asks(asks))
             }
             None => Err(unknown_response()),
+        }
+    }
+
+    /// Whether somebody has confirmed the running reconcile.
+    pub(crate) async fn is_confirmed(&self) -> Result<bool, ConnectorError> {
+        match self.cluster.list(wire::ListSourcesRequest { source: self.source.clone() }).await {
+            Ok(listed) => Ok(listed.sources.iter().any(|source| source.confirmed)),
+            // The key has only the scope `connect`. Nodes before 1.4 do not tell such a key.
+            Err(error) if error.is_denied => {
+                let request = wire::ReadSourceRowsRequest { only_unapplied: true, limit: 1, ..Default::default() };
+                Ok(self.rows(request).await?.confirmed)
+            }
+            Err(error) => Err(error.into()),
         }
     }
 

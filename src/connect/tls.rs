@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
+use rustls::CertificateError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TlsMode {
@@ -93,6 +94,21 @@ pub(crate) fn decode(text: &str) -> Result<String, AddressError> {
         Ok(_) | Err(_) => Err(AddressError(
             "a % in the address is not followed by two hexadecimal digits; write %25 for it".to_owned(),
         )),
+    }
+}
+
+/// What to change in the address if the server's certificate is refused with `error`.
+pub(crate) fn certificate_remedy(error: &rustls::Error) -> Option<&'static str> {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
+            Some("if the CA signs only your own servers, sslmode=verify-ca&sslrootcert=FILE accepts any name")
+        }
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))
+        | rustls::Error::Other(_) => Some(
+            "every sslmode verifies the certificate: name your provider's CA, or a self-signed certificate, with \
+             sslrootcert=FILE",
+        ),
+        _ => None,
     }
 }
 

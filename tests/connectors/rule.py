@@ -2,6 +2,8 @@
 
 During a fault, Tom's access is revoked. Within the stated time he is denied, or the status is unhealthy; under a maximum silence,
 no check allows him. When the fault ends, he is denied and the status is healthy, without a restart.
+
+Where a source has bans, the rule has a second half: a user who is banned in every state of the database is never allowed.
 """
 
 import json
@@ -145,3 +147,32 @@ def check_rule(subjects: Sequence[Subject]) -> None:
             outcomes.pop(subject.name, None)
         time.sleep(2)
     print(*(f"  {name}, {outcome:.200}" for name, outcome in outcomes.items()), sep="\n")
+
+
+class BanWatch:
+    """The second half of the rule, for the users whose names begin with `banned`. An output shows every state of the cluster."""
+
+    def __init__(self, site: Site) -> None:
+        self.file = site.home / "states.jsonl"
+        site.start("states", "out", "run", site.write("states.toml", 'name = "states"\n'), "--to", str(self.file))
+        wait_for("the output has begun", lambda: any(event.get("snapshot") == "end" for event in self.events()), PATIENCE, 0.5)
+
+    def events(self) -> list[Any]:
+        lines = self.file.read_text().splitlines(keepends=True) if self.file.exists() else []
+        return [json.loads(line) for line in lines if line.endswith("\n")]
+
+    def viewers(self) -> set[str]:
+        """Checks all states so far, and returns the viewers of the last one."""
+        users: dict[str, set[str]] = {"viewer": set(), "banned": set()}
+        for event in self.events():
+            for update in event.get("updates", []):
+                related = users[update["relationship"]["relation"]]
+                change = related.discard if update["operation"] == "delete" else related.add
+                change(update["relationship"]["subject"].removeprefix("user:"))
+            allowed = [who for who in users["viewer"] - users["banned"] if who.startswith("banned")]
+            if allowed and not event.get("more"):
+                raise BrokenRule(f"{allowed} are allowed at {event.get('zookie')}")
+        return users["viewer"]
+
+    def check(self, last_viewer: str) -> None:
+        wait_for(f"the output has {last_viewer}", lambda: last_viewer in self.viewers(), PATIENCE, 0.5)

@@ -243,7 +243,8 @@ impl ConnectorSession {
         loop {
             let source = source.clone();
             let session = session.clone();
-            let request = SweepRequest { source, session, version: 0, share: 0, confirmed: true, cursor };
+            let request =
+                SweepRequest { source, session, version: 0, share: 0, confirmed: true, cursor, incomplete: vec![] };
             match self.services.sources.sweep(self.call, request).await? {
                 SweepAnswer::Swept(swept) if swept.done => return Ok(true),
                 SweepAnswer::Swept(swept) => cursor = swept.cursor,

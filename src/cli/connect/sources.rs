@@ -40,9 +40,9 @@ const CONFIRM: &str = "\
 Examples:
   quorate connect sources confirm crm
 
-After a full resync, a connector waits for confirmation before it removes more than 5 % of the known rows. This command \
-confirms one such removal. For SCIM, the command declares that the identity provider has sent everything: whatever was not \
-sent is removed.";
+After a full resync, a connector waits for confirmation before it removes more than 5 % of the known rows, or a ban that \
+Kafka may have lost. This command confirms one such removal. For SCIM, the command declares that the identity provider has \
+sent everything: whatever was not sent is removed.";
 
 const LIMIT: &str = "\
 Examples:
@@ -272,8 +272,9 @@ fn findings(source: &Source) -> Vec<String> {
         });
     }
     if found.unconfirmed > 0 {
+        let effect = if kafka::is_kafka(source) { "grant or restrict" } else { "grant" };
         lines.push(format!(
-            "source {name} has {} rows no longer, which still grant access; to remove them: quorate connect sources confirm \
+            "source {name} has {} rows no longer, which still {effect} access; to remove them: quorate connect sources confirm \
              {name}",
             found.unconfirmed
         ));

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use quorate_io::{Authorities, Identity, Reloading, is_loopback};
+use rustls::ClientConfig;
 
 use crate::tls::{AddressError, TlsMode, TlsOptions, decode, refuse_password};
 
@@ -22,6 +23,8 @@ pub struct Address {
     pub(super) authorities: Arc<OnceLock<Reloading<Authorities>>>,
     /// The same for `sslcert` and `sslkey`.
     pub(super) identity: Arc<OnceLock<Reloading<Identity>>>,
+    /// The TLS settings, once a connection has needed the tunnel.
+    pub(super) tunnel_config: Arc<OnceLock<Arc<ClientConfig>>>,
 }
 
 /// The user, and how to authenticate.
@@ -98,8 +101,16 @@ impl Address {
         }
         let login = Some(Login { user, mechanism, password: Reloading::fixed(String::new()) })
             .filter(|login| !login.user.is_empty());
-        let (authorities, identity) = (Arc::default(), Arc::default());
-        Ok(Self { brokers: brokers.join(","), prefix: decode(prefix)?, login, tls, authorities, identity })
+        let (authorities, identity, tunnel_config) = Default::default();
+        Ok(Self {
+            brokers: brokers.join(","),
+            prefix: decode(prefix)?,
+            login,
+            tls,
+            authorities,
+            identity,
+            tunnel_config,
+        })
     }
 
     /// Whether a password is needed.

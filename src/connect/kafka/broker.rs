@@ -2,29 +2,37 @@
 //! committed to the brokers: the Quorate cluster stores them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use krafka::admin::{
     AdminClient, ConfigResource, DescribeConfigsOptions, DescribeTopicsOptions, ListOffsetsOptions, ListTopicsOptions,
-    ListedOffset, OffsetSpec,
+    ListedOffset, OffsetForLeaderEpochOptions, OffsetSpec,
 };
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition};
-use krafka::error::ErrorCode;
-use krafka::{ConsumerRecord, Kafka, KrafkaError};
-use quorate_io::{Authorities, Identity, TlsError};
+use krafka::error::{ErrorCode, ProtocolErrorKind};
+use krafka::{ConsumerRecord, Kafka, KrafkaError, ProxyConfig};
+use quorate_io::{Authorities, Identity, TlsError, libpq_client_config};
+use rustls::CertificateError;
 
 use super::address::{Address, Login, Mechanism};
 use super::change_batches::Message;
+use super::position::{Epochs, NO_EPOCH};
+use super::tls_tunnel::TlsTunnel;
 use crate::error::ConnectorError;
 use crate::health::{Duty, Health};
-use crate::tls::TlsMode;
+use crate::tls::{TlsMode, certificate_remedy};
 
 /// Includes the DNS lookup, which the library makes itself, and which takes 5 s while the first name server is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a broker waits for new messages before it responds.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// The same while a partition is behind. The library waits for all brokers, so a quiet broker delays each fetch by this time.
+const BACKLOG_FETCH_WAIT: Duration = Duration::from_millis(5);
 /// The library hides the errors of fetches. So reading ends after this time without progress, and a new client tries again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(25);
 const STALLED: &str = "the broker does not deliver its messages; check that the user has the right Read for the topic, and that \
@@ -37,12 +45,15 @@ const DEFAULT_DELETE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Offsets by topic and partition.
 pub(super) type Offsets = BTreeMap<(String, usize), i64>;
+/// The epochs of the current leaders, by topic and partition.
+pub(super) type LeaderEpochs = BTreeMap<(String, usize), i32>;
 
 pub(super) struct Broker {
     kafka: Kafka,
     admin: AdminClient,
     pub(super) health: Health,
     address: String,
+    _tunnel: Option<TlsTunnel>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,13 +81,16 @@ pub(super) struct PartitionConsumer {
     health: Health,
     /// Since when no partition has delivered the messages that are waited for.
     stalled_since: Option<Instant>,
+    /// Doubles while the awaited messages do not come.
+    backlog_wait: Duration,
     address: String,
 }
 
-/// The TLS and SASL settings for `address`.
-fn security(address: &Address) -> Result<AuthConfig, TlsError> {
+/// The TLS and SASL settings for `address`. A tunnel adds TLS itself.
+fn security(address: &Address, has_tunnel: bool) -> Result<AuthConfig, TlsError> {
     let tls = match &address.tls {
         TlsMode::Off => None,
+        TlsMode::Verified { .. } if has_tunnel => None,
         TlsMode::Verified { ca, client, .. } => {
             let trusted = match ca {
                 Some(ca) => {
@@ -137,17 +151,121 @@ fn is_denied(code: ErrorCode) -> bool {
     )
 }
 
+/// The errors that led to `error`, and `error` itself.
+fn causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| -> Option<&'e (dyn Error + 'static)> {
+        if let Some(KrafkaError::Network(inner)) = error.downcast_ref::<KrafkaError>() {
+            return Some(&**inner);
+        }
+        match error.downcast_ref::<io::Error>() {
+            Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+            None => error.source(),
+        }
+    })
+}
+
+fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
+    causes(error).find_map(|cause| cause.downcast_ref::<rustls::Error>())
+}
+
+/// What may be wrong with `address`, if the first connection fails with `error`.
+fn remedy(address: &Address, error: &(dyn Error + 'static)) -> Option<&'static str> {
+    if let Some(error) = tls_error(error) {
+        return certificate_remedy(error);
+    }
+    // The first bytes of a TLS alert, read as the length of a response.
+    let is_alert = |error: &KrafkaError| error.protocol_error_kind() == Some(ProtocolErrorKind::InvalidLength);
+    if address.tls == TlsMode::Off && causes(error).filter_map(|cause| cause.downcast_ref()).any(is_alert) {
+        return Some("the broker seems to expect TLS: write sslmode=verify-full or sslrootcert=FILE in the address");
+    }
+    let is_closed =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof);
+    let is_closed = causes(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
+    match (address.tls == TlsMode::Off, address.has_user()) {
+        _ if !is_closed => None,
+        (true, true) => None,
+        (true, false) => Some("if the broker requires a SASL login, name the user: kafka://USER@BROKER:PORT/PREFIX"),
+        (false, true) => Some("if the broker's listener has no TLS, write sslmode=disable in the address"),
+        (false, false) => Some(
+            "if the broker requires a SASL login, name the user: kafka://USER@BROKER:PORT/PREFIX; if its listener has no TLS, \
+             write sslmode=disable in the address",
+        ),
+    }
+}
+
+/// Classifies the failure of the first connection, and adds its remedy. `behind_tunnel` is the failure that a tunnel has seen.
+fn connect_trouble(address: &Address, error: &KrafkaError, behind_tunnel: Option<io::Error>) -> ConnectorError {
+    let brokers = &address.brokers;
+    let (found, remedy) = match behind_tunnel.filter(|_| !matches!(error, KrafkaError::Auth { .. })) {
+        Some(error) if tls_error(&error).is_some() => {
+            (ConnectorError::Setup(format!("{brokers}: TLS handshake failed: {error}")), remedy(address, &error))
+        }
+        Some(error) => (ConnectorError::Later(format!("no connection to {brokers}: {error}")), remedy(address, &error)),
+        None => (trouble(brokers, error), remedy(address, error)),
+    };
+    match (found, remedy) {
+        (ConnectorError::Setup(message), Some(remedy)) => ConnectorError::Setup(format!("{message}; {remedy}")),
+        (ConnectorError::Later(message), Some(remedy)) => ConnectorError::Later(format!("{message}; {remedy}")),
+        (found, _) => found,
+    }
+}
+
+fn setup(error: impl Error) -> ConnectorError {
+    ConnectorError::Setup(error.to_string())
+}
+
+/// Starts a tunnel, if the address has a file of CAs.
+async fn start_tunnel(address: &Address) -> Result<Option<TlsTunnel>, ConnectorError> {
+    let TlsMode::Verified { ca: Some(ca), client, checks_name } = &address.tls else { return Ok(None) };
+    let config = match address.tunnel_config.get() {
+        Some(config) => config,
+        None => {
+            let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+            let config = libpq_client_config(ca, *checks_name, client).map_err(setup)?;
+            address.tunnel_config.get_or_init(|| Arc::new(config))
+        }
+    };
+    let started = TlsTunnel::start(config.clone()).await;
+    started
+        .map(Some)
+        .map_err(|error| ConnectorError::Later(format!("cannot listen on loopback, as TLS needs: {error}")))
+}
+
+fn number(partition: usize) -> i32 {
+    i32::try_from(partition).unwrap_or(i32::MAX)
+}
+
 impl Broker {
     pub(super) async fn connect(address: &Address) -> Result<Self, ConnectorError> {
-        let kafka = Kafka::builder(&address.brokers)
-            .client_id("quorate")
-            .security(security(address).map_err(|error| ConnectorError::Setup(error.to_string()))?)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .request_timeout(REQUEST_TIMEOUT)
-            .tcp_keepalive(Some(KEEPALIVE))
-            .connect();
-        let kafka = kafka.await.map_err(|error| trouble(&address.brokers, &error))?;
-        Ok(Self { admin: kafka.admin(), kafka, health: Health::default(), address: address.brokers.clone() })
+        let ignores_name = matches!(address.tls, TlsMode::Verified { checks_name: false, .. });
+        loop {
+            let needs_tunnel = ignores_name || address.tunnel_config.get().is_some();
+            let tunnel = if needs_tunnel { start_tunnel(address).await? } else { None };
+            let mut builder = Kafka::builder(&address.brokers)
+                .client_id("quorate")
+                .security(security(address, tunnel.is_some()).map_err(setup)?)
+                .connect_timeout(CONNECT_TIMEOUT)
+                .request_timeout(REQUEST_TIMEOUT)
+                .tcp_keepalive(Some(KEEPALIVE));
+            if let Some(tunnel) = &tunnel {
+                let proxy =
+                    ProxyConfig::with_credentials(tunnel.address.to_string(), "quorate", tunnel.password.as_str());
+                builder = builder.proxy(proxy);
+            }
+            let error = match builder.connect().await {
+                Ok(kafka) => {
+                    let (admin, address) = (kafka.admin(), address.brokers.clone());
+                    return Ok(Self { admin, kafka, health: Health::default(), address, _tunnel: tunnel });
+                }
+                Err(error) => error,
+            };
+            // The library refuses a self-signed certificate that is marked as a CA. The second attempt has a tunnel.
+            let may_be_self_signed =
+                matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(CertificateError::Other(_))));
+            if needs_tunnel || !may_be_self_signed || start_tunnel(address).await?.is_none() {
+                return Err(connect_trouble(address, &error, tunnel.and_then(|tunnel| tunnel.take_failure())));
+            }
+        }
     }
 
     fn trouble(&self, error: &KrafkaError) -> ConnectorError {
@@ -183,25 +301,65 @@ impl Broker {
         topics: &BTreeMap<String, Topic>,
         end: PartitionEnd,
     ) -> Result<Offsets, ConnectorError> {
-        let spec = match end {
-            PartitionEnd::First => OffsetSpec::Earliest,
-            PartitionEnd::Last | PartitionEnd::HighWatermark => OffsetSpec::Latest,
+        let listed = match end {
+            PartitionEnd::First => self.list_offsets(topics, OffsetSpec::Earliest, true).await,
+            PartitionEnd::Last => self.ends(topics).await,
+            PartitionEnd::HighWatermark => self.list_offsets(topics, OffsetSpec::Latest, false).await,
             PartitionEnd::Since(time) => return self.offsets_since(topics, time).await,
         };
+        Ok(listed?.0)
+    }
+
+    /// The offsets of [`PartitionEnd::Last`], and the epochs of the leaders that have reported them.
+    pub(super) async fn ends(
+        &self,
+        topics: &BTreeMap<String, Topic>,
+    ) -> Result<(Offsets, LeaderEpochs), ConnectorError> {
+        self.list_offsets(topics, OffsetSpec::Latest, true).await
+    }
+
+    async fn list_offsets(
+        &self,
+        topics: &BTreeMap<String, Topic>,
+        spec: OffsetSpec,
+        read_committed: bool,
+    ) -> Result<(Offsets, LeaderEpochs), ConnectorError> {
         let wanted = topics.iter().flat_map(|(name, topic)| {
-            (0..topic.partitions)
-                .filter_map(move |at| Some((TopicPartition::new(name.as_str(), i32::try_from(at).ok()?), spec)))
+            (0..topic.partitions).map(move |at| (TopicPartition::new(name.as_str(), number(at)), spec))
         });
-        let options = ListOffsetsOptions::default()
-            .read_committed(!matches!(end, PartitionEnd::HighWatermark))
-            .timeout(REQUEST_TIMEOUT);
-        let listed = self.admin.list_offsets(wanted, options).await.map_err(|error| self.trouble(&error))?;
-        let offset =
-            |(topic_partition, listed): (TopicPartition, Result<ListedOffset, KrafkaError>)| -> Result<_, ConnectorError> {
-                let listed = listed.map_err(|error| self.trouble(&error))?;
-                Ok(((topic_partition.topic, usize::try_from(topic_partition.partition).unwrap_or_default()), listed.offset))
-            };
-        listed.into_iter().map(offset).collect()
+        let options = ListOffsetsOptions::default().read_committed(read_committed).timeout(REQUEST_TIMEOUT);
+        let (mut offsets, mut epochs) = (Offsets::new(), LeaderEpochs::new());
+        for (of, listed) in self.admin.list_offsets(wanted, options).await.map_err(|error| self.trouble(&error))? {
+            let ListedOffset { offset, leader_epoch, .. } = listed.map_err(|error| self.trouble(&error))?;
+            let partition = (of.topic, usize::try_from(of.partition).unwrap_or_default());
+            epochs.insert(partition.clone(), leader_epoch.unwrap_or(NO_EPOCH));
+            offsets.insert(partition, offset);
+        }
+        Ok((offsets, epochs))
+    }
+
+    /// Asks a partition's new leader whether it has all messages before `next`, which were read in `epochs` (KIP-320). If not,
+    /// returns the offset from which its log differs. Some services that speak Kafka's protocol cannot tell.
+    pub(super) async fn truncation(
+        &self,
+        (topic, partition): &(String, usize),
+        epochs: Epochs,
+        next: i64,
+    ) -> Result<Option<i64>, ConnectorError> {
+        if epochs.leader < 0 || next == 0 {
+            return Ok(None);
+        }
+        let wanted = [(TopicPartition::new(topic.as_str(), number(*partition)), epochs.leader)];
+        let options = OffsetForLeaderEpochOptions::default().timeout(REQUEST_TIMEOUT);
+        let answers = self.admin.offset_for_leader_epoch(wanted, options).await;
+        match answers.and_then(|answers| answers.into_values().next().transpose()) {
+            Ok(Some(end)) if end.end_offset >= 0 => {
+                let differs = end.end_offset < next || end.leader_epoch < epochs.message;
+                Ok(differs.then_some(end.end_offset.min(next)))
+            }
+            Ok(_) | Err(KrafkaError::Protocol { kind: ProtocolErrorKind::UnknownApiVersion, .. }) => Ok(None),
+            Err(error) => Err(self.trouble(&error)),
+        }
     }
 
     /// Leaves out the partitions without a message since `time`. For each of those, the admin client would retry until its
@@ -258,7 +416,6 @@ impl Broker {
             .fetch_max_wait(FETCH_WAIT);
         let consumer = consumer.build().await.map_err(|error| self.trouble(&error))?;
         let mut topics: HashMap<&str, Vec<i32>> = HashMap::new();
-        let number = |partition: usize| i32::try_from(partition).unwrap_or(i32::MAX);
         for (topic, partition) in offsets.keys() {
             topics.entry(topic).or_default().push(number(*partition));
         }
@@ -273,15 +430,18 @@ impl Broker {
             consumer,
             health: self.health.clone(),
             stalled_since: None,
+            backlog_wait: BACKLOG_FETCH_WAIT,
             address: self.address.clone(),
         })
     }
 }
 
 impl PartitionConsumer {
-    /// The next messages; empty if none arrived for a while.
-    pub(super) async fn next(&self) -> Result<Vec<Message>, ConnectorError> {
-        let read = self.consumer.poll(FETCH_WAIT).await.map_err(|error| trouble(&self.address, &error))?;
+    /// The next messages; empty if none arrived for a while. `is_behind` says that some are known to be there.
+    pub(super) async fn next(&mut self, is_behind: bool) -> Result<Vec<Message>, ConnectorError> {
+        let wait = if is_behind { self.backlog_wait } else { FETCH_WAIT };
+        let read = self.consumer.poll(wait).await.map_err(|error| trouble(&self.address, &error))?;
+        self.backlog_wait = if is_behind && read.is_empty() { FETCH_WAIT.min(2 * wait) } else { BACKLOG_FETCH_WAIT };
         Ok(read.into_iter().map(message).collect())
     }
 
@@ -322,6 +482,7 @@ fn message(record: ConsumerRecord) -> Message {
         topic: record.topic.to_string(),
         partition: usize::try_from(record.partition).unwrap_or_default(),
         offset: record.offset,
+        epoch: record.leader_epoch.unwrap_or(NO_EPOCH),
         time: record.timestamp,
         key: record.key.map(|key| key.to_vec()),
         value: record.value.map(|value| value.to_vec()),

@@ -21,6 +21,8 @@ pub(super) struct Message {
     pub(super) topic: String,
     pub(super) partition: usize,
     pub(super) offset: i64,
+    /// The epoch of the leader that appended it.
+    pub(super) epoch: i32,
     /// When it was sent, in milliseconds since 1970.
     pub(super) time: i64,
     pub(super) key: Option<Vec<u8>>,
@@ -35,6 +37,10 @@ pub(super) struct Batch {
     pub(super) beside: Vec<wire::RowChange>,
     /// Tables whose rows are deleted if they are older than the version.
     pub(super) renewed: Vec<(TableName, RowVersion)>,
+    /// Those of the renewed tables that only seem to be empty, because a snapshot had none of their rows.
+    pub(super) unseen: BTreeSet<TableName>,
+    /// The rows whose last event is a deletion that may be ignored as a repetition.
+    pub(super) old_deletions: BTreeSet<(String, String)>,
     /// When the database committed the last change, in milliseconds since 1970.
     pub(super) committed: Option<i64>,
     pub(super) messages: usize,
@@ -56,6 +62,9 @@ pub(super) struct BatchBuilder {
     /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
     /// was read before them would lose against changes that Debezium repeats.
     pub(super) is_loading: bool,
+    /// Whether deletions are kept back until [`Self::release_deletions`].
+    pub(super) defers_deletions: bool,
+    deferred: PendingChanges,
     /// The topics whose last row of the current snapshot has arrived.
     complete_topics: BTreeSet<String>,
 }
@@ -74,6 +83,8 @@ impl BatchBuilder {
             max_rows,
             forgets_before,
             is_loading: false,
+            defers_deletions: false,
+            deferred: PendingChanges::default(),
             complete_topics: BTreeSet::new(),
         }
     }
@@ -92,6 +103,11 @@ impl BatchBuilder {
         batch.bound = tables.bound();
         batch.position = self.position.clone();
         batch
+    }
+
+    pub(super) fn release_deletions(&mut self) {
+        self.defers_deletions = false;
+        self.batch.changes.append(std::mem::take(&mut self.deferred));
     }
 
     /// Processes one message. An error says why the source cannot be followed.
@@ -134,6 +150,16 @@ impl BatchBuilder {
         self.decoder.key(&message.topic, message.key.as_deref()?).ok().map(|(key, _)| key)
     }
 
+    /// The state of the row after a message, if the message is readable.
+    pub(super) fn row_state(&mut self, message: &Message) -> Option<State> {
+        let Some(value) = &message.value else { return Some(State::Gone) };
+        match self.decoder.value(&message.topic, value).ok()?.map(|event| event.row_event) {
+            None | Some(RowEvent::Gone) => Some(State::Gone),
+            Some(RowEvent::Row(row)) => self.tables.state(&message.topic, &row).ok(),
+            Some(RowEvent::Emptied | RowEvent::Nothing) => None,
+        }
+    }
+
     fn event(&mut self, message: &Message, DecodedMessage { row_event, origin }: DecodedMessage) -> Result<(), String> {
         let topic = message.topic.as_str();
         if let Some(reached) = origin.as_ref().and_then(|origin| self.position.order.log_reached_by(origin)) {
@@ -162,6 +188,8 @@ impl BatchBuilder {
             }
             _ => self.position.order.version(topic, message.partition, origin.as_ref()),
         };
+        let is_old = is_void || self.position.order.is_behind(version);
+        self.note_deletion(topic, &key, is_old && !self.is_loading && matches!(state, State::Gone));
         if !is_void {
             self.add(message, key, Change { version, state });
         }
@@ -170,6 +198,17 @@ impl BatchBuilder {
             self.snapshot(topic, &origin, version);
         }
         Ok(())
+    }
+
+    fn note_deletion(&mut self, topic: &str, key: &RowKey, is_old_deletion: bool) {
+        let known = &mut self.batch.old_deletions;
+        let Some(table) = self.tables.name(topic).filter(|_| is_old_deletion || !known.is_empty()) else { return };
+        let row = (table.to_string(), key.as_str().to_owned());
+        if is_old_deletion {
+            known.insert(row);
+        } else {
+            known.remove(&row);
+        }
     }
 
     /// Handles a message with a key only: the row is deleted. Usually, the previous message has already reported that.
@@ -206,9 +245,12 @@ impl BatchBuilder {
     }
 
     fn add(&mut self, message: &Message, key: RowKey, change: Change) {
-        let is_forgotten = message.time < self.forgets_before && matches!(change.state, State::Gone);
+        let is_deletion = matches!(change.state, State::Gone);
+        let is_forgotten = message.time < self.forgets_before && is_deletion;
         if let Some(table) = self.tables.name(&message.topic).filter(|_| !is_forgotten) {
-            self.batch.changes.add(table, key, change);
+            let changes =
+                if is_deletion && self.defers_deletions { &mut self.deferred } else { &mut self.batch.changes };
+            changes.add(table, key, change);
         }
     }
 
@@ -254,6 +296,7 @@ impl BatchBuilder {
             let is_empty = |topic: &String| origin.is_anew && !read.contains_key(topic);
             for topic in self.tables.topics().iter().filter(|topic| is_empty(topic)) {
                 self.renew(topic, RowVersion { part: 0, ..version });
+                self.batch.unseen.extend(self.tables.name(topic).cloned());
             }
         }
     }

@@ -1,8 +1,7 @@
 //! The main loop of the Kafka connector: loads all existing messages of the topics, and then follows new messages until
 //! the connector is stopped. The cluster stores the relationships that are derived from the messages.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::model::{SourceFindings, limits};
@@ -10,11 +9,12 @@ use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
-use super::broker::{Broker, Offsets, PartitionEnd, Topic};
+use super::broker_state::{BrokerState, ExcusedLoss};
 use super::change_batches::BatchBuilder;
 use super::ingest::{TopicIngester, Topics, time_text};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
+use super::relation_effects::RelationEffects;
 use super::tables::{Tables, stored_columns};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -28,8 +28,6 @@ use crate::source_registration::{reason_text, register_again, relations};
 
 /// How often all topics are read again, to compare them with the cluster.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// How many existing topics an error lists.
-const MAX_LISTED_TOPICS: usize = 20;
 
 #[derive(Debug, Clone)]
 pub struct KafkaConnector {
@@ -41,19 +39,16 @@ pub struct KafkaConnector {
     pub reconcile: bool,
     /// Stop once everything is stored that existed at the start.
     pub once: bool,
-    /// Treat the topics as complete, even if their beginning is missing.
+    /// Read the topics, even if their beginning is missing at the start.
     pub is_full: bool,
     /// Read all topics again once a day, to compare them with the cluster.
     pub compares: bool,
 }
 
-struct BrokerState {
-    broker: Broker,
-    topics: BTreeMap<String, Topic>,
-    first: Offsets,
-    last: Offsets,
-    /// How long deletions stay readable.
-    keeps_deletions: Duration,
+/// A connector, and what lasts from one of its attempts to the next.
+struct Attempts {
+    job: KafkaConnector,
+    excused: OnceLock<ExcusedLoss>,
 }
 
 impl KafkaConnector {
@@ -65,88 +60,15 @@ impl KafkaConnector {
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let reload_reason = self.reconcile.then(|| "--reconcile was given".to_owned());
-        follow_with_retries(self, reload_reason, cluster, listener, stop).await
+        follow_with_retries(Attempts { job: self, excused: OnceLock::new() }, reload_reason, cluster, listener, stop)
+            .await
     }
 }
 
-impl BrokerState {
-    async fn read(address: &Address, tables: &Tables) -> Result<Self, ConnectorError> {
-        let names = tables.topics();
-        let broker = Broker::connect(address).await?;
-        let topics = broker.topics(&names).await?;
-        if topics.is_empty() {
-            let mut others = broker.names().await?;
-            others.truncate(MAX_LISTED_TOPICS);
-            return Err(ConnectorError::Setup(format!(
-                "there is no topic {}; is {:?} the topic.prefix of Debezium? Existing topics: {}",
-                names.join(", "),
-                address.prefix,
-                others.join(", ")
-            )));
-        }
-        let first = broker.offsets(&topics, PartitionEnd::First).await?;
-        let last = broker.offsets(&topics, PartitionEnd::Last).await?;
-        let keeps_deletions = broker.keeps_deletions(topics.keys()).await;
-        Ok(Self { broker, topics, first, last, keeps_deletions })
-    }
-
-    /// Whether a new client, with the current password and certificates, finds the same topics at `address`.
-    async fn is_at(&self, address: &Address) -> Result<bool, ConnectorError> {
-        let names: Vec<String> = self.topics.keys().cloned().collect();
-        Ok(Broker::connect(address).await?.topics(&names).await? == self.topics)
-    }
-
-    /// Why reading cannot continue at `position`, if it cannot.
-    fn reason_to_reload(&self, position: &TopicsPosition) -> Option<String> {
-        for (name, (id, _)) in &position.topics {
-            if self.topics.get(name).is_none_or(|topic| topic.id != *id) {
-                return Some(format!("topic {name} was deleted or replaced"));
-            }
-        }
-        for ((name, partition), first) in &self.first {
-            let next = position.next(name, *partition).unwrap_or_default();
-            if next < *first {
-                return Some(format!("topic {name} has deleted messages that were not read"));
-            }
-            if self.last.get(&(name.clone(), *partition)).is_some_and(|last| next > *last) {
-                return Some(format!("topic {name} ends before the last read position"));
-            }
-        }
-        self.missed_deletions(position)
-    }
-
-    /// Why deletions after `position` may have been missed: compaction removes each of them after a while.
-    fn missed_deletions(&self, position: &TopicsPosition) -> Option<String> {
-        let age = Duration::from_millis(now().saturating_sub(position.time));
-        let message = || {
-            format!(
-                "the topics were not read since {}, and they keep deletions for a shorter time",
-                time_text(position)
-            )
-        };
-        (age > self.keeps_deletions).then(message)
-    }
-
-    /// Checks that the topics have all rows.
-    fn validate(&self) -> Result<(), ConnectorError> {
-        let Some(((name, partition), first)) = self.first.iter().find(|(_, first)| **first > 0) else { return Ok(()) };
-        Err(ConnectorError::Setup(format!(
-            "topic {name} has lost its beginning (partition {partition} starts at offset {first}), so rows may be \
-             missing: have Debezium read the tables again, and start once with --full. With retention.ms=-1, this \
-             does not happen again"
-        )))
-    }
-
-    /// Whether the topics still have their beginning, so that rows that are not in them are gone.
-    async fn has_all_rows(&self) -> Result<bool, ConnectorError> {
-        let first = self.broker.offsets(&self.topics, PartitionEnd::First).await?;
-        Ok(first.values().all(|first| *first == 0))
-    }
-
-    /// The offsets at which to continue from `position`.
-    fn next(&self, position: &TopicsPosition) -> Offsets {
-        self.first.keys().map(|at| (at.clone(), position.next(&at.0, at.1).unwrap_or_default())).collect()
-    }
+/// The number of stored rows.
+fn rows<C: ConnectorApi>(ingester: &TopicIngester<'_, C>) -> u64 {
+    let wire::SourceCounts { applied, parked, dead, retries, .. } = *ingester.lease.counts();
+    applied + parked + dead + retries
 }
 
 /// Whether a comparison at this time, in milliseconds since 1970, is due again.
@@ -154,9 +76,9 @@ fn is_old(compared_at: u64, now: u64) -> bool {
     Duration::from_millis(now.saturating_sub(compared_at)) >= COMPARISON_INTERVAL
 }
 
-impl Connector for KafkaConnector {
+impl Connector for Attempts {
     fn claim(&mut self) -> &mut SourceClaim {
-        &mut self.claim
+        &mut self.job.claim
     }
 
     async fn attempt<C: ConnectorApi>(
@@ -167,59 +89,67 @@ impl Connector for KafkaConnector {
         reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
-        register_again(cluster, &self.mapping, &mut progress.is_registered).await?;
-        let mut tables = Tables::new(&self.mapping, &self.address.prefix);
+        let job = &self.job;
+        register_again(cluster, &job.mapping, &mut progress.is_registered).await?;
+        let mut tables = Tables::new(&job.mapping, &job.address.prefix);
         let mut found = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            found = BrokerState::read(&self.address, &tables) => found?,
+            found = BrokerState::read(&job.address, &tables) => found?,
         };
+        let excused = self.excused.get_or_init(|| if job.is_full { found.excuse() } else { ExcusedLoss::default() });
         // A new client alone does not prove that a partition can be fetched again.
         let health = progress.health.clone();
         health.retain(|duty| matches!(duty, Duty::Fetch(topic, at) if found.first.contains_key(&(topic.clone(), *at))));
         found.broker.health = health.clone();
         // The position has the identities of the topics.
-        let lineage = format!("kafka {}", self.address.prefix);
-        let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) =
-            SourceLease::open(cluster, &self.claim, mapping, lineage, relations(&self.mapping)).await?;
+        let lineage = format!("kafka {}", job.address.prefix);
+        let mapping = blake3::hash(job.mapping.canonical().as_bytes()).as_bytes().to_vec();
+        let (lease, opened) = SourceLease::open(cluster, &job.claim, mapping, lineage, relations(&job.mapping)).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
-        let reason = match (&stored, phase) {
+        let position = stored.clone().unwrap_or_default();
+        let truncations = found.compare_ends(&position).await?;
+        let reason = match (stored, phase) {
             (_, wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending) => {
                 Some(opened.reasons().next().map_or("the previous read was not finished", reason_text).to_owned())
             }
             (None, _) => Some("the cluster has no position for it".to_owned()),
-            (Some(position), _) => reload_reason.map(str::to_owned).or_else(|| found.reason_to_reload(position)),
+            (Some(_), _) => reload_reason
+                .map(str::to_owned)
+                .or_else(|| found.reason_to_reload(&position, &truncations))
+                .or_else(|| found.missed_deletions(&position)),
         };
-        let position = stored.unwrap_or_default();
-        let topics = Topics::new(self.mapping.source(), tables.linked(), health.clone());
+        let effects = RelationEffects::new(&job.mapping, &opened.effects);
+        let topics = Topics::new(job.mapping.source(), tables.linked(), health.clone(), effects, &position);
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
+        tables.learn(&stored_columns(cluster, job.mapping.source()).await?);
+        ingester.source.bound.extend(tables.bound());
         if reason.is_none() {
-            tables.learn(&stored_columns(cluster, self.mapping.source()).await?);
-            ingester.source.bound.extend(tables.bound());
             ingester.learn().await?;
             ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
+        } else {
+            // A reload learns the columns from the messages.
+            tables = Tables::new(&job.mapping, &job.address.prefix);
+            ingester.source.losses = found.losses(&tables.topics(), &position, &truncations, rows(&ingester) > 0);
         }
         let mut builder = BatchBuilder::new(tables, position);
         if let Some(reason) = reason {
-            if !self.is_full {
-                found.validate()?;
-            }
+            found.validate(&found.first, excused)?;
             listener(ConnectorEvent::Reading { reason });
-            let BrokerState { broker, topics, first, .. } = &found;
-            if !super::initial_load::read(broker, topics, first, &mut builder, &mut ingester, listener, stop).await? {
+            if !super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, listener, stop).await? {
                 ingester.lease.release().await;
                 return Ok(());
             }
             progress.has_all = true;
+            // Nothing is removed if a topic has lost messages during the read.
+            let mut after = BrokerState::read(&job.address, &builder.tables).await?;
+            let truncations = after.compare_ends(&builder.position).await?;
+            after.reason_to_reload(&builder.position, &truncations).map(ConnectorError::Altered).map_or(Ok(()), Err)?;
             ingester.sweeping = Some(SweepProgress::default());
-            let wire::SourceCounts { applied, parked, dead, retries, .. } = *ingester.lease.counts();
-            // Rows that the topics no longer have are added to the findings when the sweep removes them.
-            ingester.lease.findings = SourceFindings {
-                compared_at: now(),
-                compared_rows: applied + parked + dead + retries,
-                ..SourceFindings::default()
-            };
+            // Rows that the topics no longer have are added to the findings when they are removed.
+            ingester.lease.findings =
+                SourceFindings { compared_at: now(), compared_rows: rows(&ingester), ..SourceFindings::default() };
+            ingester.hold_unseen().await?;
         }
         for (name, topic) in &found.topics {
             builder.position.topics.entry(name.clone()).or_default().0.clone_from(&topic.id);
@@ -233,16 +163,17 @@ impl Connector for KafkaConnector {
         listener(ConnectorEvent::Following { from: time_text(&position) });
         progress.follows = true;
         let next = found.next(&position);
-        let reader = PartitionMerge::new(&found.broker, &self.address.prefix, found.topics.clone(), &next).await?;
+        let reader =
+            PartitionMerge::new(&found.broker, &job.address.prefix, found.topics.clone(), &next, &position).await?;
         let ended = tokio::select! {
-            ended = self.tail(&found, reader, builder, ingester, stop) => ended,
+            ended = job.tail(&found, reader, builder, ingester, stop) => ended,
             never = health.log_trouble(listener) => match never {},
-            () = health.watch_address(|| found.is_at(&self.address), listener) => {
-                Err(ConnectorError::Later(format!("{} has other topics now; connecting again", self.address)))
+            () = health.watch_address(|| found.is_at(&job.address), listener) => {
+                Err(ConnectorError::Later(format!("{} has other topics now; connecting again", job.address)))
             }
         };
         match ended {
-            Err(ConnectorError::Stuck(message)) if !self.is_full && !found.has_all_rows().await? => {
+            Err(ConnectorError::Stuck(message)) if !found.has_all_rows(excused).await? => {
                 Err(ConnectorError::Later(format!(
                     "{message}. If the source stays here, have Debezium read the tables again, and start once with --full"
                 )))
@@ -293,7 +224,7 @@ impl KafkaConnector {
             // The messages are stored as complete up to that time, so there must not be another topic or partition.
             self.validate_topics(found, &reader, &builder).await?;
             if self.compares && !self.once && ingester.sweeping.is_none() && is_old(compared_at, now()) {
-                if found.has_all_rows().await? {
+                if found.has_all_rows(&ExcusedLoss::default()).await? {
                     let message = "all topics are read again, to compare them with the cluster once a day";
                     return Err(ConnectorError::Altered(message.to_owned()));
                 }

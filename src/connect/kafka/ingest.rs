@@ -1,14 +1,16 @@
 //! Writes the Kafka connector's batches of row changes to the cluster, each with the offsets after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
+use super::held_rows::{HeldRows, IncompleteRead, Losses};
 use super::position::TopicsPosition;
-use crate::change::Change;
+use super::relation_effects::RelationEffects;
+use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -18,6 +20,9 @@ use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
 use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
+
+/// How many rows with a skipped deletion are remembered.
+const MAX_SKIPPED_ROWS: usize = 8;
 
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
@@ -34,13 +39,72 @@ pub(super) struct Topics {
     pub(super) behind: u64,
     /// When the last change was committed, in milliseconds since 1970.
     committed: Option<i64>,
+    pub(super) effects: RelationEffects,
+    /// During a reload that may not find all restrictions.
+    pub(super) incomplete: Option<IncompleteRead>,
+    pub(super) held: Option<HeldRows>,
+    /// These two are stored with each position.
+    pub(super) losses: Losses,
+    pub(super) skipped: BTreeSet<(String, u32)>,
 }
 
 impl Topics {
-    pub(super) fn new(name: &str, linked: Vec<TableName>, health: Health) -> Self {
-        let name = name.to_owned();
-        Self { name, health, linked, bound: BTreeMap::new(), is_whole: false, behind: 0, committed: None }
+    pub(super) fn new(
+        name: &str,
+        linked: Vec<TableName>,
+        health: Health,
+        effects: RelationEffects,
+        position: &TopicsPosition,
+    ) -> Self {
+        Self {
+            name: name.to_owned(),
+            health,
+            linked,
+            bound: BTreeMap::new(),
+            is_whole: false,
+            behind: 0,
+            committed: None,
+            effects,
+            incomplete: None,
+            held: None,
+            losses: position.losses.clone(),
+            skipped: position.skipped.clone(),
+        }
     }
+
+    /// Notes that a message about a row was read.
+    fn note_seen(&mut self, table: &str, key: &str) {
+        if let Some(read) = &mut self.incomplete {
+            read.seen.insert(row_digest(table, key));
+        }
+        if let Some(held) = &mut self.held {
+            held.release(table, key);
+        }
+        if !self.skipped.is_empty() {
+            self.skipped.remove(&skipped_row(table, key));
+        }
+    }
+
+    /// What an operator must look at, although all duties succeed.
+    fn pending_work(&self) -> Option<String> {
+        let skipped = |(table, _): &(String, u32)| {
+            format!(
+                "a deletion in {table} was skipped as a repetition, and its row still exists. That passes while Debezium \
+                 repeats events after a restart. If the database has moved to a server with an earlier clock, revocations are \
+                 lost: have Debezium take a snapshot of all tables"
+            )
+        };
+        self.held.as_ref().map(|held| held.trouble(&self.name)).or_else(|| self.skipped.first().map(skipped))
+    }
+}
+
+pub(super) fn row_digest(table: &str, key: &str) -> u128 {
+    let hash = blake3::Hasher::new().update(table.as_bytes()).update(&[0]).update(key.as_bytes()).finalize();
+    u128::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
+fn skipped_row(table: &str, key: &str) -> (String, u32) {
+    (table.to_owned(), row_digest(table, key) as u32)
 }
 
 pub(super) fn time_text(position: &TopicsPosition) -> String {
@@ -63,11 +127,15 @@ impl Source for Topics {
             nanos: i32::try_from(time.rem_euclid(1_000) * 1_000_000).expect("below a thousand million"),
         });
         let Assessment { trouble, is_reliable } = self.health.assess();
+        let trouble = if trouble.is_empty() { self.pending_work().unwrap_or_default() } else { trouble };
+        let mut stored = position.clone();
+        stored.losses.clone_from(&self.losses);
+        stored.skipped.clone_from(&self.skipped);
         let progress =
             wire::SourceProgress { position: time_text(position), committed_at, behind: self.behind, trouble };
         let complete_to = if self.is_whole && is_reliable { position.complete_to } else { 0 };
         PositionUpdate {
-            position: position.to_bytes(),
+            position: stored.to_bytes(),
             complete_to,
             settled_below: position.order.settled_below(),
             progress,
@@ -100,8 +168,13 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if self.has_retries() {
             self.retry().await?;
         }
-        if self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
+        self.review_held().await?;
+        if self.source.held.is_none() && self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
             self.sweep().await?;
+        }
+        if self.sweeping.is_none() && !self.source.losses.is_empty() {
+            self.source.losses.clear();
+            self.store(Vec::new(), self.position.clone()).await?;
         }
         self.report_unapplied();
         Ok(())
@@ -109,7 +182,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
 
     /// Stores a batch with the position after it, or as a part of all rows.
     pub(super) async fn batch(&mut self, batch: Batch, is_part: bool) -> Result<(), ConnectorError> {
-        let Batch { changes, beside, renewed, committed, position, bound, .. } = batch;
+        let Batch { changes, beside, renewed, unseen, old_deletions, committed, position, bound, .. } = batch;
         let rows = changes.len();
         self.source.bound.extend(bound);
         self.source.committed = committed.or(self.source.committed);
@@ -120,20 +193,60 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         }
         let mut changes = changes.into_ordered();
         self.complete(&mut changes).await?;
+        beside.iter().for_each(|row| self.source.note_seen(&row.table, &row.key));
+        changes.iter().for_each(|(table, key, _)| self.source.note_seen(&table.to_string(), key.as_str()));
         if is_part {
             // Rows that a snapshot did not have are removed after all rows were read.
             self.changes(changes, Position::next_step).await?;
-        } else if renewed.is_empty() {
+        } else if renewed.is_empty() && old_deletions.is_empty() {
             self.changes(changes, |_| position.clone()).await?;
         } else {
             self.changes(changes, Position::next_step).await?;
-            for (table, version) in &renewed {
-                self.empty(table, *version).await?;
-            }
+            self.renew(&renewed, &unseen).await?;
+            self.note_skipped(old_deletions).await?;
             self.store(Vec::new(), position).await?;
         }
         if rows > 0 && !is_part {
             (self.listener)(ConnectorEvent::Stored { position: time_text(&self.position), rows, behind: 0 });
+        }
+        Ok(())
+    }
+
+    /// Removes the rows that a snapshot or a truncation has outdated, except held rows. That a table is empty because a
+    /// snapshot had none of its rows is only a guess; so a reload holds the restrictions of these `unseen` tables.
+    async fn renew(
+        &mut self,
+        renewed: &[(TableName, RowVersion)],
+        unseen: &BTreeSet<TableName>,
+    ) -> Result<(), ConnectorError> {
+        let mut doubtful = None;
+        for (table, version) in renewed {
+            let is_unseen = unseen.contains(table);
+            let is_kept = |source: &Topics, row: &wire::SourceRow| {
+                source.held.as_ref().is_some_and(|held| held.contains(row))
+                    || (is_unseen && source.effects.of_row(row).restricts)
+            };
+            if self.empty_except(table, *version, is_kept).await? && is_unseen {
+                doubtful = Some(table);
+            }
+            self.source.skipped.retain(|(of, _)| *of != table.to_string());
+        }
+        match doubtful {
+            Some(table) => Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {table}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Remembers the rows that have outlasted their deletion. If Debezium only repeats events, their insertion follows.
+    async fn note_skipped(&mut self, deletions: BTreeSet<(String, String)>) -> Result<(), ConnectorError> {
+        let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (table, key) in deletions {
+            tables.entry(table).or_default().push(key);
+        }
+        for (table, keys) in tables {
+            let stored = self.stored_rows(&table, &keys).await?;
+            let room = MAX_SKIPPED_ROWS.saturating_sub(self.source.skipped.len());
+            self.source.skipped.extend(stored.keys().take(room).map(|key| skipped_row(&table, key)));
         }
         Ok(())
     }

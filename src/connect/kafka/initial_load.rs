@@ -5,26 +5,33 @@
 //!
 //! A message that was consumed before never brings back a row that the cluster no longer has. The row's deletion may have
 //! been in another partition, and Kafka compacts each partition by itself.
+//!
+//! Tables that can take access away are stored first, and their deletions last, so that no grant is ahead of its ban.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
-use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
+use super::broker::{Broker, Offsets, PartitionConsumer};
+use super::broker_state::BrokerState;
 use super::change_batches::{BatchBuilder, Message};
+use super::held_rows::{Loss, add_loss};
 use super::ingest::TopicIngester;
 use super::message::{DecodedMessage, Decoder, RowEvent, SnapshotMarker};
-use super::partition_merge::now;
+use super::position::{Epochs, NO_EPOCH};
+use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
-use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
+use crate::ingest::Source;
+use crate::row::RowKey;
+use crate::row_comparison::RowMatch;
+use crate::row_lookups::RowLookups;
+use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, row_change};
 
 /// Deletions older than this are not stored. After a crash, Debezium repeats only minutes.
 const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
-const MAX_KEYS_PER_CALL: usize = 1_000;
 
 /// The messages between two offsets of each partition.
 pub(super) struct OffsetRange {
@@ -49,7 +56,10 @@ impl OffsetRange {
             return Ok(None);
         }
         let before: Vec<i64> = self.parts.values().map(|(at, _)| *at).collect();
-        let mut messages = self.log.next().await?;
+        for ((topic, partition), _) in self.parts.iter().filter(|(_, (at, end))| at >= end) {
+            self.log.set_paused(topic, *partition, true).await;
+        }
+        let mut messages = self.log.next(true).await?;
         messages.retain(|message| {
             let Some((at, end)) = self.parts.get_mut(&(message.topic.clone(), message.partition)) else { return false };
             *at = message.offset + 1;
@@ -136,27 +146,50 @@ fn event(message: &Message) -> Option<DecodedMessage> {
     Decoder::default().value(&message.topic, message.value.as_ref()?).ok()?
 }
 
-/// Stores the rows of all topics, from the offsets `first` on. Returns false if it was stopped before the end.
+/// Begins the reconcile. The consumed offsets that still mean something stay stored, in case the read is interrupted.
+async fn begin<C: ConnectorApi>(
+    found: &BrokerState,
+    truncations: &Offsets,
+    ingester: &mut TopicIngester<'_, C>,
+) -> Result<(), ConnectorError> {
+    let mut position = ingester.position.for_reload();
+    for (name, (id, offsets)) in ingester.position.topics.iter().filter(|(name, (id, _))| found.has_topic(name, id)) {
+        position.topics.entry(name.clone()).or_default().0.clone_from(id);
+        for (at, next) in offsets.iter().enumerate() {
+            let partition = (name.clone(), at);
+            position.pass(name, at, *truncations.get(&partition).unwrap_or(next));
+            let leader = found.leaders.get(&partition).copied().unwrap_or(NO_EPOCH);
+            position.set_epochs(name, at, Epochs { leader, message: NO_EPOCH });
+        }
+    }
+    ingester.source.skipped.clear();
+    let stored = ingester.source.mark(&position).position;
+    ingester.position = position;
+    ingester.lease.begin_reconcile(stored).await
+}
+
+/// Stores the rows of all topics. Returns false if it was stopped before the end.
 pub(super) async fn read<C: ConnectorApi>(
-    broker: &Broker,
-    topics: &BTreeMap<String, Topic>,
-    first: &Offsets,
+    found: &BrokerState,
+    truncations: &Offsets,
     builder: &mut BatchBuilder,
     ingester: &mut TopicIngester<'_, C>,
     listener: EventListener<'_>,
     stop: &CancellationToken,
 ) -> Result<bool, ConnectorError> {
-    let time = now();
-    let ends = broker.offsets(topics, PartitionEnd::Last).await?;
-    // The consumed offsets stay stored, in case this read is interrupted. In a new or truncated topic, they mean nothing.
-    let mut consumed = std::mem::take(&mut ingester.position.topics);
-    consumed.retain(|name, (id, offsets)| {
-        let is_kept = |(at, next): (usize, &i64)| ends.get(&(name.clone(), at)).is_some_and(|end| next <= end);
-        topics.get(name).is_some_and(|topic| topic.id == *id) && offsets.iter().enumerate().all(is_kept)
-    });
-    ingester.position = ingester.position.for_reload();
-    ingester.position.topics = consumed;
-    ingester.lease.begin_reconcile(ingester.position.to_bytes()).await?;
+    let BrokerState { broker, topics, first, .. } = found;
+    let time = found.time;
+    let mut names = builder.tables.topics();
+    let mut restricting = topics.clone();
+    restricting
+        .retain(|name, _| builder.tables.name(name).is_some_and(|table| ingester.source.effects.can_restrict(table)));
+    names.sort_by_key(|name| !restricting.contains_key(name));
+    // These ends are read later than the others, so they include the ban that precedes any grant that is read.
+    let (mut ends, mut leaders) = (found.last.clone(), found.leaders.clone());
+    let (later_ends, later_leaders) = broker.ends(&restricting).await?;
+    ends.extend(later_ends);
+    leaders.extend(later_leaders);
+    begin(found, truncations, ingester).await?;
     builder.position = ingester.position.clone();
     builder.tables.forget();
     builder.max_rows = PREFERRED_CALL_ROWS;
@@ -165,6 +198,9 @@ pub(super) async fn read<C: ConnectorApi>(
     let mut all: BTreeMap<&String, NewestMessages> =
         topics.keys().map(|topic| (topic, NewestMessages::default())).collect();
     let mut snapshots = DebeziumSnapshots::default();
+    for ((name, at), leader) in &leaders {
+        builder.position.set_epochs(name, *at, Epochs { leader: *leader, message: NO_EPOCH });
+    }
     let mut span = OffsetRange::new(broker, first, &ends).await?;
     while let Some(messages) = span.next().await? {
         if stop.is_cancelled() {
@@ -173,14 +209,28 @@ pub(super) async fn read<C: ConnectorApi>(
         for message in &messages {
             all.get_mut(&message.topic).into_iter().for_each(|newest| newest.note(message));
             snapshots.note(message);
+            let epochs = builder.position.epochs(&message.topic, message.partition);
+            if message.epoch != epochs.message {
+                builder.position.set_epochs(
+                    &message.topic,
+                    message.partition,
+                    Epochs { message: message.epoch, ..epochs },
+                );
+            }
         }
         ingester.send_heartbeat().await?;
     }
+    let mut losses = ingester.source.losses.clone();
+    for name in topics.keys() {
+        snapshots.loss(name).into_iter().for_each(|loss| add_loss(&mut losses, name, loss));
+    }
+    ingester.expect_losses(&losses, &builder.tables).await?;
     let mut topic_offsets = BTreeMap::new();
     let mut emptied = BTreeMap::new();
     let mut last_truncation = None;
-    for name in builder.tables.topics() {
+    for name in names {
         let Some(topic) = topics.get(&name) else { continue };
+        builder.defers_deletions = restricting.contains_key(&name);
         let mut newest = all.remove(&name).unwrap_or_default();
         newest.read = snapshots.since(&name);
         let from = first.iter().filter(|((of, _), _)| *of == name).map(|(at, first)| (at.clone(), *first)).collect();
@@ -188,14 +238,14 @@ pub(super) async fn read<C: ConnectorApi>(
         let mut rows = 0;
         while let Some(mut messages) = span.next().await? {
             messages.retain(|message| newest.has(message));
-            let deleted = deleted_rows(&name, &messages, builder, ingester).await?;
+            let outdated = outdated_messages(&name, &messages, builder, ingester).await?;
             for (at, message) in messages.iter().enumerate() {
                 let mut is_void = newest.is_void(message);
-                if !is_void && deleted.contains(&at) {
+                if !is_void && outdated.contains(&at) {
                     is_void = true;
                     listener(ConnectorEvent::Note(format!(
-                        "topic {name} has old messages of rows that were deleted since. Those rows stay deleted until they are \
-                         sent again"
+                        "topic {name} has old messages of rows that were deleted or changed since. These messages are ignored \
+                         until their rows are sent again"
                     )));
                 }
                 if is_void { builder.learn(message) } else { builder.read(message) }.map_err(ConnectorError::Setup)?;
@@ -227,41 +277,54 @@ pub(super) async fn read<C: ConnectorApi>(
     builder.max_rows = MAX_CALL_ROWS;
     builder.forgets_before = i64::MIN;
     builder.is_loading = false;
+    builder.release_deletions();
     ingester.batch(builder.take(), false).await?;
     Ok(true)
 }
 
-/// The indexes of the `messages` that were consumed before, and have a row that the cluster no longer has.
-async fn deleted_rows<C: ConnectorApi>(
+/// The indexes of the `messages` that were consumed before, and were followed by a message that the topic has lost: the
+/// cluster no longer has the row, or after a truncation has another state of the row.
+async fn outdated_messages<C: ConnectorApi>(
     topic: &str,
     messages: &[Message],
     builder: &mut BatchBuilder,
     ingester: &TopicIngester<'_, C>,
 ) -> Result<BTreeSet<usize>, ConnectorError> {
-    let mut missing = BTreeMap::new();
+    let mut outdated = BTreeSet::new();
+    let Some(table) = builder.tables.name(topic).cloned() else { return Ok(outdated) };
+    let is_truncated = ingester.source.losses.get(topic) == Some(&Loss::Truncated);
+    let is_linked = ingester.source.linked().contains(&table);
+    let mut consumed: Vec<(usize, RowKey)> = Vec::new();
     for (at, message) in messages.iter().enumerate() {
-        if message.value.is_some() && Some(message.offset) < ingester.position.next(topic, message.partition) {
-            missing.extend(builder.row_key(message).map(|key| (at, key.as_str().to_owned())));
+        if (is_truncated || message.value.is_some())
+            && Some(message.offset) < ingester.position.next(topic, message.partition)
+        {
+            consumed.extend(builder.row_key(message).map(|key| (at, key)));
         }
     }
-    let table = builder.tables.name(topic).map(ToString::to_string).unwrap_or_default();
-    let keys: Vec<String> = missing.values().cloned().collect();
-    for keys in keys.chunks(MAX_KEYS_PER_CALL) {
-        let mut request =
-            wire::ReadSourceRowsRequest { table: table.clone(), keys: keys.to_vec(), ..Default::default() };
-        loop {
-            let page = ingester.lease.rows(request.clone()).await?;
-            let stored: BTreeSet<String> = page.rows.into_iter().map(|row| row.key).collect();
-            missing.retain(|_, key| !stored.contains(key));
-            if page.cursor.is_empty() {
-                break;
+    let keys: Vec<String> = consumed.iter().map(|(_, key)| key.as_str().to_owned()).collect();
+    let stored = ingester.stored_rows(&table.to_string(), &keys).await?;
+    for (at, key) in consumed {
+        let is_outdated = match stored.get(key.as_str()) {
+            None => matches!(event(&messages[at]), Some(DecodedMessage { row_event: RowEvent::Row(_), .. })),
+            Some(_) if !is_truncated => false,
+            Some(row) => {
+                let Some(state) = builder.row_state(&messages[at]) else { continue };
+                let mut changes = [(table.clone(), key, Change { version: RowVersion::default(), state })];
+                ingester.complete(&mut changes).await?;
+                let [(_, key, change)] = changes;
+                let wanted = row_change(&table, &key, &change, &RowLookups::default());
+                // The cluster stores the values of linked rows, whose relationships also depend on other rows.
+                if is_linked {
+                    wanted.content != row.content
+                } else {
+                    RowMatch::compare(&wanted, Some(row)) == RowMatch::Different
+                }
             }
-            request.cursor = page.cursor;
-        }
+        };
+        outdated.extend(is_outdated.then_some(at));
     }
-    let has_row =
-        |at: &usize| matches!(event(&messages[*at]), Some(DecodedMessage { row_event: RowEvent::Row(_), .. }));
-    Ok(missing.into_keys().filter(has_row).collect())
+    Ok(outdated)
 }
 
 async fn part<C: ConnectorApi>(
@@ -340,14 +403,25 @@ impl DebeziumSnapshots {
         }
     }
 
-    /// The time of the last snapshot of a topic's table. Rows without a later message are gone.
-    pub(super) fn since(&self, topic: &str) -> i64 {
-        let since = |known: &TableSnapshots| {
+    /// The last snapshot of a topic's table, and its time.
+    fn last(&self, topic: &str) -> Option<(i64, &TableSnapshots)> {
+        let snapshots = self.known.values().filter_map(|known| {
             // Nothing is sent about empty tables.
             let of_all = || known.topics.values().min().filter(|_| known.has_all);
-            known.topics.get(topic).or_else(of_all).copied()
-        };
-        self.known.values().filter_map(since).max().unwrap_or(i64::MIN)
+            Some((*known.topics.get(topic).or_else(of_all)?, known))
+        });
+        snapshots.max_by_key(|(since, _)| *since)
+    }
+
+    /// The time of the last snapshot of a topic's table. Rows without a later message are gone.
+    pub(super) fn since(&self, topic: &str) -> i64 {
+        self.last(topic).map_or(i64::MIN, |(since, _)| since)
+    }
+
+    /// Why that snapshot does not prove that they are gone, if it does not.
+    fn loss(&self, topic: &str) -> Option<Loss> {
+        let (_, last) = self.last(topic).filter(|(_, last)| !last.complete.contains(topic))?;
+        Some(if last.topics.contains_key(topic) { Loss::UnfinishedSnapshot } else { Loss::NotInSnapshot })
     }
 
     /// The position of a snapshot whose last rows are still to come, and the topics with rows of it.
@@ -365,7 +439,7 @@ mod tests {
     fn row(topic: &str, partition: usize, offset: i64, time: i64, marker: &str, position: u64) -> Message {
         let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
         let value = format!(r#"{{"op":"r","after":{{"id":{offset}}},"source":{source}}}"#).into_bytes();
-        Message { topic: topic.to_owned(), partition, offset, time, key: None, value: Some(value) }
+        Message { topic: topic.to_owned(), partition, offset, epoch: 0, time, key: None, value: Some(value) }
     }
 
     #[test]
@@ -391,6 +465,8 @@ mod tests {
         assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned()])));
         snapshots.note(&row("b", 0, 0, 9_005, "last", 500));
         assert_eq!(["a", "b", "c"].map(|topic| snapshots.since(topic)), [9_001, 9_005, 9_001]);
+        let losses = ["a", "b", "c"].map(|topic| snapshots.loss(topic));
+        assert_eq!(losses, [Some(Loss::UnfinishedSnapshot), None, Some(Loss::NotInSnapshot)]);
         assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned(), "b".to_owned()])), "the rest of a is late");
         snapshots.note(&row("a", 0, 3, 9_004, "last_in_data_collection", 500));
         assert_eq!(unfinished(&snapshots), None);

@@ -3,10 +3,12 @@
 
 mod address;
 mod broker;
+mod broker_state;
 mod change_batches;
 mod column_types;
 mod connector;
 mod exported_rows;
+mod held_rows;
 mod horizons;
 mod ingest;
 mod initial_load;
@@ -14,7 +16,9 @@ mod message;
 mod partition_merge;
 mod position;
 mod preview;
+mod relation_effects;
 mod tables;
+mod tls_tunnel;
 mod transactions;
 mod verify;
 mod version_order;

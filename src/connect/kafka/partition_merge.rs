@@ -1,13 +1,19 @@
 //! Merges all partitions that the Kafka connector reads into one sequence, in the order in which messages were sent.
 //! Otherwise, a grant in one topic could take effect before a denial in another one, for as long as there is a backlog.
+//!
+//! Brokers answer at different moments: a grant may arrive from one broker, although its ban reached another broker just
+//! after that broker had answered. So a message is passed on only once it is *settled*: the ends of all partitions were read
+//! after the message existed. Whatever was acknowledged before the message was sent lies before these ends.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use quorate_io::wall_clock;
 
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
 use super::change_batches::{BatchBuilder, Message};
+use super::held_rows::Loss;
+use super::position::{Epochs, TopicsPosition};
 use super::transactions::Transactions;
 use crate::error::ConnectorError;
 use crate::health::Duty;
@@ -34,6 +40,9 @@ pub(super) struct PartitionMerge<'b> {
     has_more: bool,
     /// The messages of each transaction, if Debezium reports them.
     transactions: Option<Transactions>,
+    /// The transactions with messages in the current batch, and the time of the batch's last message.
+    begun: HashSet<String>,
+    last_time: Option<i64>,
 }
 
 #[derive(Default)]
@@ -42,14 +51,48 @@ struct Part {
     waiting: VecDeque<(Message, Option<String>)>,
     /// The offset after all waiting messages, and after entries that consumers never receive.
     position: i64,
+    /// The end at the merge's `time`, and the latest known end.
     end: i64,
+    latest_end: i64,
+    /// The messages before this offset are settled.
+    settled: i64,
+    epochs: Epochs,
     is_held: bool,
+}
+
+impl Part {
+    /// The offset after the messages that were passed on.
+    fn passed(&self) -> i64 {
+        self.waiting.front().map_or(self.position, |(message, _)| message.offset)
+    }
+
+    /// Notes the epoch of a leader. A new leader must have all messages that were received.
+    async fn follow_leader(
+        &mut self,
+        broker: &Broker,
+        partition: &(String, usize),
+        epoch: i32,
+    ) -> Result<(), ConnectorError> {
+        if epoch > self.epochs.leader {
+            if broker.truncation(partition, self.epochs, self.position).await?.is_some() {
+                return Err(truncated(partition));
+            }
+            self.epochs.leader = epoch;
+        }
+        Ok(())
+    }
+}
+
+fn truncated((topic, _): &(String, usize)) -> ConnectorError {
+    ConnectorError::Altered(format!("topic {topic} {}", Loss::Truncated))
 }
 
 enum Next {
     Message(String, usize),
     /// It may be in a partition whose messages have not arrived, or its transaction is incomplete.
     Unknown,
+    /// The first of the waiting messages is not settled.
+    Unsettled,
     /// No message remains before the known ends.
     Nothing,
 }
@@ -66,6 +109,7 @@ impl<'b> PartitionMerge<'b> {
         prefix: &str,
         topics: BTreeMap<String, Topic>,
         offsets: &Offsets,
+        position: &TopicsPosition,
     ) -> Result<Self, ConnectorError> {
         // Without permission to see this topic, transactions are not put together.
         let counted = broker.topics(&[Transactions::topic(prefix)]).await.unwrap_or_default();
@@ -76,7 +120,11 @@ impl<'b> PartitionMerge<'b> {
         all.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), *offset)));
         let log = broker.log(&all).await?;
         let part = |(partition, offset): (&(String, usize), &i64)| {
-            (partition.clone(), Part { position: *offset, end: *offset, ..Part::default() })
+            let epochs = position.epochs(&partition.0, partition.1);
+            (
+                partition.clone(),
+                Part { position: *offset, end: *offset, latest_end: *offset, epochs, ..Part::default() },
+            )
         };
         let parts = offsets.iter().map(part).collect();
         Ok(Self {
@@ -89,6 +137,8 @@ impl<'b> PartitionMerge<'b> {
             awaited: None,
             has_more: false,
             transactions,
+            begun: HashSet::new(),
+            last_time: None,
         })
     }
 
@@ -108,18 +158,26 @@ impl<'b> PartitionMerge<'b> {
     /// Passes the available messages to `builder` until it is full. Waits a while if there are none.
     pub(super) async fn fill(&mut self, builder: &mut BatchBuilder) -> Result<(), ConnectorError> {
         if !self.has_more {
-            if self.time > 0 {
-                self.poll().await?;
+            if self.time > 0 && self.parts.values().all(|part| part.waiting.is_empty()) {
+                self.poll(false).await?;
             }
+            self.time = now();
+            self.watermarks = self.broker.offsets(&self.topics, PartitionEnd::HighWatermark).await?;
             self.read_end_offsets().await?;
+            self.parts.values_mut().for_each(|part| part.end = part.latest_end);
+            self.has_more = true;
         }
+        self.begun.clear();
+        self.last_time = None;
         let mut empty_since = Some(Instant::now());
         while !builder.is_full() {
             match self.next() {
                 Next::Message(topic, partition) => {
                     let part = self.parts.get_mut(&(topic, partition));
                     let message = part.and_then(|part| part.waiting.pop_front());
-                    let (message, _) = message.expect("the next message was found there");
+                    let (message, transaction) = message.expect("the next message was found there");
+                    self.begun.extend(transaction);
+                    self.last_time = Some(message.time);
                     builder.read(&message).map_err(ConnectorError::Stuck)?;
                     empty_since = None;
                 }
@@ -127,18 +185,20 @@ impl<'b> PartitionMerge<'b> {
                 Next::Unknown if empty_since.is_some_and(|since| since.elapsed() > MAX_FILL_WAIT) => break,
                 Next::Unknown => {
                     self.pause_leading_partitions().await;
-                    self.poll().await?;
+                    self.poll(true).await?;
                 }
+                Next::Unsettled => self.read_end_offsets().await?,
                 Next::Nothing => {
                     self.has_more = false;
                     // Entries that consumers never receive may follow the last message.
-                    self.parts.iter().for_each(|((topic, at), part)| builder.position.pass(topic, *at, part.position));
+                    self.parts.iter().for_each(|((topic, at), part)| builder.position.pass(topic, *at, part.passed()));
                     builder.position.time = builder.position.time.max(self.time);
                     builder.position.complete_to = builder.position.complete_to.max(self.reach_watermarks());
                     break;
                 }
             }
         }
+        self.parts.iter().for_each(|((topic, at), part)| builder.position.set_epochs(topic, *at, part.epochs));
         Ok(())
     }
 
@@ -146,14 +206,14 @@ impl<'b> PartitionMerge<'b> {
     fn reach_watermarks(&mut self) -> u64 {
         for (partition @ (topic, at), part) in &self.parts {
             let duty = Duty::Fetch(topic.clone(), *at);
-            if self.watermarks.get(partition).is_some_and(|high| part.position < *high) {
+            if self.watermarks.get(partition).is_some_and(|high| part.passed() < *high) {
                 self.broker.health.begin(duty, Some(HELD_BACK.to_owned()));
             } else {
                 self.broker.health.finish(&duty);
             }
         }
         let is_reached =
-            |ends: &Offsets| self.parts.iter().all(|(at, part)| ends.get(at).is_some_and(|end| part.position >= *end));
+            |ends: &Offsets| self.parts.iter().all(|(at, part)| ends.get(at).is_some_and(|end| part.passed() >= *end));
         let earlier = self.awaited.take_if(|(_, ends)| is_reached(ends));
         if is_reached(&self.watermarks) {
             return self.time;
@@ -162,40 +222,50 @@ impl<'b> PartitionMerge<'b> {
         earlier.map_or(0, |(time, _)| time)
     }
 
-    /// Reads the current ends of the partitions.
+    /// Reads the current ends of the partitions, which settles all messages that were known to exist.
     async fn read_end_offsets(&mut self) -> Result<(), ConnectorError> {
-        self.time = now();
-        self.watermarks = self.broker.offsets(&self.topics, PartitionEnd::HighWatermark).await?;
-        for (partition, end) in self.broker.offsets(&self.topics, PartitionEnd::Last).await? {
-            let Some(part) = self.parts.get_mut(&partition) else { continue };
-            if end < part.position {
-                return Err(ConnectorError::Altered(format!(
-                    "topic {} ends before the last read position",
-                    partition.0
-                )));
+        let (ends, leaders) = self.broker.ends(&self.topics).await?;
+        for (partition, part) in &mut self.parts {
+            let (Some(end), Some(leader)) = (ends.get(partition), leaders.get(partition)) else {
+                return Err(ConnectorError::Later(format!("no broker reports the end of topic {}", partition.0)));
+            };
+            part.follow_leader(self.broker, partition, *leader).await?;
+            if *end < part.position {
+                return Err(truncated(partition));
             }
-            part.end = end;
+            part.settled = part.latest_end.max(part.position);
+            part.latest_end = *end;
         }
-        self.has_more = true;
         Ok(())
     }
 
     fn next(&self) -> Next {
-        let mut first: Option<(&Message, &Option<String>)> = None;
+        let mut first: Option<(&Message, &Option<String>, &Part)> = None;
         for part in self.parts.values() {
             match part.waiting.front() {
-                Some((message, transaction)) if first.is_none_or(|(first, _)| message.time < first.time) => {
-                    first = Some((message, transaction));
+                Some((message, transaction)) if first.is_none_or(|(first, ..)| message.time < first.time) => {
+                    first = Some((message, transaction, part));
                 }
-                None if part.position < part.end => return Next::Unknown,
+                None if part.position < part.latest_end => return Next::Unknown,
                 Some(_) | None => {}
             }
         }
-        let Some((message, transaction)) = first else { return Next::Nothing };
+        let Some((message, transaction, part)) = first else { return Next::Nothing };
+        if self.parts.values().all(|part| part.passed() >= part.end) && !self.continues_batch(message) {
+            return Next::Nothing;
+        }
         match (&self.transactions, transaction) {
             (Some(all), Some(transaction)) if !all.is_whole(transaction, message, now()) => Next::Unknown,
+            _ if message.offset >= part.settled => Next::Unsettled,
             _ => Next::Message(message.topic.clone(), message.partition),
         }
+    }
+
+    /// Whether a batch must not end before `next`: within a transaction, or between messages whose times tell no order.
+    fn continues_batch(&self, next: &Message) -> bool {
+        let mut waiting = self.parts.values().flat_map(|part| &part.waiting);
+        self.last_time == Some(next.time)
+            || waiting.any(|(_, transaction)| transaction.as_ref().is_some_and(|id| self.begun.contains(id)))
     }
 
     /// Pauses the partitions that are ahead of others.
@@ -210,24 +280,31 @@ impl<'b> PartitionMerge<'b> {
         }
     }
 
-    async fn poll(&mut self) -> Result<(), ConnectorError> {
+    async fn poll(&mut self, is_behind: bool) -> Result<(), ConnectorError> {
         let before: Vec<_> = self.parts.values().map(|part| part.waiting.is_empty().then_some(part.position)).collect();
-        for message in self.log.next().await? {
-            let Some(part) = self.parts.get_mut(&(message.topic.clone(), message.partition)) else {
+        for message in self.log.next(is_behind).await? {
+            let partition = (message.topic.clone(), message.partition);
+            let Some(part) = self.parts.get_mut(&partition) else {
                 self.transactions.iter_mut().for_each(|transactions| transactions.learn(&message));
                 continue;
             };
+            // The library goes back without an error when it finds a truncation.
+            if message.offset < part.position {
+                return Err(truncated(&partition));
+            }
+            part.follow_leader(self.broker, &partition, message.epoch).await?;
+            part.epochs.message = message.epoch;
             part.position = message.offset + 1;
             let transaction = self.transactions.as_mut().and_then(|transactions| transactions.note(&message));
             part.waiting.push_back((message, transaction));
         }
         for ((partition @ (topic, at), part), before) in self.parts.iter_mut().zip(before) {
-            if part.waiting.is_empty() && part.position < part.end {
+            if part.waiting.is_empty() && part.position < part.latest_end {
                 part.position = part.position.max(self.log.position(topic, *at).await.unwrap_or_default());
             }
             match before {
                 Some(before) if part.position > before => self.log.note_progress(partition),
-                Some(before) if before < part.end => self.log.note_stall(partition)?,
+                Some(before) if before < part.latest_end => self.log.note_stall(partition)?,
                 Some(_) | None => {}
             }
         }

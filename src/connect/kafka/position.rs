@@ -4,10 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_core::model::limits;
 use serde::{Deserialize, Serialize};
 
+use super::held_rows::Losses;
 use super::version_order::VersionOrder;
 use crate::ingest::Position;
+
+pub(super) const NO_EPOCH: i32 = -1;
+/// What the findings add to a stored position, at most.
+const FINDINGS_BYTES: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct TopicsPosition {
@@ -35,6 +41,43 @@ pub(super) struct TopicsPosition {
     pub(super) deleted: BTreeMap<String, BTreeSet<usize>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) verified: Option<Verification>,
+    /// The leader epochs of the offsets in `topics`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    epochs: BTreeMap<String, Vec<Epochs>>,
+    /// The losses whose reconcile has not ended.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) losses: Losses,
+    /// Some of the rows that still exist because their deletion counted as a repetition: the table, and a digest of the row.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) skipped: BTreeSet<(String, u32)>,
+}
+
+/// Identifies the log that an offset belongs to: after an unclean election, other messages get the same offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(i32, i32)", into = "(i32, i32)")]
+pub(super) struct Epochs {
+    /// The last leader that is known to have all messages before the offset.
+    pub(super) leader: i32,
+    /// The leader that appended the last of these messages.
+    pub(super) message: i32,
+}
+
+impl Default for Epochs {
+    fn default() -> Self {
+        Self { leader: NO_EPOCH, message: NO_EPOCH }
+    }
+}
+
+impl From<(i32, i32)> for Epochs {
+    fn from((leader, message): (i32, i32)) -> Self {
+        Self { leader, message }
+    }
+}
+
+impl From<Epochs> for (i32, i32) {
+    fn from(Epochs { leader, message }: Epochs) -> Self {
+        (leader, message)
+    }
 }
 
 /// The result of the last comparison with the database behind the topics.
@@ -53,7 +96,24 @@ impl TopicsPosition {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("texts and numbers are always JSON")
+        let bytes = serde_json::to_vec(self).expect("texts and numbers are always JSON");
+        if bytes.len() + FINDINGS_BYTES <= limits::SOURCE_POSITION_BYTES || self.epochs.is_empty() {
+            return bytes;
+        }
+        // A source with so many partitions keeps working, and notices a truncation only while its connector runs.
+        Self { epochs: BTreeMap::new(), ..self.clone() }.to_bytes()
+    }
+
+    pub(super) fn epochs(&self, topic: &str, partition: usize) -> Epochs {
+        self.epochs.get(topic).and_then(|epochs| epochs.get(partition)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set_epochs(&mut self, topic: &str, partition: usize, epochs: Epochs) {
+        let all = self.epochs.entry(topic.to_owned()).or_default();
+        if all.len() <= partition {
+            all.resize(partition + 1, Epochs::default());
+        }
+        all[partition] = epochs;
     }
 
     /// The next offset of a partition; `None` for an unknown partition.
@@ -113,5 +173,25 @@ mod tests {
             r#"{"topics":{"crm.public.folders":["",[0,0,17]]},"time":0,"step":1,"order":{"generation":1,"server":0,"newest":0,"beside":0},"since":0}"#
         );
         assert_eq!(TopicsPosition::read(br#"{"lsn":"1/AB","step":3,"snapshot":"0/7"}"#), None);
+    }
+
+    #[test]
+    fn epochs_are_stored_beside_the_offsets_while_they_fit() {
+        let stored = concat!(
+            r#"{"topics":{"a":["1",[4,7]]},"time":0,"step":1,"#,
+            r#""order":{"generation":1,"server":0,"newest":0,"beside":0},"since":0}"#
+        );
+        let stored = stored.as_bytes();
+        let mut position = TopicsPosition::read(stored).expect("as 1.3.0 wrote it");
+        assert_eq!(position.epochs("a", 1), Epochs::default());
+        position.set_epochs("a", 1, Epochs { leader: 3, message: 2 });
+        let appended = br#","epochs":{"a":[[-1,-1],[3,2]]}}"#;
+        assert_eq!(position.to_bytes(), [&stored[..stored.len() - 1], &appended[..]].concat());
+        assert_eq!(TopicsPosition::read(&position.to_bytes()).as_ref(), Some(&position));
+        for partition in 0..1_500 {
+            position.pass("a", partition, 123_456_789);
+            position.set_epochs("a", partition, Epochs { leader: 3, message: 2 });
+        }
+        assert!(position.to_bytes().len() <= limits::SOURCE_POSITION_BYTES);
     }
 }

@@ -124,7 +124,7 @@ mod tests {
     fn message(topic: &str, value: &str) -> Message {
         let topic = topic.to_owned();
         let value = Some(value.as_bytes().to_vec());
-        Message { topic, partition: 0, offset: 0, time: i64::MAX, key: None, value }
+        Message { topic, partition: 0, offset: 0, epoch: 0, time: i64::MAX, key: None, value }
     }
 
     #[test]

@@ -282,6 +282,11 @@ impl VersionOrder {
         RowVersion { commit: self.generation, part }
     }
 
+    /// Whether a known change has a greater version.
+    pub(super) fn is_behind(&self, version: RowVersion) -> bool {
+        version < RowVersion { commit: self.generation, part: self.newest.saturating_mul(STEP) }
+    }
+
     /// Whether the last snapshot was taken at the position of `origin`.
     pub(super) fn reads(&self, origin: &Origin) -> bool {
         self.read_at.is_some() && self.read_at == origin.position

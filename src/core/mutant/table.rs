@@ -157,6 +157,8 @@ mutants! {
         HealthIgnoresCatalog,
         /// A Kafka event with an earlier log position counts as a repetition, however late it was committed.
         PositionsOutlastAMove,
+        /// A ban that an incomplete read of Kafka did not find counts as deleted.
+        UnseenBansAreDeleted,
     }
 
     /// Undo, and the deletion of objects.

@@ -281,7 +281,10 @@ impl DependencyGraph {
     /// The effect on access of the relation of `key`, whatever else is stored. For an attribute, this is the effect of a
     /// greater value, or of one more element in a set that has some.
     pub fn effect(&self, key: &TupleKey) -> AccessEffect {
-        let member = (key.resource.object_type.clone(), key.relation.clone());
+        self.member_effect((key.resource.object_type.clone(), key.relation.clone()))
+    }
+
+    fn member_effect(&self, member: TypeMember) -> AccessEffect {
         *self.effects.borrow_mut().entry(member).or_insert_with_key(|member| {
             let mut dependents = self.all_dependents(member);
             if dependents.iter().any(|it| it.is_negative) {
@@ -295,8 +298,15 @@ impl DependencyGraph {
     /// Whether adding `key` can turn an allow into a denial. Any value of an attribute can: it may replace a greater value
     /// or a default, or make the attribute unknown.
     pub fn may_restrict(&self, key: &TupleKey) -> bool {
-        self.effect(key).restricts
-            || self.attributes.contains(&(key.resource.object_type.clone(), key.relation.clone()))
+        self.possible_effect((key.resource.object_type.clone(), key.relation.clone())).restricts
+    }
+
+    /// What any relationship of `member` can do. The value of an attribute can do both.
+    pub fn possible_effect(&self, member: TypeMember) -> AccessEffect {
+        if self.attributes.contains(&member) {
+            return AccessEffect { grants: true, restricts: true };
+        }
+        self.member_effect(member)
     }
 }
 

@@ -1,12 +1,13 @@
 //! Registers a source (a database, topic or file that a connector reads), and gives out its lease: only one connector
 //! at a time, the *holder*, may send the source's rows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, SourceName, TypeRelation, limits};
+use quorate_core::schema::{AccessEffect, DependencyGraph};
 use quorate_state_machine::{
     OpenSource, Phase, ReconcileReason, SourceChange, SourceCounts, SourceRefusal, SourceState,
 };
@@ -56,6 +57,8 @@ pub enum OpenResult {
         phase: Phase,
         reasons: BTreeSet<ReconcileReason>,
         counts: SourceCounts,
+        /// The effect on access of the mapping's relations, as far as the schemas in use have them.
+        effects: BTreeMap<TypeRelation, AccessEffect>,
     },
     /// Another connector holds the source.
     HeldBy {
@@ -141,7 +144,10 @@ impl SourceService {
                         let SourceState { session, position, phase, reasons, counts, .. } =
                             self.find_source(call, opened, &source).await?;
                         if session.epoch == report.epoch {
-                            return Ok(OpenResult::Yes { epoch: session.epoch, position, phase, reasons, counts });
+                            // Without effects, a connector takes each relation for a ban.
+                            let effects = self.effects(call, opened, relations).await.unwrap_or_default();
+                            let epoch = session.epoch;
+                            return Ok(OpenResult::Yes { epoch, position, phase, reasons, counts, effects });
                         }
                     }
                     // Another connector was quicker.
@@ -153,6 +159,36 @@ impl SourceService {
             let message = format!("several connectors open the source {source} at the same time; run one");
             Err(Error::new(ErrorCode::Conflict, message))
         })
+    }
+
+    /// What each of `relations` can do under any schema in use. Leaves out those that no such schema has.
+    async fn effects(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        relations: BTreeSet<TypeRelation>,
+    ) -> Result<BTreeMap<TypeRelation, AccessEffect>, Error> {
+        let mut effects: BTreeMap<TypeRelation, AccessEffect> = BTreeMap::new();
+        if relations.is_empty() {
+            return Ok(effects);
+        }
+        let read_context = self.backend.read_context(call, requirement).await?;
+        let find = move || {
+            for ready in read_context.versions_in_use()? {
+                let graph = DependencyGraph::of(ready.schema());
+                for owned @ TypeRelation { object_type, relation } in &relations {
+                    if ready.schema().member(object_type.as_str(), relation.as_str()).is_some() {
+                        let AccessEffect { grants, restricts } =
+                            graph.possible_effect((object_type.clone(), relation.clone()));
+                        let effect = effects.entry(owned.clone()).or_default();
+                        effect.grants |= grants;
+                        effect.restricts |= restricts;
+                    }
+                }
+            }
+            Ok(effects)
+        };
+        self.backend.pool.run(call.deadline, find).await
     }
 
     /// Lets another connector open a source at once; `false` if somebody else holds it.

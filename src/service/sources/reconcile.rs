@@ -46,6 +46,8 @@ pub struct SweepRequest {
     pub confirmed: bool,
     /// The cursor from the previous answer.
     pub cursor: Vec<u8>,
+    /// The relations in which the removal of any stray needs a confirmation.
+    pub incomplete: Vec<wire::SourceRelation>,
 }
 
 /// The result of a request for a part of a sweep.
@@ -85,6 +87,9 @@ struct StrayCount {
     /// The number of all.
     all: u64,
     examples: Vec<String>,
+    /// Whether one of the strays is in a relation that the connector could not read completely.
+    #[serde(default)]
+    is_incomplete: bool,
 }
 
 impl SweepPosition {
@@ -167,7 +172,7 @@ impl SourceService {
                         if let SweepPosition::Look(before) = next {
                             looked = before;
                         }
-                        let (now, is_all) = self.count_strays(call, &state, looked).await?;
+                        let (now, is_all) = self.count_strays(call, &state, &request.incomplete, looked).await?;
                         if !is_all {
                             return match self.renew_lease(call, &request, &state).await? {
                                 Some(session) => Ok(SweepAnswer::Lost(session)),
@@ -253,13 +258,13 @@ impl SourceService {
         call: Call,
         request: &SweepRequest,
         state: &SourceState,
-        StrayCount { strays, all, mut examples, .. }: StrayCount,
+        StrayCount { strays, all, mut examples, is_incomplete, .. }: StrayCount,
     ) -> Result<Option<SweepAnswer>, Error> {
         let rows = state.counts.unsent;
         let of_rows = state.counts.rows();
         let share = if request.share == 0 { SHARE } else { request.share.min(WHOLE) };
         let share = if request.confirmed || state.confirmed { WHOLE } else { share };
-        if u128::from(strays) * u128::from(WHOLE) > u128::from(all) * u128::from(share) {
+        if is_incomplete || u128::from(strays) * u128::from(WHOLE) > u128::from(all) * u128::from(share) {
             let asks = wire::SweepAsks { rows, of_rows, relationships: strays, of_relationships: all, examples };
             return Ok(Some(SweepAnswer::Asks(asks)));
         }
@@ -285,6 +290,7 @@ impl SourceService {
         &self,
         call: Call,
         state: &SourceState,
+        incomplete: &[wire::SourceRelation],
         mut looked: StrayCount,
     ) -> Result<(StrayCount, bool), Error> {
         if unsettled(state).next().is_none() {
@@ -292,10 +298,21 @@ impl SourceService {
         }
         let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
         let state = state.clone();
+        let is_listed = |owned: &TypeRelation| {
+            incomplete
+                .iter()
+                .any(|it| it.object_type == owned.object_type.as_str() && it.relation == owned.relation.as_str())
+        };
+        let incomplete: Vec<TypeRelation> =
+            state.relations.iter().map(|owned| owned.relation.clone()).filter(is_listed).collect();
         let look = move || {
             let next = visit_relations(&*view, &state, looked.relation, looked.after.take(), &mut |row, is_stray| {
                 looked.all += 1;
                 looked.strays += u64::from(is_stray);
+                looked.is_incomplete |= is_stray
+                    && incomplete
+                        .iter()
+                        .any(|it| it.object_type == row.resource.object_type && it.relation == row.relation);
                 if is_stray && looked.examples.len() < EXAMPLES {
                     looked.examples.push(row.to_string().chars().take(EXAMPLE_CHARS).collect());
                 }

@@ -31,6 +31,8 @@ pub struct RowPage {
     pub more: bool,
     /// The position of the source at that time.
     pub position: Vec<u8>,
+    /// Whether somebody had confirmed the running reconcile.
+    pub confirmed: bool,
 }
 
 impl SourceService {
@@ -46,7 +48,7 @@ impl SourceService {
             let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
             let views = Arc::clone(self.backend.views()?);
             let read = move || {
-                let SourceState { number, position, .. } = state;
+                let SourceState { number, position, confirmed, .. } = state;
                 let source_rows =
                     quorate_state_machine::SourceRows { key_values: views.key_values(), store: call.store, number };
                 let (rows, more) = if !request.named.is_empty() {
@@ -56,7 +58,7 @@ impl SourceService {
                 } else {
                     all(source_rows, &request)?
                 };
-                Ok(RowPage { rows, more, position })
+                Ok(RowPage { rows, more, position, confirmed })
             };
             let page = self.backend.pool.run(call.deadline, read).await?;
             self.backend.await_stable_state(call.deadline).await?;

@@ -64,7 +64,7 @@ fn rows(epoch: u64, from: &[u8], to: &[u8], changes: Vec<RowChange>) -> Ingest {
 
 fn sweep(epoch: u64, cursor: Vec<u8>) -> SweepRequest {
     let session = SourceLeaseToken { epoch, holder: "one".into() };
-    SweepRequest { source: source(), session, version: 9, share: 0, confirmed: false, cursor }
+    SweepRequest { source: source(), session, version: 9, share: 0, confirmed: false, cursor, incomplete: Vec::new() }
 }
 
 fn wait(version: u64) -> WaitForSource {
@@ -275,6 +275,35 @@ async fn a_reconcile_removes_stray_relationships_and_asks_before_removing_many()
     let delete =
         DeleteTuples { filter, preconditions, limit: 0, allow_partial: false, cursor: None, metadata_json, key: None };
     assert_eq!(services.tuples.delete_tuples(call(), delete).await.expect("nobody owns it").count, 0);
+}
+
+#[tokio::test]
+async fn a_connector_learns_its_bans_and_a_stray_ban_outlasts_an_incomplete_read() {
+    const BANS: &str = "definition user {}
+        definition group { relation member: user }
+        definition document {
+            relation viewer: user
+            relation banned: group#member
+            permission view = viewer - banned
+        }";
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::INGESTION);
+    services.schemas.write_schema(call(), BANS.to_owned()).await.expect("valid");
+    let updates = vec![update(UpdateKind::Touch, "group:g#member@user:bob")];
+    services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+    begun(&services).await;
+    let Ok(OpenResult::Yes { epoch, effects, .. }) = services.sources.open_source(call(), open("one")).await else {
+        panic!("it is the holder")
+    };
+    assert!(effects[&member()].restricts && !effects[&member()].grants, "{effects:?}");
+    let sent = (0..40).map(|at| row(&at.to_string(), 1, &[&format!("group:g#member@user:u{at}")])).collect();
+    stored(services.sources.ingest(call(), rows(epoch, b"0", b"1", sent)).await.expect("in order"));
+    let unread = quorate_wire::quorate::v1::SourceRelation { object_type: "group".into(), relation: "member".into() };
+    let request = SweepRequest { incomplete: vec![unread], ..sweep(epoch, vec![]) };
+    let answer = services.sources.sweep(call(), request).await.expect("an answer");
+    assert!(matches!(&answer, SweepAnswer::Asks(asks) if asks.relationships == 1), "{answer:?}");
+    let answer = services.sources.sweep(call(), sweep(epoch, vec![])).await.expect("an answer");
+    assert!(matches!(answer, SweepAnswer::Swept(_)), "after a complete read, one of 41 is few: {answer:?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Tests the Kafka connector against a fake broker in this process. The topics hold events recorded from a real
 //! Debezium, or rows that change while the connector is killed.
 
+mod bans;
 mod recovery;
 mod verify;
 
@@ -46,14 +47,18 @@ struct Bench {
 
 impl Bench {
     async fn new(topics: &[&str]) -> Self {
+        Self::with(SCHEMA, MAPPING, 1, topics).await
+    }
+
+    async fn with(schema: &str, mapping: &str, brokers: usize, topics: &[&str]) -> Self {
         let cluster = Cluster::form(1).await;
-        let written = cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
+        let written = cluster.client(0).write_schema(schema).await.expect("a valid schema");
         let passes = Passes::watch(cluster.clients(), written);
-        let broker = FakeBroker::start().await.expect("a free port");
+        let broker = FakeBroker::start_cluster(brokers).await.expect("a free port");
         topics.iter().for_each(|topic| assert!(broker.create_topic(topic, 3), "{topic}"));
         let producer = producer(&broker).await;
         let home = TempDir::new().expect("there is room");
-        std::fs::write(home.path().join("crm.toml"), MAPPING).expect("writable");
+        std::fs::write(home.path().join("crm.toml"), mapping).expect("writable");
         Self { cluster, broker, producer, home, passes }
     }
 
@@ -74,8 +79,11 @@ impl Bench {
     }
 
     fn connector(&self) -> Child {
+        self.spawn(self.command(&["run", "--name", "first"], ""))
+    }
+
+    fn spawn(&self, mut command: std::process::Command) -> Child {
         let log = std::fs::OpenOptions::new().append(true).create(true).open(self.home.path().join("log"));
-        let mut command = self.command(&["run", "--name", "first"], "");
         command.stdin(Stdio::null()).stderr(log.expect("writable"));
         Command::from(command).kill_on_drop(true).spawn().expect("the binary starts")
     }

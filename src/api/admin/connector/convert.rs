@@ -10,6 +10,7 @@ use quorate_core::model::{
     Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceFindings, SourceName, TimestampMs, TypeName,
     TypeRelation, millis,
 };
+use quorate_core::schema::AccessEffect;
 use quorate_service::{
     Call, Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, Row,
     RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate, SourceBound, SourceCounts, SourceLeaseToken,
@@ -65,12 +66,13 @@ pub(super) fn to_open(
 pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
     use wire::open_source_response::Result as Answer;
     let result = match opened {
-        OpenResult::Yes { epoch, position, phase, reasons, counts } => Answer::Opened(wire::SourceOpened {
+        OpenResult::Yes { epoch, position, phase, reasons, counts, effects } => Answer::Opened(wire::SourceOpened {
             epoch,
             position,
             phase: from_phase(phase).into(),
             reasons: from_reasons(&reasons),
             counts: Some(from_counts(counts)),
+            effects: effects.into_iter().map(from_effect).collect(),
         }),
         OpenResult::HeldBy { holder, lapses_in } => {
             let lapses_in_ms = millis(lapses_in);
@@ -78,6 +80,12 @@ pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
         }
     };
     wire::OpenSourceResponse { result: Some(result) }
+}
+
+fn from_effect((relation, effect): (TypeRelation, AccessEffect)) -> wire::RelationEffect {
+    let relation =
+        wire::SourceRelation { object_type: relation.object_type.into(), relation: relation.relation.into() };
+    wire::RelationEffect { relation: Some(relation), grants: effect.grants, restricts: effect.restricts }
 }
 
 fn from_phase(phase: Phase) -> wire::ReconcilePhase {
@@ -310,8 +318,8 @@ fn from_full(what: SourceBound, limit: u64) -> wire::IngestPause {
 }
 
 pub(super) fn to_sweep(source: SourceName, request: wire::SweepRequest) -> SweepRequest {
-    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor } = request;
-    SweepRequest { source, session: to_session(epoch, holder), version, share, confirmed, cursor }
+    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor, incomplete } = request;
+    SweepRequest { source, session: to_session(epoch, holder), version, share, confirmed, cursor, incomplete }
 }
 
 pub(super) fn from_sweep(answer: SweepAnswer) -> wire::SweepResponse {
@@ -343,10 +351,10 @@ pub(super) fn to_read(source: SourceName, request: wire::ReadSourceRowsRequest) 
     Ok(ReadRows { source, only_unapplied, table, named, after, limit })
 }
 
-pub(super) fn from_page(RowPage { rows, more, position }: RowPage) -> wire::ReadSourceRowsResponse {
+pub(super) fn from_page(RowPage { rows, more, position, confirmed }: RowPage) -> wire::ReadSourceRowsResponse {
     let last = rows.last().filter(|_| more).map(|(name, _)| name.as_str().as_bytes().to_vec());
     let rows = rows.into_iter().map(|(name, row)| from_row(name, row)).collect();
-    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position }
+    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position, confirmed }
 }
 
 fn from_row(name: RowName, row: Row) -> wire::SourceRow {

@@ -26,6 +26,7 @@ fn recorded(prefix: &str) -> Vec<Message> {
             topic,
             partition,
             offset,
+            epoch: 0,
             time,
             key: key.map(String::into_bytes),
             value: value.map(String::into_bytes),
@@ -212,6 +213,7 @@ fn event(table: &str, id: u32, has_row: bool, marker: &str, position: u64) -> Me
         topic: format!("plain.public.{table}"),
         partition: 0,
         offset: i64::try_from(position).expect("small"),
+        epoch: 0,
         time: i64::try_from(position).expect("small"),
         key: Some(key.into_bytes()),
         value: Some(value.into_bytes()),
@@ -322,7 +324,7 @@ fn a_deletion_in_a_compressed_transaction_counts() {
         let value = Some(value.into_bytes());
         let offset = i64::try_from(change).expect("small");
         builder
-            .read(&Message { topic: "shop.shop.staff".into(), partition: 0, offset, time: 7, key, value })
+            .read(&Message { topic: "shop.shop.staff".into(), partition: 0, offset, epoch: 0, time: 7, key, value })
             .expect("valid");
     };
     (0..300).for_each(|row| message(row, row + 1, "c", row + 1));
@@ -368,7 +370,7 @@ fn rows_without_an_envelope_are_taken_as_they_are() {
         let bytes = |text: &str| text.as_bytes().to_vec();
         let key = key.map(bytes);
         let value = value.map(bytes);
-        Message { topic: "folders".to_owned(), partition: 0, offset, time: offset, key, value }
+        Message { topic: "folders".to_owned(), partition: 0, offset, epoch: 0, time: offset, key, value }
     };
     for (key, value) in [
         ("1", Some(r#"{"id":1,"parent_id":2}"#)),

@@ -74,6 +74,30 @@ async fn a_connector_that_trusts_positions_after_a_move_is_caught() {
     assert!(holders.iter().any(|holder| holder.ends_with(":ann")), "nobody noticed: {holders:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_on_a_server_with_an_earlier_clock_is_reported_unlike_a_repeated_one() {
+    for is_binlog in [false, true] {
+        let bench = Bench::new(&["crm.public.passes"]).await;
+        let is_reported = async |events: &[(char, u64, i64)], flags: &[&str]| {
+            for (op, position, second) in events {
+                bench.send(event(is_binlog, *op, 1, "\"tom\"", *position, *second)).await;
+            }
+            let ran = bench.run(&[&["run", "--once"], flags].concat(), "crm").await;
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+            run_at(&bench.cluster, 0, &["connect", "sources", "list"]).await.err.contains("an earlier clock")
+        };
+        for id in 2..4 {
+            bench.send(event(is_binlog, 'c', id, "\"ann\"", 1_000 * u64::from(id), 10)).await;
+        }
+        assert!(!is_reported(&[('c', 9_000, 20), ('d', 9_100, 21), ('c', 9_200, 22)], &[]).await);
+        assert!(!is_reported(&[('d', 9_100, 21), ('c', 9_200, 22)], &[]).await, "Debezium has repeated both");
+        assert!(is_reported(&[('d', 200, 5)], &[]).await, "binlog: {is_binlog}");
+        assert!(is_reported(&[], &[]).await, "the report outlasts a restart");
+        assert!(!is_reported(&[], &["--reconcile"]).await);
+        assert!(!bench.relationships().await.contains("pass:1#holder@user:tom"));
+    }
+}
+
 fn pass(id: u32, person: &str) -> Record {
     Record::new("passes", format!(r#"{{"id":{id},"person":{person}}}"#)).key(id.to_string())
 }

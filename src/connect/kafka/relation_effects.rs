@@ -1,0 +1,76 @@
+//! Tells which rows of a Kafka source can give access, and which can take it away. The cluster reports that for each
+//! relation. A row has the effects of its relationships, and of all relationships that look values up in its table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::schema::AccessEffect;
+use quorate_wire::quorate::v1 as wire;
+
+use crate::mapping::{Mapping, TableName};
+
+/// An object type, and one of its relations.
+pub(super) type Relation = (String, String);
+
+pub(super) struct RelationEffects {
+    reported: BTreeMap<Relation, AccessEffect>,
+    /// By table: the relations that its rows write, and the relations whose ids are looked up in it.
+    written: BTreeMap<String, BTreeSet<Relation>>,
+    looked_up: BTreeMap<String, BTreeSet<Relation>>,
+}
+
+impl RelationEffects {
+    pub(super) fn new(mapping: &Mapping, effects: &[wire::RelationEffect]) -> Self {
+        let reported = effects.iter().filter_map(|wire::RelationEffect { relation, grants, restricts }| {
+            let wire::SourceRelation { object_type, relation } = relation.clone()?;
+            Some(((object_type, relation), AccessEffect { grants: *grants, restricts: *restricts }))
+        });
+        let mut all = Self { reported: reported.collect(), written: BTreeMap::new(), looked_up: BTreeMap::new() };
+        for table in mapping.tables() {
+            for (object_type, relation, looked_up) in table.targets() {
+                let relation = (object_type.as_str().to_owned(), relation.as_str().to_owned());
+                for other in looked_up {
+                    all.looked_up.entry(other.to_string()).or_default().insert(relation.clone());
+                }
+                all.written.entry(table.name.to_string()).or_default().insert(relation);
+            }
+        }
+        all
+    }
+
+    /// Nodes before 1.4 report no effects, so any relation may be a ban.
+    fn of(&self, relation: &Relation) -> AccessEffect {
+        self.reported.get(relation).copied().unwrap_or(AccessEffect { grants: true, restricts: true })
+    }
+
+    /// The relations that depend on `table`, and can take access away.
+    pub(super) fn restrictions(&self, table: &TableName) -> impl Iterator<Item = &Relation> {
+        let table = table.to_string();
+        let relations = self.written.get(&table).into_iter().chain(self.looked_up.get(&table));
+        relations.flatten().filter(|relation| self.of(relation).restricts)
+    }
+
+    pub(super) fn can_restrict(&self, table: &TableName) -> bool {
+        self.restrictions(table).next().is_some()
+    }
+
+    /// Whether a relation that can take access away looks values up in `table`.
+    pub(super) fn is_looked_up_by_restriction(&self, table: &str) -> bool {
+        self.looked_up.get(table).is_some_and(|relations| relations.iter().any(|relation| self.of(relation).restricts))
+    }
+
+    /// The relations that may lose a relationship when `row` is removed.
+    pub(super) fn relations(&self, row: &wire::SourceRow) -> Vec<Relation> {
+        let own = row.relationships.iter().filter_map(|relationship| {
+            Some((relationship.resource.as_ref()?.object_type.clone(), relationship.relation.clone()))
+        });
+        own.chain(self.looked_up.get(&row.table).into_iter().flatten().cloned()).collect()
+    }
+
+    pub(super) fn of_row(&self, row: &wire::SourceRow) -> AccessEffect {
+        let relations = self.relations(row);
+        AccessEffect {
+            grants: relations.iter().any(|relation| self.of(relation).grants),
+            restricts: relations.iter().any(|relation| self.of(relation).restricts),
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Tests that a ban is never lost on its way from Kafka: not to a grant that overtakes it, and not to a reload that does not
+//! find it. `tests/connectors/kafka_cluster.py` does the same with three real brokers, and with an unclean election.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use krafka::Record;
+use krafka::testing::{ApiKey, Control};
+
+use super::super::stop;
+use super::{Bench, producer};
+use crate::harness::wire::authzed::WatchRequest;
+use crate::harness::{SETTLE_LIMIT, eventually, filter, fully, relationship_text, run_at};
+
+const SCHEMA: &str = "
+definition user {}
+definition doc {
+    relation viewer: user
+    relation banned: user
+    permission view = viewer - banned
+}
+";
+
+/// In the order of the alphabet, the grants come first.
+const MAPPING: &str = r#"
+source = "crm"
+[tables.grants]
+relationships = ["doc:plan#viewer@user:{who}"]
+[tables.vetoes]
+relationships = ["doc:plan#banned@user:{who}"]
+"#;
+
+fn row(topic: &str, who: &str) -> Record {
+    let row = format!(r#"{{"who":"{who}"}}"#);
+    Record::new(topic, row.clone()).key(row)
+}
+
+impl Bench {
+    /// Sends enough grants that a few missing rows need no confirmation.
+    async fn with_grants(mapping: &str, brokers: usize, topics: &[&str]) -> Self {
+        let bench = Self::with(SCHEMA, mapping, brokers, topics).await;
+        join_all((0..40).map(|at| bench.send(row(topics[0], &format!("u{at}"))))).await;
+        bench
+    }
+
+    async fn users(&self, relation: &str) -> Vec<String> {
+        let all = self.cluster.client(0).read(filter("doc"), fully()).await.expect("it answers").0;
+        let prefix = format!("doc:plan#{relation}@user:");
+        let users: BTreeSet<String> = all.iter().filter_map(|it| Some(it.strip_prefix(&prefix)?.to_owned())).collect();
+        Vec::from_iter(users)
+    }
+
+    /// Waits until the list of sources has all of `texts`, and returns the banned users.
+    async fn bans_at(&self, texts: &[&str]) -> Vec<String> {
+        eventually(texts[0], 2 * SETTLE_LIMIT, async || {
+            let ran = run_at(&self.cluster, 0, &["connect", "sources", "list"]).await;
+            if texts.iter().all(|text| ran.out.contains(text) || ran.err.contains(text)) {
+                return Ok(());
+            }
+            Err((ran, std::fs::read_to_string(self.home.path().join("log"))))
+        })
+        .await;
+        self.users("banned").await
+    }
+
+    async fn await_viewer(&self, who: &str, is_viewer: bool) {
+        eventually(who, 2 * SETTLE_LIMIT, async || {
+            let found = self.users("viewer").await.iter().any(|viewer| viewer == who);
+            if found == is_viewer { Ok(()) } else { Err(std::fs::read_to_string(self.home.path().join("log"))) }
+        })
+        .await;
+    }
+
+    async fn confirm(&self) {
+        let ran = run_at(&self.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    }
+
+    /// Drops all messages of a topic, as retention does.
+    fn expire(&self, topic: &str) {
+        self.broker.with_state(|state| {
+            for partition in &mut state.topics.get_mut(topic).expect("it is there").partitions {
+                partition.log.clear();
+                partition.log_start_offset = partition.next_offset;
+            }
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_bans_of_a_deleted_topic_wait_for_a_confirmation_of_that_loss() {
+    let mut bench = Bench::with_grants(MAPPING, 1, &["grants", "vetoes"]).await;
+    join_all(["bob", "eve"].map(|who| bench.send(row("vetoes", who)))).await;
+    let mut connector = bench.connector();
+    assert_eq!(bench.bans_at(&["following"]).await, ["bob", "eve"]);
+
+    assert!(bench.broker.delete_topic("vetoes"));
+    assert_eq!(
+        bench.bans_at(&["topic vetoes was deleted", "2 rows that were not seen", "in trouble"]).await,
+        ["bob", "eve"]
+    );
+    bench.send(Record::tombstone("grants", r#"{"who":"u0"}"#)).await;
+    bench.await_viewer("u0", false).await;
+
+    // The topic is back, and so far only Eve's row is.
+    stop(&mut connector).await;
+    assert!(bench.broker.create_topic("vetoes", 1));
+    bench.producer = producer(&bench.broker).await;
+    bench.send(row("vetoes", "eve")).await;
+    connector = bench.connector();
+    assert_eq!(bench.bans_at(&["1 rows that were not seen"]).await, ["bob", "eve"]);
+    bench.confirm().await;
+    assert_eq!(bench.bans_at(&["following"]).await, ["eve"]);
+
+    // Another loss, which ends without a confirmation when the row comes again.
+    stop(&mut connector).await;
+    assert!(bench.broker.delete_topic("vetoes") && bench.broker.create_topic("vetoes", 1));
+    connector = bench.connector();
+    assert_eq!(bench.bans_at(&["1 rows that were not seen"]).await, ["eve"]);
+    bench.producer = producer(&bench.broker).await;
+    bench.send(row("vetoes", "eve")).await;
+    assert_eq!(bench.bans_at(&["following"]).await, ["eve"]);
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connector_that_deletes_unseen_bans_is_caught() {
+    let bench = Bench::with_grants(MAPPING, 1, &["grants", "vetoes"]).await;
+    bench.send(row("vetoes", "bob")).await;
+    assert_eq!(bench.run(&["run", "--once"], "").await.code, Some(0));
+    assert_eq!(bench.users("banned").await, ["bob"]);
+    assert!(bench.broker.delete_topic("vetoes"));
+    bench.send(row("grants", "ann")).await;
+    let mut command = bench.command(&["run"], "");
+    command.env("QUORATE_MUTANT", "unseen-bans-are-deleted");
+    let mut connector = bench.spawn(command);
+    bench.await_viewer("ann", true).await;
+    assert!(bench.bans_at(&["following"]).await.is_empty(), "nobody noticed");
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ban_outlasts_the_topic_in_which_it_looks_up_its_user() {
+    let mapping = MAPPING.replace("banned@user:{who}", "banned@user:{who -> users.login}");
+    let bench = Bench::with_grants(&mapping, 1, &["grants", "vetoes", "users"]).await;
+    bench.send(Record::new("users", r#"{"id":"7","login":"bob"}"#).key(r#"{"id":"7"}"#)).await;
+    bench.send(row("vetoes", "7")).await;
+    let mut connector = bench.connector();
+    assert_eq!(bench.bans_at(&["following"]).await, ["bob"]);
+    assert!(bench.broker.delete_topic("users"));
+    assert_eq!(bench.bans_at(&["topic users was deleted"]).await, ["bob"]);
+    bench.confirm().await;
+    assert!(bench.bans_at(&["following"]).await.is_empty());
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_excuses_one_expiry_and_lifts_no_ban() {
+    let mapping = MAPPING.replace("banned@user:{who}\"", "banned@user:{who}\", \"doc:appeal#viewer@user:{who}\"");
+    let bench = Bench::with_grants(&mapping, 1, &["grants", "vetoes"]).await;
+    bench.send(row("vetoes", "bob")).await;
+    assert_eq!(bench.run(&["run", "--once"], "").await.code, Some(0));
+    bench.send(row("vetoes", "unread")).await;
+    bench.expire("vetoes");
+    bench.expire("grants");
+    join_all((1..40).map(|at| bench.send(row("grants", &format!("u{at}"))))).await;
+    let mut connector = bench.spawn(bench.command(&["run", "--full"], ""));
+    assert_eq!(bench.bans_at(&["has lost its beginning: 1 rows", "A revocation is pending for 1 "]).await, ["bob"]);
+    assert!(!bench.users("viewer").await.contains(&"u0".to_owned()), "a missing grant does not wait with the ban");
+    bench.confirm().await;
+    assert!(bench.bans_at(&["following"]).await.is_empty());
+
+    bench.broker.with_state(|state| {
+        let partition = &mut state.topics.get_mut("vetoes").expect("it is there").partitions[0];
+        partition.next_offset += 1;
+        partition.log_start_offset = partition.next_offset;
+    });
+    bench.bans_at(&["start once with --full"]).await;
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_snapshot_that_has_read_a_table_to_its_end_lifts_its_bans() {
+    let bench = Bench::with(SCHEMA, MAPPING, 1, &["crm.public.grants", "crm.public.vetoes"]).await;
+    let read = async |table: &str, who: &str, marker: &str, position: i64| {
+        let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
+        let value = format!(r#"{{"op":"r","after":{{"who":"{who}"}},"source":{source}}}"#);
+        let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"who":"{who}"}}"#));
+        bench.send(record.partition(0).timestamp(1_700_000_000_000 + position * 1_000)).await;
+    };
+    let snapshot = async |position: i64, bans: &[(&str, &str)], viewer: &str| {
+        for (who, marker) in bans {
+            read("vetoes", who, marker, position).await;
+        }
+        read("grants", viewer, "last", position).await;
+        bench.await_viewer(viewer, true).await;
+    };
+    let last = "last_in_data_collection";
+    let mut connector = bench.spawn(bench.command(&["run"], "crm"));
+    bench.bans_at(&["following"]).await;
+    snapshot(100, &[("bob", "first"), ("ida", "true"), ("eve", last)], "ann").await;
+    snapshot(200, &[("bob", "first"), ("eve", last)], "tom").await;
+    bench.await_viewer("ann", false).await;
+    assert_eq!(bench.bans_at(&["following"]).await, ["bob", "eve"]);
+    snapshot(300, &[], "ann").await;
+    assert_eq!(bench.bans_at(&["has no row of Debezium's last snapshot"]).await, ["bob", "eve"]);
+    stop(&mut connector).await;
+    read("vetoes", "bob", "first", 400).await;
+    connector = bench.spawn(bench.command(&["run"], "crm"));
+    assert_eq!(bench.bans_at(&["has an unfinished snapshot: 1 rows"]).await, ["bob", "eve"]);
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_grant_overtakes_its_ban_in_the_first_load_or_from_a_slower_broker() {
+    const PAIRS: usize = 40;
+    let bench = Bench::with(SCHEMA, MAPPING, 2, &["grants", "vetoes"]).await;
+    for partition in 0..3 {
+        assert!(bench.broker.set_leader("vetoes", partition, 0) && bench.broker.set_leader("grants", partition, 1));
+    }
+    let is_slow = |node| if node == 1 { Control::Delay(Duration::from_millis(60)) } else { Control::Pass };
+    for api in [ApiKey::Fetch, ApiKey::ListOffsets] {
+        bench.broker.on(api, move |request| is_slow(request.node_id));
+    }
+    let since = bench.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
+    let pair = async |at: usize| {
+        bench.send(row("vetoes", &format!("u{at}"))).await;
+        bench.send(row("grants", &format!("u{at}"))).await;
+    };
+    pair(0).await;
+    let mut connector = bench.connector();
+    bench.bans_at(&["following"]).await;
+    for at in 1..PAIRS {
+        pair(at).await;
+        // Spreads the pairs over many fetches.
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    bench.await_viewer(&format!("u{}", PAIRS - 1), true).await;
+
+    let request = WatchRequest { optional_start_cursor: Some(since), ..Default::default() };
+    let mut states = bench.cluster.client(0).clone().watches.watch(request).await.expect("it answers").into_inner();
+    let mut stored = BTreeSet::new();
+    while stored.len() < 2 * PAIRS {
+        let state = tokio::time::timeout(SETTLE_LIMIT, states.message()).await.expect("all pairs are stored");
+        let updates = state.expect("the node runs").expect("the watch goes on").updates;
+        stored.extend(updates.iter().filter_map(|update| update.relationship.as_ref()).map(relationship_text));
+        let early = stored.iter().find(|it| !stored.contains(&it.replace("#viewer", "#banned")));
+        assert_eq!(early, None, "this grant is ahead of its ban");
+    }
+    stop(&mut connector).await;
+}
