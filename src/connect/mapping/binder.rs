@@ -78,8 +78,7 @@ impl Mapping {
     pub fn bind(&self, table: &TableMapping, columns: &[Column]) -> Result<BoundTable, Vec<Problem>> {
         let mut binder = Binder { table: &table.name, columns, lookups: Vec::new(), faults: Vec::new() };
         let when = table.when.as_ref().and_then(|when| binder.condition(when));
-        let entries: Vec<BoundEntry> =
-            table.entries.iter().filter_map(|entry| binder.entry(entry, self.value_type(entry))).collect();
+        let entries: Vec<BoundEntry> = table.entries.iter().filter_map(|entry| binder.entry(entry, self)).collect();
         let mut used: Vec<usize> =
             table.looked_up.iter().filter_map(|(column, quoted)| binder.column(column, quoted, 0)).collect();
         let Binder { lookups, faults, .. } = binder;
@@ -155,7 +154,7 @@ impl Binder<'_> {
         })
     }
 
-    fn entry(&mut self, entry: &Entry, value: Option<AttributeType>) -> Option<BoundEntry> {
+    fn entry(&mut self, entry: &Entry, mapping: &Mapping) -> Option<BoundEntry> {
         let resource_id = self.parts(&entry.relationship.resource_id, &entry.written);
         let subject_id = self.parts(&entry.relationship.subject_id, &entry.written);
         let when = entry.when.as_ref().and_then(|when| self.condition(when));
@@ -172,25 +171,33 @@ impl Binder<'_> {
             }
             Some(at)
         });
-        let caveat = entry.caveat.as_ref().and_then(|caveat| self.caveat(caveat));
+        let caveat = entry.caveat.as_ref().and_then(|caveat| self.caveat(caveat, mapping));
         Some(BoundEntry {
             template: entry.relationship.clone(),
             resource_id: resource_id?,
             subject_id: subject_id?,
-            value,
+            value: mapping.value_type(entry),
             when,
             expires,
             caveat,
         })
     }
 
-    fn caveat(&mut self, caveat: &CaveatTemplate) -> Option<(String, Vec<(String, BoundValue)>)> {
+    fn caveat(&mut self, caveat: &CaveatTemplate, mapping: &Mapping) -> Option<(String, Vec<(String, BoundValue)>)> {
+        let is_string = |name| mapping.string_parameters.get(&caveat.name).is_some_and(|names| names.contains(name));
         let mut context = Vec::new();
         for (name, value) in &caveat.context {
             let value = match value {
                 ContextValue::Constant(json) => BoundValue::Constant(json.clone()),
                 ContextValue::Template { template, quoted } => match template.only_column() {
-                    Some(column) => BoundValue::Column(self.column(column, quoted, 0)?),
+                    Some(column) => {
+                        let at = self.column(column, quoted, 0)?;
+                        if matches!(self.columns[at].kind, ColumnKind::List(_)) && is_string(name) {
+                            BoundValue::Text(self.parts(template, quoted)?)
+                        } else {
+                            BoundValue::Column(at)
+                        }
+                    }
                     None => BoundValue::Text(self.parts(template, quoted)?),
                 },
             };

@@ -13,7 +13,7 @@ pub use binder::{BoundLookup, BoundTable};
 pub(crate) use problem::Fault;
 use problem::Quoted;
 pub use problem::{Problem, RowError};
-use quorate_core::caveat::ValueType;
+use quorate_core::caveat::{ParameterType, ValueType};
 use quorate_core::model::{CaveatName, Language, RelationName, TypeName};
 use quorate_core::schema::{AttributeType, Schema};
 pub use scim_settings::ScimSettings;
@@ -48,6 +48,8 @@ pub struct Mapping {
     own_types: Vec<ValueType>,
     /// The attributes that it writes, if the schema is known.
     attributes: BTreeMap<(TypeName, RelationName), AttributeType>,
+    /// The names of each caveat's parameters of the type `string`, if the schema is known.
+    string_parameters: BTreeMap<CaveatName, Vec<String>>,
     /// How to serve an identity provider, if its users and groups are the tables.
     scim: Option<ScimSettings>,
 }
@@ -121,7 +123,12 @@ impl Mapping {
             Some(((definition, name), of))
         });
         let attributes = attributes.collect();
-        Self { own_types: ValueType::ALL.into_iter().filter(is_own).collect(), attributes, ..self }
+        let string_parameters = schema.caveats.iter().map(|(name, caveat)| {
+            let strings = caveat.parameters().iter().filter(|(_, of)| **of == ParameterType::String);
+            (name.clone(), strings.map(|(parameter, _)| parameter.clone()).collect())
+        });
+        let string_parameters = string_parameters.collect();
+        Self { own_types: ValueType::ALL.into_iter().filter(is_own).collect(), attributes, string_parameters, ..self }
     }
 
     /// The type of a relation that it writes, if the schema is known and has an attribute there.

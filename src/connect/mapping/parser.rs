@@ -129,6 +129,7 @@ impl<'t> Reader<'t> {
             language: None,
             own_types: Vec::new(),
             attributes: BTreeMap::new(),
+            string_parameters: BTreeMap::new(),
             scim: None,
         })
     }

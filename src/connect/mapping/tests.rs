@@ -333,6 +333,19 @@ fn expirations_and_caveat_contexts_come_from_columns() {
 }
 
 #[test]
+fn an_array_keeps_its_text_for_a_string_parameter() {
+    let text = "source = 'a'\n[tables.b]\nrelationships = [{ relationship = 'doc:1#own@usr:1', caveat = 'tagged', \
+                context = { whole = '{tags}', each = '{tags}' } }]";
+    let schema = "caveat tagged(whole string, each list<string>) { whole in each }\ndefinition usr {}\n\
+                  definition doc { relation own: usr with tagged }";
+    let mapping = Mapping::parse(text).expect("valid").under_schema(&spicedb::parse(schema).expect("valid"));
+    let table = bind(&mapping, "public.b", &[("tags", ColumnKind::List(ElementKind::Text))]).expect("valid");
+    let tuples = table.relationships(&values(&["{a,b}"])).expect("valid");
+    let caveat = tuples[0].qualifiers.caveat.as_ref().expect("it has one");
+    assert_eq!(caveat.context_json, r#"{"each":["a","b"],"whole":"{a,b}"}"#);
+}
+
+#[test]
 fn mapping_errors_have_line_column_and_remedy() {
     for (text, expected) in [
         ("source = crm", "1:10: this is not TOML"),
