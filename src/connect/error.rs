@@ -56,6 +56,7 @@ impl From<PostgresError> for ConnectorError {
     fn from(error: PostgresError) -> Self {
         match error {
             PostgresError::Altered(message) => Self::Altered(message),
+            PostgresError::Superseded => Self::target_locked(),
             _ if error.is_transient() => Self::Later(error.to_string()),
             _ => Self::Setup(error.to_string()),
         }

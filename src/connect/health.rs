@@ -16,7 +16,7 @@ use crate::events::{ConnectorEvent, EventListener};
 /// How often a new connection checks where an address leads.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// An output whose target was not up to date for longer is in trouble.
-pub const MAX_TARGET_AGE: Duration = Duration::from_secs(30);
+const MAX_TARGET_AGE: Duration = Duration::from_secs(30);
 
 /// Causes come before their effects: the status names the first duty that is overdue.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +44,10 @@ impl Duty {
             // By default, a server that decodes a large transaction sends a keepalive only every 30 seconds.
             Self::Stream => 40,
         })
+    }
+
+    fn overdue(&self, cause: &str) -> String {
+        format!("{self} has not succeeded for over {:?}: {cause}", self.deadline())
     }
 
     /// A migration that locks a table must cause no outage. Where deletions were not published, `has_gap` covers the comparison.
@@ -94,11 +98,20 @@ fn assess(records: &BTreeMap<Duty, Record>, now: Instant) -> Assessment {
             Duty::Comparison { .. } => "the replication stream lags, or the cluster is slow",
             Duty::Write => "the output waits for a lock, for the cluster, or for a large write",
         });
-        format!("{duty} has not succeeded for over {:?}: {cause}", duty.deadline())
+        duty.overdue(cause)
     });
     Assessment {
         trouble: trouble.unwrap_or_default(),
         is_reliable: !overdue.any(|(duty, _)| duty.can_hide_revocations()),
+    }
+}
+
+/// Names the overdue duty of an output whose target was last up to date `age` ago, or never; `None` if the output is healthy.
+pub fn target_trouble(age: Option<Duration>) -> Option<String> {
+    const CAUSE: &str = "the output is stopped, or its log names the cause";
+    match age {
+        Some(age) => (age > MAX_TARGET_AGE).then(|| Duty::Write.overdue(CAUSE)),
+        None => Some(format!("{} has not succeeded yet: {CAUSE}", Duty::Write)),
     }
 }
 

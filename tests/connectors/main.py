@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import kafka_faults
+import postgres_conditions
 import postgres_faults
 import providers
 from harness.processes import end_on_signals
@@ -22,7 +23,10 @@ Cases = dict[str, Callable[[Site], None]]
 POSTGRES: Cases = {f"postgres-{name}": partial(postgres_faults.run, fault) for name, fault in postgres_faults.FAULTS.items()}
 KAFKA: Cases = {f"kafka-{name}": partial(kafka_faults.run, fault) for name, fault in kafka_faults.FAULTS.items()}
 ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": providers.run}
-CASES = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
+FAULTS = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
+HEALTHY: Cases = {f"healthy-{name}": partial(postgres_conditions.run, it) for name, it in postgres_conditions.CONDITIONS.items()}
+HEALTHY["stand-in"] = postgres_conditions.a_stand_in_keeps_no_slot
+CASES = FAULTS | HEALTHY
 
 
 def passes(binary: str, home: Path, name: str) -> bool:
@@ -37,7 +41,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
     parser.add_argument("home", type=Path)
-    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--all", action="store_true", help="all faults")
+    parser.add_argument("--healthy", action="store_true", help="all healthy conditions of PostgreSQL")
     parser.add_argument("--only", nargs="+", choices=CASES)
     parser.add_argument("--seed", type=int, default=1 if os.environ.get("CI") else random.randrange(1000))
     parser.add_argument("--jobs", type=int, default=4)
@@ -48,7 +53,7 @@ def main() -> int:
         with ExitStack() as stack:
             CASES[args.inside](Site(args.binary, args.home, stack))
         return 0
-    names = list(CASES) if args.all else args.only
+    names = list(FAULTS) if args.all else list(HEALTHY) if args.healthy else args.only
     if not names:
         print(f"seed {args.seed}")
         chance = random.Random(args.seed)

@@ -1,6 +1,7 @@
 """The faults of PostgreSQL. Each meets all duties at once: there is a source or an output whose revocation needs that duty."""
 
 import os
+import re
 import signal
 import subprocess
 import time
@@ -38,20 +39,24 @@ DISCONNECT = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usena
 class Database:
     """A primary at OLD, with a table for each source, and a role with a password."""
 
-    def __init__(self, site: Site, hosts: Sequence[str] = (NAME,)) -> None:
+    def __init__(
+        self, site: Site, hosts: Sequence[str] = (NAME,), sources: Sequence[str] = (*REVOCATIONS,), settings: Sequence[str] = ()
+    ) -> None:
         self.site = site
-        self.primary = self.old = site.stack.enter_context(Postgres(*SETTINGS, f"listen_addresses=127.0.0.1,{OLD}"))
+        # For each process of an output.
+        self.targets, self.metrics_ports = dict[str, str](), dict[str, int]()
+        self.primary = self.old = site.stack.enter_context(Postgres(*SETTINGS, *settings, f"listen_addresses=127.0.0.1,{OLD}"))
         self.url = f"postgresql://quorate@{','.join(f'{host}:{self.old.port}' for host in hosts)}/postgres?sslmode=disable"
         (self.old.data / "pg_hba.conf").write_text("host all,replication postgres all trust\nhost all all all scram-sha-256\n")
         self.sql("""CREATE ROLE reader; CREATE ROLE quorate LOGIN REPLICATION PASSWORD 'first' IN ROLE reader;
             GRANT CREATE ON DATABASE postgres TO quorate; CREATE TABLE shares (who text PRIMARY KEY);
             GRANT ALL ON shares TO reader; SELECT pg_replication_origin_create('quorate'), pg_reload_conf()""")
-        for name in REVOCATIONS:
+        for name in sources:
             self.sql(f"""CREATE TABLE {name} (who text PRIMARY KEY) PARTITION BY LIST (who);
                 CREATE TABLE {name}_part PARTITION OF {name} DEFAULT; INSERT INTO {name} VALUES ('tom'), ('ann'), ('bob');
                 GRANT SELECT ON {name} TO reader;
                 CREATE PUBLICATION quorate_{name} FOR TABLE {name} WITH (publish_via_partition_root = true)""")
-        site.define("page", "computed", *REVOCATIONS)
+        site.define("page", "computed", *sources)
         self.share("touch")
 
     def sql(self, statement: str) -> str:
@@ -64,19 +69,23 @@ class Database:
         file = self.site.write(f"{name}.toml", f'name = "{name}"\n{OUTPUTS[name][0]}')
         return [file, "--to", url, "--target-password-file", self.site.password]
 
-    def output(self, name: str, url: str) -> Subject:
-        [port] = free_ports(1)
-        self.site.start(name, "out", "run", *self.output_flags(name, url), f"--metrics=127.0.0.1:{port}")
+    def output(self, name: str, url: str, process: str = "") -> Subject:
+        process, [port] = process or name, free_ports(1)
+        self.targets[process], self.metrics_ports[process] = url, port
+        self.site.start(process, "out", "run", *self.output_flags(name, url), f"--metrics=127.0.0.1:{port}")
+        return self.output_subject(name, process)
 
+    def metric(self, process: str, name: str) -> float:
+        """0 while the process serves no metrics."""
+        found = re.search(rf"^quorate_out_{name}\b\S* (.+)", fetch(self.metrics_ports[process], "/metrics", 30), re.MULTILINE)
+        return float(found[1]) if found else 0
+
+    def output_subject(self, name: str, process: str) -> Subject:
         def allows() -> bool | None:
             found = self.primary.try_sql(f"SET lock_timeout = 50; SELECT count(*) FROM {OUTPUTS[name][1]}")
             return None if found.returncode else int(found.stdout) > 0
 
-        def trouble() -> str:
-            is_troubled = "\nquorate_out_troubled 1" in fetch(port, "/metrics", 30)
-            return "troubled" if is_troubled else ""
-
-        return Subject(name, allows, trouble)
+        return Subject(name, allows, lambda: "troubled" if self.metric(process, "troubled") else "")
 
     def start(self, *names: str) -> list[Subject]:
         subjects = [(self.output if name in OUTPUTS else self.site.follow)(name, self.url) for name in names]
@@ -187,6 +196,16 @@ def moved_name(database: Database) -> Iterator[None]:
 
 
 @contextmanager
+def moved_name_without_a_free_connection(database: Database) -> Iterator[None]:
+    """The old server refuses new connections, so only the new server or DNS can show the move."""
+    database.promote_a_standby()
+    database.old.sql("ALTER ROLE quorate CONNECTION LIMIT 0")
+    database.site.cluster.await_output("pages", "without a second connection", PATIENCE)
+    database.site.point_name_at(NEW)
+    yield
+
+
+@contextmanager
 def switchover(database: Database, is_read_only: str = "on") -> Iterator[None]:
     database.promote_a_standby()
     set_read_only(database.old, is_read_only)
@@ -212,6 +231,7 @@ FAULTS = {
     "switchover-among-hosts": Fault(switchover, is_survived=True, hosts=(OLD, NEW)),
     "first-host-promoted": Fault(lambda database: switchover(database, "off"), is_survived=True, hosts=(NEW, OLD)),
     "moved-name": Fault(moved_name, is_survived=True),
+    "moved-name-without-a-free-connection": Fault(moved_name_without_a_free_connection, is_survived=True),
     "read-only": Fault(read_only),
     "row-security": Fault(statements(ROW_SECURITY, "ALTER ROLE quorate BYPASSRLS")),
 }

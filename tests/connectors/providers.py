@@ -1,11 +1,11 @@
-"""PostgreSQL as providers run it: their addresses and certificates, a pooler, policies, and generated columns."""
+"""PostgreSQL as providers run it: their addresses and certificates, a pooler, policies, slots, and publications."""
 
 import shutil
 import subprocess
 
-from harness.network import accepts, free_ports
+import poolers
 from harness.processes import wait_for
-from postgres_faults import Database
+from postgres_faults import OUTPUTS, Database
 from rule import NAME, OLD, PATIENCE, Site, await_healthy
 
 ECDSA = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
@@ -56,22 +56,18 @@ def addresses(site: Site, database: Database) -> None:
 
 
 def pooler_and_policies(site: Site, database: Database) -> None:
-    folder, [port] = database.old.folder, free_ports(1)
-    server = f"host=127.0.0.1 port={database.old.port} dbname=postgres"
-    (folder / "users").write_text('"quorate" "first"\n')
-    (folder / "pooler.ini").write_text(
-        f"[databases]\nsession={server}\nshared={server} pool_mode=transaction\n[pgbouncer]\nlisten_addr=127.0.0.1\n"
-        f"listen_port={port}\nunix_socket_dir=\nauth_type=scram-sha-256\nauth_file={folder}/users\n"
-    )
-    site.cluster.spawn("pooler", ["pgbouncer", "-u", "nobody", str(folder / "pooler.ini")])
-    wait_for("the pooler listens", lambda: accepts(port))
-    url = f"postgresql://quorate@127.0.0.1:{port}"
-    assert "pool_mode = session" in site.failure("connect", "out", "run", *database.output_flags("shares", f"{url}/shared"))
+    url = poolers.pgbouncer(database)
+    for operation, count in ("touch", "1"), ("delete", "0"):
+        database.share(operation)
+        for name, (_, rows) in OUTPUTS.items():
+            assert not site.failure("connect", "out", "run", *database.output_flags(name, f"{url}/shared"), "--once")
+            assert database.sql(f"SELECT count(*) FROM {rows}") == count
     assert database.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"
 
     database.sql("ALTER TABLE shares ENABLE ROW LEVEL SECURITY; CREATE POLICY everything ON shares TO reader USING (true)")
     database.sql("CREATE TABLE notes (); ALTER TABLE notes ENABLE ROW LEVEL SECURITY; GRANT SELECT ON notes TO public")
     outputs = [database.output(name, f"{url}/session") for name in ("shares", "pages")]
+    database.share("touch")
     await_healthy(outputs, True)
     database.sql("CREATE POLICY hiding ON shares AS RESTRICTIVE FOR DELETE USING (who <> 'tom')")
     database.share("delete")
@@ -95,7 +91,32 @@ def generated_columns(site: Site, database: Database) -> None:
     await_healthy(sources, False)
 
 
+def failover_slot(site: Site, database: Database) -> None:
+    if int(database.sql("SHOW server_version_num")) < 170_000:
+        return
+    database.sql("SELECT pg_create_logical_replication_slot('quorate_stream', 'pgoutput', failover => true)")
+    assert not site.failure("connect", "run", *site.source_flags("stream", database.url), "--once")
+    assert database.sql("SELECT failover FROM pg_replication_slots WHERE slot_name = 'quorate_stream'") == "t"
+
+
+def excepted_tables(site: Site, database: Database) -> None:
+    """Before version 19, a view in front of the catalog has the rows of an EXCEPT list."""
+    database.sql("CREATE TABLE keyless (); DROP PUBLICATION quorate_catalog")
+    is_native = int(database.sql("SHOW server_version_num")) >= 190_000
+    url = f"{database.old.url}&options=-csearch_path%3Dfront,pg_catalog,public"
+    for excepted, error in ("catalog", "take catalog out of its EXCEPT list"), ("keyless", ""):
+        clause = f"EXCEPT (TABLE {excepted})" if is_native else ""
+        database.sql(f"CREATE PUBLICATION quorate_catalog FOR ALL TABLES {clause} WITH (publish_via_partition_root = true)")
+        if not is_native:
+            database.sql(f"""CREATE SCHEMA front; CREATE VIEW front.pg_publication_rel AS
+                SELECT p.oid, p.xmin, p.oid AS prpubid, '{excepted}'::regclass::oid AS prrelid, true AS prexcept,
+                NULL::text AS prqual, NULL::int2[] AS prattrs FROM pg_publication p WHERE pubname = 'quorate_catalog'""")
+        failure = site.failure("connect", "run", *site.source_flags("catalog", url), "--once")
+        assert error in failure if error else not failure, failure
+        database.sql("DROP PUBLICATION quorate_catalog; DROP SCHEMA IF EXISTS front CASCADE")
+
+
 def run(site: Site) -> None:
     database = Database(site)
-    for test in generated_columns, pooler_and_policies, addresses:
+    for test in failover_slot, excepted_tables, generated_columns, pooler_and_policies, addresses:
         test(site, database)

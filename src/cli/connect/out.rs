@@ -18,8 +18,8 @@ use quorate_connect::cluster_api::ClusterResult;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, plan_tables};
 use quorate_connect::out::{
-    ChangeStreamError, MAX_TARGET_AGE, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent,
-    OutputTarget, RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
+    ChangeStreamError, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent, OutputTarget,
+    RelationshipSelection, Secret, StoreApi, Url, index_of, reached, target_trouble,
 };
 use quorate_connect::postgres::{Address, closed_message, schema_name, validate_statements};
 use quorate_core::schema::{AllowedSubject, Question, Schema};
@@ -210,6 +210,7 @@ async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exi
 const STATUS_EXAMPLES: &str = "\
 Examples:
   quorate connect out status pages.toml --to postgresql://quorate@db.internal/app
+  quorate connect out status audit.toml --to changes.jsonl --check
 
 BEHIND is the number of log entries since then, whether they matter to the output or not. The exit code is 1 if nothing was \
 written yet, or if permission tables are closed.";
@@ -219,6 +220,9 @@ written yet, or if permission tables are closed.";
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     target: TargetArgs,
+    /// Also exit with 1 if the target has not been up to date for 30 seconds
+    #[arg(long)]
+    check: bool,
 }
 
 pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
@@ -237,7 +241,8 @@ pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Res
     let index = index_of(&reached.zookie);
     let behind = index_of(&newest).saturating_sub(index);
     let age = reached.age.as_ref().map(Duration::as_secs_f64);
-    let is_healthy = reached.age.is_some_and(|age| age <= MAX_TARGET_AGE);
+    let overdue = target_trouble(reached.age);
+    let is_healthy = overdue.is_none();
     if connection.json {
         print_line(json!({
             "name": outline.name(),
@@ -252,7 +257,7 @@ pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Res
         let trouble = if is_healthy { "" } else { "; stopped or in trouble: see the log of the output" };
         print_line(format_args!("{}: at index {index}, {behind} behind; {current}{trouble}", outline.name()))?;
     }
-    Ok(Exit::Done)
+    overdue.filter(|_| args.check).map_or(Ok(Exit::Done), |overdue| Err(Failure::new(overdue)))
 }
 
 // The calls of an output, on the connection that all commands share.

@@ -39,8 +39,8 @@ pub use crate::cluster_api::{ChangeStreamError, MessageStream, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::health::Duty;
-pub use crate::health::MAX_TARGET_AGE;
-use crate::postgres::{self, Address, OutputPosition, PositionTable};
+pub use crate::health::target_trouble;
+use crate::postgres::{self, Address, LastCommit, OutputPosition, PositionTable};
 
 /// The pauses between attempts, and the same for failures that somebody has to correct.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -91,13 +91,14 @@ impl OutputConnector {
         let mut backoff = BACKOFF;
         let mut setup_backoff = SETUP_BACKOFF;
         let mut has_worked = false;
+        let last_commit = LastCommit::default();
         metrics.health().begin(Duty::Write, None);
         loop {
             let before = metrics.progress();
             let snapshots = metrics.snapshots.get();
             let begun = Instant::now();
             let ended = tokio::select! {
-                ended = self.attempt(store, &run) => ended,
+                ended = self.attempt(store, &run, &last_commit) => ended,
                 never = metrics.health().log_trouble(listener) => match never {},
                 // The next run continues at the last stored position.
                 () = shutdown_deadline(stop) => return Ok(()),
@@ -135,13 +136,18 @@ impl OutputConnector {
         }
     }
 
-    async fn attempt<S: StoreApi>(&self, store: &S, run: &OutputRun<'_>) -> Result<(), ConnectorError> {
+    async fn attempt<S: StoreApi>(
+        &self,
+        store: &S,
+        run: &OutputRun<'_>,
+        last_commit: &LastCommit,
+    ) -> Result<(), ConnectorError> {
         let name = self.outline.name();
         let changes = match (self.outline.what(), &self.to) {
             (OutputContent::Changes(changes), _) => changes,
             (OutputContent::Permissions { questions, max_rows }, OutputTarget::Postgres(address)) => {
                 let permissions = Permissions { questions, max_rows: *max_rows };
-                return write_to_database(address, name, run, |locked| {
+                return write_to_database(address, name, last_commit, run, |locked| {
                     permissions::follow(store, locked, permissions, run)
                 })
                 .await;
@@ -163,7 +169,7 @@ impl OutputConnector {
                     rows.leave().await;
                     Ok(())
                 };
-                write_to_database(address, name, run, write).await?;
+                write_to_database(address, name, last_commit, run, write).await?;
             }
             OutputTarget::Hook { url, proxy, secret, position } => {
                 let proxy = proxy.as_ref();
@@ -183,10 +189,11 @@ impl OutputConnector {
 async fn write_to_database<F: Future<Output = Result<(), ConnectorError>>>(
     address: &Address,
     name: &str,
+    last_commit: &LastCommit,
     run: &OutputRun<'_>,
     write: impl FnOnce(PositionTable) -> F,
 ) -> Result<(), ConnectorError> {
-    let locked = PositionTable::lock(address, name).await?;
+    let locked = PositionTable::lock(address, name, last_commit.clone()).await?;
     let session = locked.session();
     tokio::select! {
         ended = write(locked) => ended,

@@ -30,6 +30,8 @@ pub struct Address {
     /// For each host, including the login.
     pub(super) connect_timeout: Duration,
     pub(super) tls_config: Arc<OnceLock<Arc<ClientConfig>>>,
+    /// Where all connections go, whatever the host's name resolves to by then.
+    pub(super) pinned: Option<SocketAddr>,
     /// Where the last connection went. The next one waits only briefly for the hosts before it, which may be down.
     pub(super) last_used: Arc<Mutex<Option<SocketAddr>>>,
 }
@@ -51,7 +53,7 @@ pub(super) struct TargetSession {
 
 pub(super) const IS_READ_ONLY: &str = "current_setting('transaction_read_only')::bool";
 const IS_WRITABLE: &str = "NOT current_setting('transaction_read_only')::bool";
-const IS_STANDBY: &str = "pg_is_in_recovery()";
+pub(super) const IS_STANDBY: &str = "pg_is_in_recovery()";
 const IS_PRIMARY: &str = "NOT pg_is_in_recovery()";
 
 const BINDINGS: [(&str, ChannelBinding); 3] =
@@ -140,6 +142,7 @@ impl Address {
             options: given.remove("options"),
             connect_timeout: seconds.map_or(CONNECT_TIMEOUT, |seconds| Duration::from_secs(seconds.max(2).into())),
             tls_config: Arc::default(),
+            pinned: None,
             last_used: Arc::default(),
         };
         match given.keys().next() {

@@ -2,6 +2,7 @@
 //! replicating them is safe. A publication makes updates fail in a table without a key, so this is checked before a
 //! publication is created.
 
+use super::address::IS_STANDBY;
 use super::column_types::kind_named;
 use super::connection::{APPLICATION_NAME, Connection, Row};
 use super::error::PostgresError;
@@ -40,6 +41,9 @@ const GENERATED_COLUMNS_VERSION: u32 = 180_000;
 /// The columns of an index `i` that belong to its key, without those that it only includes.
 const KEY_COLUMNS: &str = "(i.indkey::int2[])[0:i.indnkeyatts - 1]";
 
+/// Whether the row `r` of `pg_publication_rel` is in the `EXCEPT` list of a publication, which exists from version 19 on.
+const IS_EXCEPTION: &str = "to_jsonb(r) @> '{\"prexcept\": true}'";
+
 fn text(row: &Row, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
@@ -53,7 +57,7 @@ pub(super) async fn server_version(connection: &mut Connection) -> Result<u32, P
     Ok(setting(connection, "server_version_num").await?.parse().unwrap_or_default())
 }
 
-/// Checks whether the server can be followed at all. Returns notes about settings with which a connector harms the server.
+/// Checks whether the server can be followed at all. Returns notes about risks of its set-up.
 pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<String>, PostgresError> {
     let version = server_version(connection).await?;
     if version < MIN_SERVER_VERSION {
@@ -75,6 +79,13 @@ pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<S
         notes.push(
             "synchronous_standby_names matches this connector, so the server may acknowledge commits that no standby has: \
              list the names of the real standbys there"
+                .to_owned(),
+        );
+    }
+    if connection.is_true(IS_STANDBY).await? {
+        notes.push(
+            "the server is a standby. With cascading replication, the connector cannot see whether a server upstream has lost the \
+             primary, so revocations could be missing unnoticed: follow the primary, or a standby that is connected to it"
                 .to_owned(),
         );
     }
@@ -476,6 +487,11 @@ pub(super) async fn publish(
         ..GENERATED_COLUMNS_VERSION => "publish_via_partition_root = true",
         _ => "publish_via_partition_root = true, publish_generated_columns = stored",
     };
+    if let Some(table) = excluded_table(connection, &of, mapping).await? {
+        return Err(PostgresError::Setup(format!(
+            "publication {publication} does not have all mapped tables: take {table} out of its EXCEPT list"
+        )));
+    }
     // The options and the tables of a publication are changed one after the other.
     for attempt in 0.. {
         let is_whole = "pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot";
@@ -517,7 +533,8 @@ pub(super) async fn unpublish_keyless_tables(
     let sql = format!(
         "{} SELECT format('ONLY %I.%I', n.nspname, c.relname) FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
          JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace \
-         WHERE p.pubname = {} AND c.oid NOT IN (SELECT oid FROM mapped) AND c.relreplident <> 'f' AND {} IS NULL",
+         WHERE p.pubname = {} AND NOT {IS_EXCEPTION} AND c.oid NOT IN (SELECT oid FROM mapped) \
+         AND c.relreplident <> 'f' AND {} IS NULL",
         with_mapped(mapping),
         literal(publication),
         key_index()
@@ -534,6 +551,20 @@ pub(super) async fn unpublish_keyless_tables(
         }
         done => done.map(|_| None),
     }
+}
+
+/// A table in the publication's `EXCEPT` list that is mapped, or has a mapped partition. Locks no table.
+async fn excluded_table(
+    connection: &mut Connection,
+    of: &str,
+    mapping: &Mapping,
+) -> Result<Option<String>, PostgresError> {
+    let sql = format!(
+        "{} SELECT prrelid::regclass FROM mapped m, pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid {of} \
+         AND {IS_EXCEPTION} AND (prrelid = m.oid OR prrelid IN (SELECT relid::oid FROM pg_partition_ancestors(m.oid))) LIMIT 1",
+        with_mapped(mapping)
+    );
+    Ok(connection.query(&sql).await?.first().map(|row| text(row, 0).to_owned()))
 }
 
 /// A mapped table that the publication lacks, or whose rows or columns it filters. With REPLICA IDENTITY FULL, even a list of

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::address::Address;
 use super::comparison_page::{PageReader, log_end, visible};
 use super::comparison_requests::{ComparisonRequest, ComparisonRequests};
-use super::connection::Connection;
+use super::connection::{Connection, Purpose};
 use super::error::PostgresError;
 use super::session::Session;
 use super::stream_journal::{ComparisonSummary, PageState, Repairs, StreamJournal, SuspectRows};
@@ -147,6 +147,10 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                         connection = None;
                     }
                 }
+            }
+            // Standbys need the replication connection that was borrowed while the server had no other one.
+            if let Some(borrowed) = connection.take_if(|open| open.purpose == Purpose::Replication) {
+                borrowed.close().await;
             }
         }
     }

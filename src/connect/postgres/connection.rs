@@ -2,17 +2,15 @@
 //! plain queries need it.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::PoisonError;
 use std::time::Duration;
 
-use quorate_io::Resolver;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::address::{Address, ChannelBinding};
-use super::error::PostgresError;
+use super::error::{PROTOCOL_VIOLATION, PostgresError};
 use super::quoting::identifier;
 use super::scram::{self, Scram};
+use super::server_choice::{self, Endpoint};
 use super::transport::{self, Stream};
 
 /// What the server calls our connections.
@@ -20,12 +18,23 @@ pub(super) const APPLICATION_NAME: &str = "quorate";
 /// PostgreSQL's own limit of a message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-const SKIPPED_HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of one read, and of the buffer kept between messages.
 const READ_BYTES: usize = 128 << 10;
 
 /// Parameters that a pooler refuses at the login.
 const DIRECT_ONLY: [(&str, &str); 2] = [("IntervalStyle", "postgres"), ("statement_timeout", "0")];
+/// Makes Pgpool-II send a `SELECT` to the primary, and not to a random standby.
+const ON_PRIMARY: &str = "/*NO LOAD BALANCE*/ ";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Queries,
+    /// Queries without parameters, which a replication connection can run too.
+    SimpleQueries,
+    Replication,
+    /// Writing, possibly through a pooler.
+    Output,
+}
 
 /// A connection that is logged in.
 pub(super) struct Connection {
@@ -35,9 +44,13 @@ pub(super) struct Connection {
     /// How many bytes of `read` were returned as messages.
     taken: usize,
     /// How long a query waits for its next message.
-    response_timeout: Option<Duration>,
+    pub(super) response_timeout: Option<Duration>,
     /// The server process, according to the login. A pooler makes that number up.
     pub(super) announced_process: Option<u32>,
+    pub(super) purpose: Purpose,
+    pub(super) endpoint: Endpoint,
+    /// The error of the host that would have been chosen, if this server only stands in while that host is down.
+    pub(super) stands_in_for: Option<PostgresError>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -51,18 +64,30 @@ pub(super) type Row = Vec<Option<String>>;
 
 impl Connection {
     fn new(stream: Box<dyn Stream>, address: String) -> Self {
-        Self { stream, address, read: Vec::new(), taken: 0, response_timeout: None, announced_process: None }
+        Self {
+            stream,
+            address,
+            read: Vec::new(),
+            taken: 0,
+            response_timeout: None,
+            announced_process: None,
+            purpose: Purpose::Queries,
+            endpoint: Endpoint::default(),
+            stands_in_for: None,
+        }
     }
 
     /// Connects to `address`, as a replication connection if `replicates`.
     pub(super) async fn open(address: &Address, replicates: bool) -> Result<Self, PostgresError> {
-        let mut parameters = DIRECT_ONLY.to_vec();
-        parameters.extend(replicates.then_some(("replication", "database")));
-        let mut opened = Self::choose_server(address, &parameters).await;
+        Self::open_for(address, if replicates { Purpose::Replication } else { Purpose::Queries }).await
+    }
+
+    pub(super) async fn open_for(address: &Address, purpose: Purpose) -> Result<Self, PostgresError> {
+        let mut opened = server_choice::connect(address, purpose).await;
         if let Err(PostgresError::Refused { code, message, hint }) = &mut opened {
             if lacks_replication(code, message) {
                 *hint = format!("run as an administrator: ALTER ROLE {} REPLICATION", identifier(&address.user));
-            } else if code == "08P01" {
+            } else if code == PROTOCOL_VIOLATION {
                 *hint = "if this is a pooler such as PgBouncer, connect to the server itself".to_owned();
             }
         }
@@ -71,7 +96,8 @@ impl Connection {
 
     /// The same for short queries, which must not wait long for a lock or for a server that hangs.
     pub(super) async fn open_bounded(address: &Address, replicates: bool) -> Result<Self, PostgresError> {
-        let mut connection = Self::open(address, replicates).await?;
+        let purpose = if replicates { Purpose::Replication } else { Purpose::SimpleQueries };
+        let mut connection = Self::open_for(address, purpose).await?;
         connection.disable_timeouts().await?;
         connection.response_timeout = Some(RESPONSE_TIMEOUT);
         // A server process that waits for a lock does not notice that its client has left.
@@ -81,90 +107,27 @@ impl Connection {
 
     /// Connects in a way that a pooler accepts, and changes no setting that the pooler's other clients could inherit.
     pub(super) async fn open_for_output(address: &Address) -> Result<Self, PostgresError> {
-        Ok(Self { response_timeout: Some(RESPONSE_TIMEOUT), ..Self::choose_server(address, &[]).await? })
+        Ok(Self { response_timeout: Some(RESPONSE_TIMEOUT), ..server_choice::connect(address, Purpose::Output).await? })
     }
 
-    /// Tries the IP addresses of all hosts, until a server is as `target_session_attrs` prefers it.
-    async fn choose_server(address: &Address, parameters: &[(&str, &str)]) -> Result<Self, PostgresError> {
-        let timed_out = || address.unreachable(io::ErrorKind::TimedOut.into());
-        let (mut candidates, mut errors) = (Vec::new(), Vec::new());
-        for host in &address.hosts {
-            if host.0.starts_with('/') {
-                candidates.push((host, None));
-                continue;
-            }
-            match tokio::time::timeout(RESPONSE_TIMEOUT, Resolver::shared().resolve(&host.0, host.1)).await {
-                Ok(Ok(sockets)) => candidates.extend(sockets.into_iter().map(|socket| (host, Some(socket)))),
-                Ok(Err(error)) => errors.push(address.unreachable(error)),
-                Err(_) => errors.push(timed_out()),
-            }
-        }
-        let last_used = || address.last_used.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = *last_used();
-        // The order of hosts decides, as for the application. That of a name's addresses may change with each lookup.
-        candidates.sort_by_key(|(host, socket)| (address.hosts.iter().position(|it| it == *host), *socket != last));
-        let skipped = candidates.iter().position(|(_, socket)| last.is_some() && *socket == last).unwrap_or(0);
-        let limits =
-            std::iter::repeat_n(SKIPPED_HOST_TIMEOUT, skipped).chain(std::iter::repeat(address.connect_timeout));
-        candidates.extend_from_within(..skipped);
-        let preferred = if address.hosts.len() > 1 { address.target.preferred } else { &[] };
-        let mut best: Option<(usize, Option<SocketAddr>, Self)> = None;
-        for ((host, socket), limit) in candidates.into_iter().zip(limits) {
-            let opening = Box::pin(Self::open_at(address, host, socket, parameters, preferred));
-            match tokio::time::timeout(limit, opening).await.unwrap_or_else(|_| Err(timed_out())) {
-                Ok((flaws, connection)) if best.as_ref().is_some_and(|best| best.0 <= flaws) => {
-                    connection.close().await
-                }
-                Ok((flaws, connection)) => best = Some((flaws, socket, connection)),
-                Err(error) => errors.push(error),
-            }
-            if matches!(best, Some((0, ..))) {
-                break;
-            }
-        }
-        // A server that refuses the login may be the primary, which no lesser one must replace.
-        let refusal = errors.iter().position(|error| !matches!(error, PostgresError::Connection { .. }));
-        match best.filter(|(flaws, ..)| *flaws == 0 || refusal.is_none()) {
-            Some((_, socket, connection)) => {
-                *last_used() = socket;
-                Ok(connection)
-            }
-            None => Err(errors.into_iter().nth(refusal.unwrap_or(0)).unwrap_or_else(timed_out)),
-        }
-    }
-
-    /// Logs in at one server. Also returns how many of the `preferred` conditions the server does not meet.
-    async fn open_at(
+    /// Logs in at one server.
+    pub(super) async fn open_at(
         address: &Address,
-        host: &(String, u16),
-        socket: Option<SocketAddr>,
-        parameters: &[(&str, &str)],
-        preferred: &[&str],
-    ) -> Result<(usize, Self), PostgresError> {
-        let (stream, certificate) = transport::connect(address, host, socket).await?;
-        let mut connection = Self::new(stream, address.to_string());
-        connection.start_session(address, parameters).await?;
-        connection.log_in(address, socket.is_none() || certificate.is_some(), certificate).await?;
-        if let Some(condition) = address.target.required
-            && !connection.is_true(condition).await?
-        {
-            connection.close().await;
-            return Err(
-                address.unreachable(io::Error::other(format!("{} does not match target_session_attrs", host.0)))
-            );
-        }
-        let mut flaws = 0;
-        for condition in preferred {
-            flaws += usize::from(!connection.is_true(condition).await?);
-        }
-        Ok((flaws, connection))
+        endpoint: Endpoint,
+        purpose: Purpose,
+    ) -> Result<Self, PostgresError> {
+        let (stream, certificate) = transport::connect(address, &address.hosts[endpoint.host], endpoint.socket).await?;
+        let mut connection = Self { purpose, endpoint, ..Self::new(stream, address.to_string()) };
+        connection.start_session(address).await?;
+        connection.log_in(address, endpoint.socket.is_none() || certificate.is_some(), certificate).await?;
+        Ok(connection)
     }
 
     fn broken(&self, error: io::Error) -> PostgresError {
         PostgresError::Connection { address: self.address.clone(), error }
     }
 
-    async fn start_session(&mut self, address: &Address, more: &[(&str, &str)]) -> Result<(), PostgresError> {
+    async fn start_session(&mut self, address: &Address) -> Result<(), PostgresError> {
         // Fixes the text format of values, whatever the defaults of server, database or user are.
         let mut parameters = vec![
             ("user", address.user.as_str()),
@@ -174,7 +137,10 @@ impl Connection {
             ("DateStyle", "ISO"),
             ("TimeZone", "UTC"),
         ];
-        parameters.extend_from_slice(more);
+        if self.purpose != Purpose::Output {
+            parameters.extend(DIRECT_ONLY);
+        }
+        parameters.extend((self.purpose == Purpose::Replication).then_some(("replication", "database")));
         parameters.extend(address.options.as_deref().map(|options| ("options", options)));
         let mut body = 196_608_u32.to_be_bytes().to_vec();
         for text in parameters.iter().flat_map(|(name, value)| [name, value]) {
@@ -307,7 +273,8 @@ impl Connection {
 
     /// Begins a query. [`Self::row`] returns its rows.
     pub(super) async fn ask(&mut self, sql: &str) -> Result<(), PostgresError> {
-        self.send(b'Q', &terminated(sql)).await
+        let hint = if self.purpose == Purpose::Output && sql.starts_with("SELECT") { ON_PRIMARY } else { "" };
+        self.send(b'Q', &[hint.as_bytes(), &terminated(sql)].concat()).await
     }
 
     /// The next row of the query; `None` at its end.

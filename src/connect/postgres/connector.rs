@@ -6,7 +6,9 @@
 //! progress, the server can shut down at any time, and if this process dies, the next one continues at the cluster's
 //! position.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
@@ -26,8 +28,9 @@ use super::pgoutput::lsn_text;
 use super::position::DatabasePosition;
 use super::replication::{Replication, stream_failure};
 use super::replication_slot;
-use super::replication_slot::{ServerIdentity, Slot, own_name};
+use super::replication_slot::{ServerIdentity, own_name};
 use super::session::Session;
+use super::slot_placement::{SlotHost, SlotPlacement};
 use super::tables::{MappingMismatch, Tables};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -47,13 +50,22 @@ impl PostgresConnector {
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let reload_reason = self.reconcile.then(|| "--reconcile was given".to_owned());
-        follow_with_retries(self, reload_reason, cluster, listener, stop).await
+        let follower = Follower { job: self, slots: SlotPlacement::default(), logged: Mutex::default() };
+        follow_with_retries(follower, reload_reason, cluster, listener, stop).await
     }
 }
 
-impl Connector for PostgresConnector {
+/// A connector, and what it remembers from one attempt to the next.
+struct Follower {
+    job: PostgresConnector,
+    slots: SlotPlacement,
+    /// The notes about the server that are in the log already.
+    logged: Mutex<BTreeSet<String>>,
+}
+
+impl Connector for Follower {
     fn claim(&mut self) -> &mut SourceClaim {
-        &mut self.claim
+        &mut self.job.claim
     }
 
     async fn attempt<C: ConnectorApi>(
@@ -64,19 +76,20 @@ impl Connector for PostgresConnector {
         reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
+        let job = &self.job;
         let prepared = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             prepared = PreparedDatabase::make(self, cluster, listener, &mut progress.is_registered) => prepared?,
         };
-        let (mut lease, followed, start) = prepared.open(self, cluster, reload_reason).await?;
-        let PreparedDatabase { tables, names, server, .. } = &prepared;
+        let (mut lease, followed, start) = prepared.open(job, cluster, reload_reason).await?;
+        let PreparedDatabase { tables, names, server, host, .. } = &prepared;
         let followed = &followed;
         let are_all_stored = CancellationToken::new();
         let (ingester, load) = match start {
             StartPosition::Continue { position, is_sweeping } => {
                 followed.resume(position.catalog);
                 let database = Database::new(tables, followed, server.end);
-                let mut ingester = DatabaseIngester::new(lease, position, database, listener, self.confirmed);
+                let mut ingester = DatabaseIngester::new(lease, position, database, listener, job.confirmed);
                 ingester.sweeping = is_sweeping.then(SweepProgress::default);
                 ingester.learn().await?;
                 ingester.source.is_whole = true;
@@ -85,30 +98,30 @@ impl Connector for PostgresConnector {
             }
             StartPosition::Snapshot(reason) => {
                 listener(ConnectorEvent::Reading { reason });
-                let snapshot = replication_slot::create(&self.address, &names.slot);
-                let snapshot = wait_for_slot(snapshot, &self.address, &mut lease, listener).await?;
+                let snapshot = self.slots.create(host, &names.slot);
+                let snapshot = wait_for_slot(snapshot, &host.address, &mut lease, listener).await?;
                 let position = DatabasePosition { lsn: snapshot.start, snapshot: snapshot.start, ..Default::default() };
                 let load = InitialLoad::begin(snapshot, tables).await?;
                 let mut database = Database::new(tables, followed, 0);
                 database.overtaken = OvertakenRows::new(tables, are_all_stored.clone());
-                let mut ingester = DatabaseIngester::new(lease, position, database, listener, self.confirmed);
+                let mut ingester = DatabaseIngester::new(lease, position, database, listener, job.confirmed);
                 ingester.lease.begin_reconcile(position.to_bytes()).await?;
                 (ingester, Some(load))
             }
         };
 
-        let mut connection = Connection::open_bounded(&self.address, true).await?;
+        let mut connection = Connection::open_bounded(&host.address, true).await?;
         let session = &Session::of(&mut connection).await?;
         let reached = replication_slot::identify(&mut connection).await?;
         if (&reached.system, &reached.timeline) != (&server.system, &server.timeline) {
-            return Err(PostgresError::Moved(self.address.to_string()).into());
+            return Err(PostgresError::Moved(job.address.to_string()).into());
         }
         let started = replication_slot::start(&mut connection, &names.slot, &names.publication, ingester.position.lsn);
         started.await.map_err(stream_failure)?;
         if load.is_none() {
             listener(ConnectorEvent::Following { from: lsn_text(ingester.position.lsn) });
         }
-        let until = self.once.then_some(server.end);
+        let until = job.once.then_some(server.end);
         let builder = BatchBuilder::new(tables.mapping().clone(), tables.followed());
         let (load, rows) = load.unzip();
         let journal = ingester.source.journal.clone();
@@ -116,12 +129,12 @@ impl Connector for PostgresConnector {
         let comparison = RowComparison {
             stream: session,
             health,
-            address: &self.address,
+            address: &host.address,
             tables,
             cluster,
             journal: journal.clone(),
             requests: followed.requests().clone(),
-            is_on: self.compares && !self.once,
+            is_on: job.compares && !job.once,
             listener,
         };
         let comparison = async {
@@ -129,12 +142,17 @@ impl Connector for PostgresConnector {
             comparison.run().await
         };
         let (probes, cluster_time) = (ingester.source.probes.clone(), ingester.lease.cluster_time.subscribe());
-        let prober = Prober { address: &self.address, stream: session, catalog: followed, tables, names, probes };
+        let prober = Prober { address: &job.address, stream: session, catalog: followed, tables, names, probes };
         let stream = Replication::new(connection, builder, journal, ingester.position.lsn, until).with_rows(rows);
+        let drop_unused_slot = async {
+            self.slots.drop_unused(host, &names.slot, listener).await;
+            std::future::pending::<Infallible>().await
+        };
         let ended = tokio::select! {
             ingester = stream.run(ingester, stop) => ingester,
             error = read(load, tables, listener) => Err(error.into()),
             never = comparison => match never {},
+            never = drop_unused_slot => match never {},
             never = health.log_trouble(listener) => match never {},
             error = prober.run(cluster_time, health, listener) => Err(error.into()),
         };
@@ -185,7 +203,7 @@ pub(super) struct PreparedDatabase {
     pub(super) tables: Tables,
     pub(super) names: ServerObjects,
     pub(super) server: ServerIdentity,
-    slot: Option<Slot>,
+    host: SlotHost,
     /// What the cluster knows of the source.
     known: Option<wire::Source>,
 }
@@ -214,8 +232,8 @@ impl From<MappingMismatch> for ConnectorError {
 
 impl PreparedDatabase {
     /// Checks the database. Calls the cluster first: while the cluster does not respond, the database is not queried.
-    pub(super) async fn make<C: ConnectorApi>(
-        job: &PostgresConnector,
+    async fn make<C: ConnectorApi>(
+        Follower { job, slots, logged }: &Follower,
         cluster: &C,
         listener: EventListener<'_>,
         is_registered: &mut bool,
@@ -223,7 +241,7 @@ impl PreparedDatabase {
         let source = job.mapping.source();
         let sources = register_again(cluster, &job.mapping, is_registered).await?;
         let mut connection = Connection::open_bounded(&job.address, true).await?;
-        validate_server(&mut connection).await?.into_iter().for_each(|note| listener(ConnectorEvent::Note(note)));
+        let notes = validate_server(&mut connection).await?;
         let server = replication_slot::identify(&mut connection).await?;
         let name = own_name(source, &server.system, &job.address.database, &sources);
         let names = ServerObjects {
@@ -231,13 +249,18 @@ impl PreparedDatabase {
             publication: job.publication.clone().unwrap_or(name),
             is_ours: job.publication.is_none(),
         };
+        let host = slots.accept(&mut connection, &job.address, &names.slot).await?;
+        for note in notes {
+            if logged.lock().unwrap_or_else(PoisonError::into_inner).insert(note.clone()) {
+                listener(ConnectorEvent::Note(note));
+            }
+        }
         if names.is_ours
             && let Some(note) = unpublish_keyless_tables(&mut connection, &names.publication, &job.mapping).await?
         {
             listener(ConnectorEvent::Note(note));
         }
         let tables = Tables::read(&mut connection, &job.mapping).await?;
-        let slot = replication_slot::find(&mut connection, &names.slot).await?;
         let is_read_only = connection.is_true(IS_READ_ONLY).await?;
         connection.close().await;
         let known = sources.into_iter().find(|known| known.name == source);
@@ -249,7 +272,7 @@ impl PreparedDatabase {
                 job.address
             )));
         }
-        Ok(Self { tables, names, server, slot, known })
+        Ok(Self { tables, names, server, host, known })
     }
 
     /// Identifies the database. One that was reset to an earlier state counts as another.
@@ -277,7 +300,7 @@ impl PreparedDatabase {
         let opened = SourceLease::open(cluster, &job.claim, self.tables.digest(), self.lineage(job), relations).await;
         let (lease, opened) = opened?;
         // What is published can be altered at any time.
-        let mut connection = Connection::open_bounded(&job.address, false).await?;
+        let mut connection = Connection::open_bounded(&self.host.address, false).await?;
         publish(&mut connection, &self.names, &job.mapping).await?;
         let followed = DdlDetector::read(&mut connection, &self.tables, &self.names.publication).await?;
         connection.close().await;
@@ -297,7 +320,7 @@ impl PreparedDatabase {
         let Some(position) = DatabasePosition::read(&opened.position) else {
             return snapshot("the cluster has no position for it");
         };
-        match &self.slot {
+        match &self.host.slot {
             _ if reload_reason.is_some() => snapshot(reload_reason.unwrap_or_default()),
             _ if !followed.has_tables_of(position.catalog) => snapshot("mapped tables were replaced by others"),
             None => snapshot("the replication slot no longer exists"),

@@ -4,6 +4,12 @@ use std::io;
 
 /// The SQLSTATE after `lock_timeout`.
 pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
+/// The SQLSTATE when the server, the database or the role has no free connection.
+pub(super) const TOO_MANY_CONNECTIONS: &str = "53300";
+/// The SQLSTATE of a server that starts or stops.
+pub(super) const CANNOT_CONNECT_NOW: &str = "57P03";
+/// The SQLSTATE of all errors of PgBouncer.
+pub(super) const PROTOCOL_VIOLATION: &str = "08P01";
 
 /// Why a request to a server failed.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +26,9 @@ pub enum PostgresError {
     Connection { address: String, error: io::Error },
     #[error("{0} leads to another server now, or the server has ended the session; connecting again")]
     Moved(String),
+    /// Another process of an output has written to the target.
+    #[error("another process writes there")]
+    Superseded,
     /// The server's configuration does not allow this. The message says what to do.
     #[error("{0}")]
     Setup(String),
@@ -37,10 +46,16 @@ impl PostgresError {
         matches!(self, Self::Refused { code, .. } if code == sqlstate)
     }
 
+    /// Whether the server or a pooler may only lack a free connection. Poolers let such a client wait.
+    pub(super) fn may_be_congestion(&self) -> bool {
+        let is_late = matches!(self, Self::Connection { error, .. } if error.kind() == io::ErrorKind::TimedOut);
+        is_late || self.is(TOO_MANY_CONNECTIONS) || self.is(PROTOCOL_VIOLATION)
+    }
+
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Connection { .. } | Self::Moved(_) | Self::Protocol(_) => true,
+            Self::Connection { .. } | Self::Moved(_) | Self::Superseded | Self::Protocol(_) => true,
             Self::Setup(_) | Self::Altered(_) => false,
             // Connection errors, conflicts with other transactions, lack of resources, operator intervention, system
             // errors; and objects in use.

@@ -35,8 +35,26 @@ const MAX_PENDING: usize = 3_600;
 const END_OF_LOG: &str = "SELECT lsn, CASE WHEN (lsn - '0/0') % current_setting('wal_block_size')::int = 0 \
                           THEN txid_current() END FROM pg_current_wal_flush_lsn() lsn";
 
-const IS_STALE_STANDBY: &str = "pg_is_in_recovery() AND (NOT EXISTS (SELECT FROM pg_stat_wal_receiver) OR \
-    pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn() AND coalesce(now() - pg_last_xact_replay_timestamp() > '20s', true))";
+/// Has a row only on a standby. Without a WAL receiver, the row has no first position.
+const STANDBY_POSITIONS: &str = "SELECT (SELECT pg_last_wal_receive_lsn() FROM pg_stat_wal_receiver), \
+                                 pg_last_wal_replay_lsn() WHERE pg_is_in_recovery()";
+/// How long a standby may take to replay what it has received. The rest of a record that was sent in part may take 15 seconds.
+const MAX_REPLAY_LAG: Duration = Duration::from_secs(20);
+
+/// When a standby had received the positions that it has not replayed yet, oldest first. The time of the last commit says
+/// nothing about that lag: a bulk load has no commit for minutes.
+#[derive(Default)]
+struct ReplayLag(VecDeque<(Instant, Lsn)>);
+
+impl ReplayLag {
+    fn measure(&mut self, received: Lsn, replayed: Lsn, now: Instant) -> Duration {
+        if self.0.len() < MAX_PENDING {
+            self.0.push_back((now, received));
+        }
+        self.0.retain(|(_, position)| *position > replayed);
+        self.0.front().map_or(Duration::ZERO, |(since, _)| now - *since)
+    }
+}
 
 struct Probe {
     time_ms: u64,
@@ -80,6 +98,7 @@ impl Prober<'_> {
         listener: EventListener<'_>,
     ) -> PostgresError {
         health.begin(Duty::Catalog, None);
+        let mut lag = ReplayLag::default();
         loop {
             tokio::select! {
                 () = tokio::time::sleep(CHECK_INTERVAL - MIN_INTERVAL) => {}
@@ -90,7 +109,7 @@ impl Prober<'_> {
             let time_ms = clock.borrow().as_ref().map(ClusterTime::now_ms);
             let probing = async {
                 let mut connection = Connection::open_bounded(self.address, false).await?;
-                let probed = self.probe(&mut connection, time_ms).await;
+                let probed = self.probe(&mut connection, time_ms, &mut lag).await;
                 connection.close().await;
                 probed
             };
@@ -103,15 +122,30 @@ impl Prober<'_> {
         }
     }
 
-    async fn probe(&self, connection: &mut Connection, time_ms: Option<u64>) -> Result<(), PostgresError> {
+    async fn probe(
+        &self,
+        connection: &mut Connection,
+        time_ms: Option<u64>,
+        lag: &mut ReplayLag,
+    ) -> Result<(), PostgresError> {
         if !self.stream.is_seen_by(connection).await? {
             return Err(PostgresError::Moved(self.address.to_string()));
         }
         self.catalog.poll_catalog(connection, self.tables, self.names).await?;
-        if connection.is_true(IS_STALE_STANDBY).await? {
-            return Err(PostgresError::Setup(
-                "the server is a standby that does not receive or replay the log".to_owned(),
-            ));
+        if let Some(standby) = connection.query(STANDBY_POSITIONS).await?.first() {
+            let position = |at: usize| parse_lsn(standby.get(at)?.as_deref()?);
+            let lag = position(0)
+                .zip(position(1))
+                .map(|(received, replayed)| lag.measure(received, replayed, Instant::now()));
+            let problem = match lag {
+                None => "does not receive the log",
+                Some(lag) if lag > MAX_REPLAY_LAG => "does not replay the log in time",
+                Some(_) if time_ms.is_some() => {
+                    "cannot show where the log ends; with a maximum silence, follow the primary"
+                }
+                Some(_) => return Ok(()),
+            };
+            return Err(PostgresError::Setup(format!("the server is a standby that {problem}")));
         }
         let Some(time_ms) = time_ms else { return Ok(()) };
         let rows = connection.query(END_OF_LOG).await?;
@@ -122,5 +156,26 @@ impl Prober<'_> {
             pending.push_back(Probe { time_ms, end });
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_lags_by_the_age_of_the_oldest_position_that_it_has_not_replayed() {
+        let start = Instant::now();
+        let lags = |positions: [(Lsn, Lsn); 4]| {
+            let (mut lag, mut now) = (ReplayLag::default(), start);
+            positions.map(|(received, replayed)| {
+                now += Duration::from_secs(10);
+                lag.measure(received, replayed, now).as_secs()
+            })
+        };
+        assert_eq!(lags([(5, 5); 4]), [0; 4], "idle");
+        assert_eq!(lags([(10, 9), (20, 19), (30, 29), (40, 39)]), [0; 4], "a bulk load");
+        assert_eq!(lags([(10, 9), (20, 9), (30, 9), (40, 40)]), [0, 10, 20, 0], "a pause");
+        assert_eq!(lags([(10, 0), (20, 0), (30, 10), (40, 20)]), [0, 10, 10, 10], "a steady delay");
     }
 }

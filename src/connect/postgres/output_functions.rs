@@ -31,8 +31,12 @@ async fn functions(connection: &mut Connection, schema: &str) -> Result<Vec<(Str
     Ok(rows.into_iter().filter_map(|row| row.first()?.clone().zip(row.get(1)?.clone())).collect())
 }
 
-/// Closes all functions in `schema` in one transaction. Returns whether there are any.
-pub(super) async fn close(connection: &mut Connection, schema: &str, reason: &str) -> Result<bool, PostgresError> {
+/// The statements that close all functions in `schema`; empty if those are closed for this reason, and `None` if there are none.
+pub(super) async fn closing_statements(
+    connection: &mut Connection,
+    schema: &str,
+    reason: &str,
+) -> Result<Option<String>, PostgresError> {
     // Every server encoding has these characters, and every setting reads them alike.
     let portable = |c: char| if c == ' ' || c.is_ascii_graphic() && c != '\\' { c } else { '?' };
     let reason: String = reason.chars().take(MAX_REASON_CHARS).map(portable).collect();
@@ -44,8 +48,7 @@ pub(super) async fn close(connection: &mut Connection, schema: &str, reason: &st
         format!("CREATE OR REPLACE FUNCTION {schema}.{name}{FUNCTION_SIGNATURE} LANGUAGE plpgsql STABLE AS {body};")
     };
     let statements: String = found.iter().filter(|(_, current)| *current != body).map(replace).collect();
-    connection.query(&statements).await?;
-    Ok(!found.is_empty())
+    Ok((!found.is_empty()).then_some(statements))
 }
 
 /// The error that applications get from the permission tables of the output `name`, if the tables are closed.

@@ -8,15 +8,19 @@ use quorate_convert::Zookie;
 use super::address::Address;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
-use super::output_functions;
+use super::output_functions::closing_statements;
+use super::output_lease::{LastCommit, OutputLease};
 use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
 use super::session::Session;
 use super::statement::Values;
 use crate::error::ConnectorError;
 
-const POOLED: &str = "the address leads to a pooler that shares sessions, but an output holds a lock in its session: use \
-                      pool_mode = session, or connect to the server itself";
+/// The settings of each transaction in a shared session. The pooler's other clients must not inherit them.
+const LOCAL_SETTINGS: &str = "SELECT set_config('IntervalStyle', 'postgres', true), set_config(name, '0', true) FROM \
+    unnest(ARRAY['statement_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout']) name \
+    WHERE current_setting(name, true) IS NOT NULL";
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Each table and command to which row-level security applies for the user, and whether the policies hide no row from it.
 const POLICIES: &str = "(SELECT c.oid, coalesce((SELECT bool_or(polpermissive AND is_true) AND \
@@ -50,6 +54,10 @@ pub struct OutputPosition {
 pub(crate) struct PositionTable {
     connection: Connection,
     session: Session,
+    /// Replaces the lock of the session, if a pooler shares the session.
+    lease: Option<OutputLease>,
+    /// The statements that set up each transaction under the lease.
+    local_settings: String,
     /// Whether `row_security` stays on for policies that allow all rows. Each commit then checks the tables that it used.
     relies_on_policies: bool,
     schema: String,
@@ -66,32 +74,65 @@ pub fn schema_name(name: &str) -> String {
 
 impl PositionTable {
     /// Locks the schema of the output `name`, and creates it if it is missing.
-    pub(crate) async fn lock(address: &Address, name: &str) -> Result<Self, ConnectorError> {
+    pub(crate) async fn lock(address: &Address, name: &str, last_commit: LastCommit) -> Result<Self, ConnectorError> {
         let mut connection = Connection::open_for_output(address).await?;
-        let session = own_session(&mut connection, address).await?;
-        // A process that lost its network must not keep its lock for minutes.
-        connection
-            .query("SET statement_timeout = 0; SET IntervalStyle = postgres; SET tcp_user_timeout = '20s'")
-            .await?;
-        // A DELETE silently skips the rows that a policy hides. Without `row_security`, it fails instead.
+        if let Some(down) = connection.stands_in_for.take() {
+            connection.close().await;
+            return Err(ConnectorError::Later(down.to_string()));
+        }
+        let session = Session::of_output(&mut connection, address).await?;
         let is_chosen = connection.is_true(ROW_SECURITY_IS_CHOSEN).await?;
         let relies_on_policies =
             !is_chosen && connection.is_true(&format!("EXISTS (SELECT FROM {POLICIES} WHERE allows_all)")).await?;
-        if !is_chosen && !relies_on_policies {
-            connection.query("SET row_security = off").await?;
-        }
+        // A DELETE silently skips the rows that a policy hides. Without `row_security`, it fails instead.
+        let row_security = if is_chosen || relies_on_policies { "on" } else { "off" };
         let schema = schema_name(name);
-        let lock = format!("SELECT pg_try_advisory_lock(hashtextextended({}, 0))", literal(&schema));
-        if field(&connection.query(&lock).await?, 0) != Some("t") {
+        let mut lease = session.process.is_none().then(|| OutputLease::new(&schema, last_commit));
+        let set_row_security =
+            |scope| if is_chosen { String::new() } else { format!("; SET {scope} row_security = {row_security}") };
+        let local_settings = format!("{LOCAL_SETTINGS}{}", set_row_security("LOCAL"));
+        let mut is_locked = if let Some(lease) = &lease {
+            connection.query("BEGIN").await?;
+            connection.query(&local_settings).await?;
+            lease.try_lock(&mut connection).await?
+        } else {
+            connection
+                .query(&format!(
+                    "SET statement_timeout = 0; SET IntervalStyle = postgres{}",
+                    set_row_security("SESSION")
+                ))
+                .await?;
+            try_lock_session(&mut connection, &schema).await?
+        };
+        let (mut has_history_hash, mut reached) = (false, None);
+        if is_locked {
+            make(&mut connection, &schema).await?;
+            has_history_hash = add_history_hash(&mut connection, &schema).await?;
+            reached = read(&mut connection, &schema).await?;
+        }
+        if let Some(lease) = &mut lease {
+            is_locked = is_locked && lease.try_take(&mut connection).await?;
+            connection.query("COMMIT").await?;
+            connection.response_timeout = None;
+        } else if is_locked {
+            // The lock belongs to the session, which may have nothing to write for days.
+            connection.disable_timeouts().await?;
+        }
+        if !is_locked {
             connection.close().await;
             return Err(ConnectorError::target_locked());
         }
-        make(&mut connection, &schema).await?;
-        let has_history_hash = add_history_hash(&mut connection, &schema).await?;
-        let reached = read(&mut connection, &schema).await?;
-        // The lock belongs to the session, which may have nothing to write for days.
-        connection.disable_timeouts().await?;
-        Ok(Self { connection, session, relies_on_policies, schema, reached, has_history_hash, is_open: false })
+        Ok(Self {
+            connection,
+            session,
+            lease,
+            local_settings,
+            relies_on_policies,
+            schema,
+            reached,
+            has_history_hash,
+            is_open: false,
+        })
     }
 
     pub(crate) fn session(&self) -> Session {
@@ -145,6 +186,17 @@ impl PositionTable {
         if !self.is_open {
             self.connection.query("BEGIN").await?;
             self.is_open = true;
+            if let Some(lease) = &self.lease {
+                self.connection.query(&self.local_settings).await?;
+                lease.verify(&mut self.connection).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn roll_back(&mut self) -> Result<(), PostgresError> {
+        if std::mem::take(&mut self.is_open) {
+            self.connection.query("ROLLBACK").await?;
         }
         Ok(())
     }
@@ -167,9 +219,9 @@ impl PositionTable {
              VALUES ($1, $2::bigint, $3, clock_timestamp() - $4::interval, clock_timestamp()) \
              ON CONFLICT (one) DO UPDATE SET zookie = excluded.zookie, index = excluded.index, \
              settings = excluded.settings, current_at = coalesce(excluded.current_at, p.current_at), written_at = excluded.written_at \
-             WHERE p.zookie = $5 AND pg_backend_pid() = {} RETURNING 1",
+             WHERE p.zookie = $5{} RETURNING xmin",
             self.name("position"),
-            self.session.process
+            self.session.process.map(|process| format!(" AND pg_backend_pid() = {process}")).unwrap_or_default()
         );
         let values = vec![
             Some(reached.zookie.clone()),
@@ -179,9 +231,7 @@ impl PositionTable {
             Some(self.reached.as_ref().map(|reached| reached.zookie.clone()).unwrap_or_default()),
         ];
         let kept = self.connection.run(&sql, &[values]).await?;
-        if kept.is_empty() {
-            return Err(ConnectorError::Later(format!("another process writes there, or {POOLED}")));
-        }
+        let version = field(&kept, 0).ok_or(PostgresError::Superseded)?.to_owned();
         let stored = self.reached.as_ref().map_or("", |stored| stored.history_hash.as_str());
         if self.has_history_hash && stored != reached.history_hash {
             let sql = format!("UPDATE {} SET history_hash = $1", self.name("position"));
@@ -190,37 +240,64 @@ impl PositionTable {
         self.connection.query("COMMIT").await?;
         self.is_open = false;
         self.reached = Some(reached);
+        if let Some(lease) = &mut self.lease {
+            lease.note_commit(version);
+        }
         Ok(())
     }
 
     /// Rolls back what is not committed, and makes the functions of permission tables fail with `reason`. Returns whether
     /// there are any.
     pub(crate) async fn close_functions(&mut self, reason: &str) -> Result<bool, PostgresError> {
-        if std::mem::take(&mut self.is_open) {
-            self.connection.query("ROLLBACK").await?;
+        self.roll_back().await?;
+        if self.lease.is_some() {
+            match self.begin().await {
+                Ok(()) => {}
+                Err(error @ PostgresError::Superseded) => return Err(error),
+                // The functions must close even if the position cannot be written.
+                Err(_) => self.roll_back().await?,
+            }
         }
-        output_functions::close(&mut self.connection, &self.schema, reason).await
+        let Some(statements) = closing_statements(&mut self.connection, &self.schema, reason).await? else {
+            return Ok(false);
+        };
+        if !statements.is_empty() {
+            self.connection.query(&statements).await?;
+            // A process that only paused would go on without opening the functions again.
+            if let Some(lease) = self.lease.as_ref().filter(|_| self.is_open) {
+                lease.revoke(&mut self.connection).await?;
+                self.connection.query("COMMIT").await?;
+                self.is_open = false;
+            }
+        }
+        Ok(true)
     }
 
     /// Releases the schema, so that another process can continue at once.
-    pub(crate) async fn release(self) {
+    pub(crate) async fn release(mut self) {
+        if let Some(lease) = self.lease.take() {
+            let releasing = async {
+                self.roll_back().await?;
+                lease.release(&mut self.connection).await
+            };
+            // Otherwise the lease lapses.
+            let _ = tokio::time::timeout(RELEASE_TIMEOUT, releasing).await;
+        }
         self.connection.close().await;
     }
 }
 
-/// The session of `connection`. Fails if a pooler shares it with other clients, which would inherit its lock and its settings.
-async fn own_session(connection: &mut Connection, address: &Address) -> Result<Session, PostgresError> {
-    // Some proxies stop sharing a session once it has a setting.
-    connection.query("SET quorate.output = on").await?;
-    let session = Session::of(connection).await?;
-    if connection.announced_process == Some(session.process) {
-        return Ok(session);
+/// Takes the lock of `schema` until the session ends, unless another session has it.
+async fn try_lock_session(connection: &mut Connection, schema: &str) -> Result<bool, PostgresError> {
+    // A process that lost its network must not keep its lock for minutes, not even while its session waits for another lock.
+    connection.query("SET tcp_user_timeout = '20s'").await?;
+    let sql = "SELECT set_config(name, '2s', false) FROM pg_settings WHERE name = 'client_connection_check_interval'";
+    match connection.query(sql).await {
+        // Not every operating system of a server has that check.
+        Ok(_) | Err(PostgresError::Refused { .. }) => {}
+        Err(error) => return Err(error),
     }
-    // A pooler hands an idle session to the next client, or else takes turns among its sessions.
-    let mut other = Connection::open_for_output(address).await?;
-    let is_shared = Session::of(&mut other).await? == session || Session::of(connection).await? != session;
-    other.close().await;
-    if is_shared { Err(PostgresError::Setup(POOLED.to_owned())) } else { Ok(session) }
+    connection.is_true(&format!("pg_try_advisory_lock(hashtextextended({}, 0))", literal(schema))).await
 }
 
 /// The position of the output `name`, without locking its schema; `None` if it never wrote anything.
@@ -238,7 +315,6 @@ pub async fn validate_statements(
     statements: &[String],
 ) -> Result<Option<(usize, String)>, PostgresError> {
     let mut connection = Connection::open_for_output(address).await?;
-    own_session(&mut connection, address).await?;
     for (at, sql) in statements.iter().enumerate() {
         match connection.validate_sql(sql).await {
             Ok(()) => {}
@@ -274,10 +350,10 @@ async fn make(connection: &mut Connection, schema: &str) -> Result<(), Connector
         // Both are created, or neither.
         sql = format!("CREATE SCHEMA {quoted}; {sql}");
     }
+    let user = connection.query("SELECT current_user").await?;
     match connection.query(&sql).await {
         Ok(_) => Ok(()),
         Err(error) if error.is("42501") => {
-            let user = connection.query("SELECT current_user").await?;
             let user = identifier(field(&user, 0).unwrap_or_default());
             Err(ConnectorError::Setup(format!(
                 "the user may not create the schema for the output; run as an administrator: CREATE SCHEMA {quoted} \
@@ -298,10 +374,12 @@ async fn add_history_hash(connection: &mut Connection, schema: &str) -> Result<b
     if !connection.query(&sql).await?.is_empty() {
         return Ok(true);
     }
-    match connection.query(&format!("ALTER TABLE {table} ADD COLUMN history_hash text")).await {
-        Err(error) if error.is("42501") => Ok(false),
-        added => added.map(|_| true),
+    let is_owner =
+        format!("(SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = to_regclass({}))", literal(&table));
+    if !connection.is_true(&is_owner).await? {
+        return Ok(false);
     }
+    connection.query(&format!("ALTER TABLE {table} ADD COLUMN history_hash text")).await.map(|_| true)
 }
 
 async fn read(connection: &mut Connection, schema: &str) -> Result<Option<OutputPosition>, PostgresError> {

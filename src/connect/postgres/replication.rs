@@ -252,6 +252,7 @@ pub(super) fn stream_failure(error: PostgresError) -> ConnectorError {
         }
         PostgresError::Connection { .. }
         | PostgresError::Moved(_)
+        | PostgresError::Superseded
         | PostgresError::Setup(_)
         | PostgresError::Altered(_) => error.into(),
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use quorate_wire::quorate::v1 as wire;
 
-use super::address::Address;
-use super::connection::Connection;
+use super::address::{Address, IS_STANDBY};
+use super::connection::{Connection, Purpose};
 use super::error::PostgresError;
 use super::pgoutput::{Lsn, parse_lsn};
 use super::quoting::{identifier, literal};
@@ -21,8 +21,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Slot {
     /// Everything before this position was read, and will not be sent again.
     pub(super) confirmed: Lsn,
-    /// Whether the server still has the changes that follow.
+    /// Whether the server still has the changes that follow, and may send them. A standby's copy of a slot may not.
     pub(super) is_usable: bool,
+    /// Whether standbys keep a copy of the slot, from PostgreSQL 17 on.
+    pub(super) has_failover: bool,
     /// The server process that uses it, if it is in use.
     pub(super) process: Option<String>,
 }
@@ -74,14 +76,16 @@ pub(super) async fn identify(connection: &mut Connection) -> Result<ServerIdenti
 pub(super) async fn find(connection: &mut Connection, name: &str) -> Result<Option<Slot>, PostgresError> {
     let sql = format!(
         "SELECT confirmed_flush_lsn, plugin = 'pgoutput' AND database = current_database() AND \
-         wal_status IS DISTINCT FROM 'lost', active_pid FROM pg_replication_slots WHERE slot_name = {}",
+         wal_status IS DISTINCT FROM 'lost' AND NOT ({IS_STANDBY} AND to_jsonb(s) @> '{{\"synced\": true}}'), active_pid, \
+         to_jsonb(s) ->> 'failover' FROM pg_replication_slots s WHERE slot_name = {}",
         literal(name)
     );
     let rows = connection.query(&sql).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     let field = |at: usize| row.get(at).and_then(Option::as_deref);
     let confirmed = field(0).and_then(parse_lsn).unwrap_or_default();
-    Ok(Some(Slot { confirmed, is_usable: field(1) == Some("t"), process: field(2).map(str::to_owned) }))
+    let (is_usable, has_failover) = (field(1) == Some("t"), field(3) == Some("true"));
+    Ok(Some(Slot { confirmed, is_usable, has_failover, process: field(2).map(str::to_owned) }))
 }
 
 /// A snapshot of the whole database at `start`. It lasts as long as its connection.
@@ -92,13 +96,10 @@ pub(super) struct ExportedSnapshot {
     pub(super) reader: Connection,
 }
 
-/// Creates the slot anew, with a snapshot of the state at its start. Waits for all open transactions.
-pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnapshot, PostgresError> {
-    let mut replication = Connection::open(address, true).await?;
-    replication.disable_timeouts().await?;
-    replication.query("SET lock_timeout = 0").await?;
+/// Drops the slot, if it exists. Needs a replication connection.
+pub(super) async fn remove(replication: &mut Connection, name: &str) -> Result<(), PostgresError> {
     let since = Instant::now();
-    while let Some(Slot { process, .. }) = find(&mut replication, name).await? {
+    while let Some(Slot { process, .. }) = find(replication, name).await? {
         let Some(process) = process else {
             replication.query(&format!("DROP_REPLICATION_SLOT {}", identifier(name))).await?;
             break;
@@ -108,13 +109,29 @@ pub(super) async fn create(address: &Address, name: &str) -> Result<ExportedSnap
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let sql = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT", identifier(name));
+    Ok(())
+}
+
+/// Creates the slot anew, with a snapshot of the state at its start. Waits for all open transactions.
+pub(super) async fn create(
+    address: &Address,
+    name: &str,
+    has_failover: bool,
+) -> Result<ExportedSnapshot, PostgresError> {
+    let mut replication = Connection::open(address, true).await?;
+    replication.disable_timeouts().await?;
+    replication.query("SET lock_timeout = 0").await?;
+    remove(&mut replication, name).await?;
+    // A standby refuses `failover`.
+    let has_failover = has_failover && !replication.is_true(IS_STANDBY).await?;
+    let options = if has_failover { "(SNAPSHOT 'export', FAILOVER true)" } else { "EXPORT_SNAPSHOT" };
+    let sql = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput {options}", identifier(name));
     let rows = replication.query(&sql).await?;
     let field = |at: usize| rows.first().and_then(|row| row.get(at)?.clone());
     const NONE: PostgresError = PostgresError::Protocol("it made a slot without a snapshot");
     let start = field(1).and_then(|lsn| parse_lsn(&lsn)).ok_or(NONE)?;
     let exported = field(2).ok_or(NONE)?;
-    let mut reader = Connection::open(address, false).await?;
+    let mut reader = Connection::open_for(address, Purpose::SimpleQueries).await?;
     reader.disable_timeouts().await?;
     // Without this, rows that the user may not see would be missing silently. It makes the query fail instead.
     for sql in [

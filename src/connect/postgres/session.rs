@@ -1,47 +1,102 @@
 //! Tells whether an address still leads to the PostgreSQL server of a long-lived connection. After a failover, the old server
 //! may stay up, or a proxy may keep the connection open, so only a new connection can show that.
 
+use std::time::Duration;
+
 use super::address::Address;
 use super::connection::Connection;
 use super::error::PostgresError;
 use super::quoting::literal;
+use super::server_choice::Endpoint;
 use crate::error::ConnectorError;
-use crate::events::EventListener;
+use crate::events::{ConnectorEvent, EventListener};
 use crate::health::Health;
 
 /// Differs between a primary and its standbys, unlike the system identifier.
 const SERVER: &str = "extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_database()";
+/// How long an output's second connection waits for a session of a pooler.
+const POOLER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often two connections take turns to reveal a pooler that shares sessions. In a busy pool, one turn may reveal nothing.
+const SHARING_TURNS: usize = 10;
 
 /// Identifies the server process behind a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Session {
+    endpoint: Endpoint,
     server: String,
-    pub(super) process: u32,
+    /// `None` if a pooler may give each transaction another process.
+    pub(super) process: Option<u32>,
 }
 
 impl Session {
     pub(super) async fn of(connection: &mut Connection) -> Result<Self, PostgresError> {
         let rows = connection.query(&format!("SELECT {SERVER}, pg_backend_pid()")).await?;
+        let endpoint = connection.endpoint;
         let field = |at: usize| rows.first()?.get(at)?.clone();
-        let session = || Some(Self { server: field(0)?, process: field(1)?.parse().ok()? });
+        let session = || Some(Self { endpoint, server: field(0)?, process: Some(field(1)?.parse().ok()?) });
         session().ok_or(PostgresError::Protocol("it does not identify the session"))
     }
 
-    /// Whether the server of the `other` connection has this session.
+    /// The same for an output, whose `address` may lead to a pooler.
+    pub(super) async fn of_output(connection: &mut Connection, address: &Address) -> Result<Self, PostgresError> {
+        // Some proxies stop sharing a session once it has a setting.
+        connection.query("SET quorate.output = on").await?;
+        let session = Self::of(connection).await?;
+        if connection.announced_process == session.process {
+            return Ok(session);
+        }
+        let shared = Self { process: None, ..session.clone() };
+        let Ok(mut other) = second_connection(address).await else { return Ok(shared) };
+        // A pooler hands an idle session to the next client, or else takes turns among its sessions.
+        for _ in 0..SHARING_TURNS {
+            let is_apart = Self::of(&mut other).await.is_ok_and(|other| other.process != session.process);
+            if !is_apart || Self::of(connection).await? != session {
+                other.close().await;
+                return Ok(shared);
+            }
+        }
+        other.close().await;
+        Ok(session)
+    }
+
+    /// Whether the server of the `other` connection has this session. A stand-in for a host that is down proves no move, so that
+    /// host's error is returned.
     pub(super) async fn is_seen_by(&self, other: &mut Connection) -> Result<bool, PostgresError> {
-        let (process, server) = (self.process, literal(&self.server));
-        other.is_true(&format!("EXISTS (SELECT FROM pg_stat_get_activity({process})) AND {SERVER} = {server}")).await
+        let exists = |process| format!(" AND EXISTS (SELECT FROM pg_stat_get_activity({process}))");
+        let condition = format!("{SERVER} = {}{}", literal(&self.server), self.process.map(exists).unwrap_or_default());
+        if other.is_true(&condition).await? {
+            return Ok(true);
+        }
+        other.stands_in_for.take().map_or(Ok(false), Err)
     }
 
     /// Returns when `address` no longer leads to this session of an output.
     pub(crate) async fn lost(self, address: &Address, health: &Health, listener: EventListener<'_>) -> ConnectorError {
         let is_same = || async {
-            let mut other = Connection::open_for_output(address).await?;
-            let is_seen = self.is_seen_by(&mut other).await;
-            other.close().await;
+            let asking = async {
+                let mut other = second_connection(address).await?;
+                let is_seen = self.is_seen_by(&mut other).await;
+                other.close().await;
+                is_seen
+            };
+            let is_seen: Result<bool, PostgresError> = asking.await;
+            // The output's own commits show that its server works, and DNS shows a moved name.
+            if let Err(error) = &is_seen
+                && error.may_be_congestion()
+                && address.resolves_to(self.endpoint).await
+            {
+                listener(ConnectorEvent::Note(format!("without a second connection, only DNS shows a move: {error}")));
+                return Ok(true);
+            }
             is_seen
         };
         health.watch_address(is_same, listener).await;
         PostgresError::Moved(address.to_string()).into()
     }
+}
+
+async fn second_connection(address: &Address) -> Result<Connection, PostgresError> {
+    let mut connection = Connection::open_for_output(address).await?;
+    connection.response_timeout = Some(POOLER_TIMEOUT);
+    Ok(connection)
 }

@@ -9,13 +9,25 @@ pub(crate) type Values = Vec<Option<String>>;
 
 /// The number of runs that are sent before their responses are read. Their responses fit into the network buffers.
 const PIPELINE_DEPTH: usize = 200;
+/// The most bytes that are sent to a server which may not read them, since it waits for a lock. With more, its receive window
+/// could fill up, which the TCP user timeout takes for a vanished peer.
+const MAX_UNREAD_BYTES: usize = 32 << 10;
+/// The bytes of the messages of a run, apart from its values.
+const RUN_BYTES: usize = 23;
 
 impl Connection {
-    /// Runs `sql` with each of `runs`, in order, and returns all rows. More than 200 runs are atomic only in a
-    /// transaction.
+    /// Runs `sql` with each of `runs`, in order, and returns all rows. Several runs are atomic only in a transaction.
     pub(super) async fn run(&mut self, sql: &str, runs: &[Values]) -> Result<Vec<Row>, PostgresError> {
         let mut rows = Vec::new();
-        for runs in runs.chunks(PIPELINE_DEPTH) {
+        let mut rest = runs;
+        while !rest.is_empty() {
+            let fitting = fitting_runs(rest);
+            if fitting == 0 {
+                // Parsing takes the locks of the tables. After that, the server reads all of one run before it waits again.
+                self.validate_sql(sql).await?;
+            }
+            let (runs, later) = rest.split_at(fitting.max(1));
+            rest = later;
             let mut messages = Messages::default();
             messages.parse(sql);
             runs.iter().for_each(|values| messages.execute(values));
@@ -37,6 +49,16 @@ impl Connection {
         while self.row().await?.is_some() {}
         Ok(())
     }
+}
+
+/// How many of the first `runs` may be sent at once.
+fn fitting_runs(runs: &[Values]) -> usize {
+    let mut bytes = 0;
+    let fits = |values: &&Values| {
+        bytes += RUN_BYTES + values.iter().map(|value| 4 + value.as_ref().map_or(0, String::len)).sum::<usize>();
+        bytes <= MAX_UNREAD_BYTES
+    };
+    runs.iter().take(PIPELINE_DEPTH).take_while(fits).count()
 }
 
 /// A sequence of messages to the server.
@@ -113,6 +135,15 @@ mod tests {
         let values = [Some("a"), None, Some(""), Some("a\"b\\c,{}"), Some("NULL")];
         assert_eq!(array(values).as_deref(), Some(r#"{"a",NULL,"","a\"b\\c,{}","NULL"}"#));
         assert_eq!(array([]).as_deref(), Some("{}"));
+    }
+
+    #[test]
+    fn runs_are_pipelined_only_as_far_as_a_waiting_server_can_buffer_them() {
+        let runs = |bytes: &[usize]| bytes.iter().map(|bytes| vec![Some("x".repeat(*bytes))]).collect::<Vec<Values>>();
+        assert_eq!(fitting_runs(&runs(&[10; 300])), PIPELINE_DEPTH);
+        assert_eq!(fitting_runs(&runs(&[10_000; 5])), 3);
+        assert_eq!(fitting_runs(&runs(&[10, 100_000, 10])), 1);
+        assert_eq!(fitting_runs(&runs(&[100_000, 10])), 0);
     }
 
     #[test]

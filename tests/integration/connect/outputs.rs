@@ -568,6 +568,12 @@ async fn outputs_run_sql_statements_and_can_omit_the_relationships_of_a_source()
         let ran = tables.run("run", "shares.toml", &["--once"]).await;
         assert_eq!((ran.code, shares().as_str()), (Some(0), "a group:g\na user:ada"), "{ran:?}");
     }
+    let fresh = tables.run("status", "shares.toml", &["--check"]).await;
+    assert_eq!(fresh.code, Some(0), "{fresh:?}");
+    tables.postgres.sql("UPDATE quorate_shares.position SET current_at = now() - interval '1 minute'");
+    assert_eq!(tables.run("status", "shares.toml", &[]).await.code, Some(0));
+    let dead = tables.run("status", "shares.toml", &["--check"]).await;
+    assert!(dead.code == Some(1) && dead.err.contains("the update of the target has not succeeded"), "{dead:?}");
     assert!(tables.run("run", "all.toml", &["--once"]).await.code == Some(0));
 
     // A source writes a relation that is its own from then on.

@@ -7,8 +7,8 @@
 //! Each transaction in the database brings the tables to the state of one index of the log.
 //!
 //! Invariant: an attempt that ends with an error *closes* the tables (makes the SQL functions that read them fail),
-//! unless the cluster is only unavailable. Applications then get an error in place of grants that may be revoked, until
-//! a later attempt has compared all rows.
+//! unless the cluster is only unavailable, or another process has taken over. Applications then get an error in place
+//! of grants that may be revoked, until a later attempt has compared all rows.
 
 mod refresh;
 mod rows;
@@ -44,7 +44,7 @@ use super::change_stream::{LagMeter, OutputRun, index};
 use crate::cluster_api::{ChangeStreamError, MessageStream as _, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
-use crate::postgres::{OutputPosition, PositionTable};
+use crate::postgres::{OutputPosition, PositionTable, PostgresError};
 
 /// The most changed relationships collected before their rows are computed.
 const MAX_PENDING_CHANGES: usize = 5_000;
@@ -197,6 +197,7 @@ pub(super) async fn follow<S: StoreApi>(
     let ended = match updater.follow_streams().await {
         Ok(()) => Ok(()),
         Err(RefreshError::Stream(outage @ ConnectorError::Later(_))) => Err(outage),
+        Err(RefreshError::Other(held @ ConnectorError::Held { .. })) => Err(held),
         Err(RefreshError::Stream(error) | RefreshError::Other(error)) => Err(updater.fail_closed(error).await),
     };
     updater.position_table.release().await;
@@ -242,6 +243,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 (self.run.listener)(ConnectorEvent::Trouble(CLOSED.to_owned()));
                 error
             }
+            Err(PostgresError::Superseded) => ConnectorError::target_locked(),
             Err(failure) => {
                 let message = format!("{error}; the permission tables could not be closed, and still grant: {failure}");
                 if failure.is_transient() { ConnectorError::Later(message) } else { ConnectorError::Setup(message) }

@@ -1,0 +1,86 @@
+//! Keeps the processes of an output apart behind a pooler that shares sessions, where no lock outlasts a transaction.
+//!
+//! Safety: each transaction takes a lock, and goes on only if the row of the position is still the *version* that this process
+//! last saw. So of two processes that both think that they are active, the first commit ends the other one.
+//!
+//! Liveness: the active process commits every few seconds, and the others wait until `written_at` is older than the lease.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::connection::Connection;
+use super::error::PostgresError;
+use super::quoting::{identifier, literal};
+
+const LEASE: &str = "interval '15s'";
+
+/// The version that this process committed last. After a lost connection, the process need not wait for its own lease.
+#[derive(Clone, Default)]
+pub(crate) struct LastCommit(Arc<Mutex<Option<String>>>);
+
+impl LastCommit {
+    fn version(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct OutputLease {
+    key: String,
+    table: String,
+    /// The transaction that wrote the position; `None` while there is no position.
+    version: Option<String>,
+    last_commit: LastCommit,
+}
+
+impl OutputLease {
+    pub(super) fn new(schema: &str, last_commit: LastCommit) -> Self {
+        // Not the key of the session's lock, which version 1.2 may have left in a session of the pool.
+        let key = format!("hashtextextended({}, 1)", literal(schema));
+        Self { key, table: format!("{}.position", identifier(schema)), version: None, last_commit }
+    }
+
+    /// Takes the lock for this transaction, unless another transaction has it.
+    pub(super) async fn try_lock(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
+        connection.is_true(&format!("pg_try_advisory_xact_lock({})", self.key)).await
+    }
+
+    /// Takes the lease, unless another process has committed recently.
+    pub(super) async fn try_take(&mut self, connection: &mut Connection) -> Result<bool, PostgresError> {
+        let sql = format!("SELECT xmin, written_at > clock_timestamp() - {LEASE} FROM {}", self.table);
+        let row = connection.query(&sql).await?.pop().unwrap_or_default();
+        let [version, is_recent] = <[Option<String>; 2]>::try_from(row).unwrap_or_default();
+        self.version = version;
+        Ok(is_recent.as_deref() != Some("t") || self.is_own())
+    }
+
+    fn is_own(&self) -> bool {
+        self.version.is_some() && self.version == *self.last_commit.version()
+    }
+
+    /// Takes the lock for this transaction. Fails if another process has written meanwhile.
+    pub(super) async fn verify(&self, connection: &mut Connection) -> Result<(), PostgresError> {
+        let sql =
+            format!("SELECT FROM pg_advisory_xact_lock({}); SELECT xmin FROM {} FOR UPDATE", self.key, self.table);
+        let found = connection.query(&sql).await?.into_iter().flatten().flatten().next();
+        if found == self.version { Ok(()) } else { Err(PostgresError::Superseded) }
+    }
+
+    pub(super) fn note_commit(&mut self, version: String) {
+        self.version = Some(version);
+        self.last_commit.version().clone_from(&self.version);
+    }
+
+    /// Ends the lease on the version that this process knows, whoever holds it.
+    pub(super) async fn revoke(&self, connection: &mut Connection) -> Result<(), PostgresError> {
+        let sql = format!(
+            "UPDATE {} SET written_at = least(written_at, clock_timestamp() - {LEASE}) WHERE xmin::text = {}",
+            self.table,
+            literal(self.version.as_deref().unwrap_or_default())
+        );
+        connection.query(&sql).await.map(drop)
+    }
+
+    /// Ends the lease, if this process holds it.
+    pub(super) async fn release(&self, connection: &mut Connection) -> Result<(), PostgresError> {
+        if self.is_own() { self.revoke(connection).await } else { Ok(()) }
+    }
+}

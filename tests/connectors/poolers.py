@@ -1,0 +1,52 @@
+"""Starts PgBouncer or Pgpool-II in front of the test's database, and returns the URL for the role `quorate`."""
+
+import signal
+
+from harness.network import accepts, free_ports
+from harness.processes import wait_for
+from postgres_faults import Database
+
+# The databases that PgBouncer offers.
+POOLS = {"session": "", "single": "pool_size=1", "shared": "pool_mode=transaction pool_size=4"}
+
+
+def pgbouncer(database: Database) -> str:
+    """The URL lacks the name of one of POOLS."""
+    folder, [port] = database.old.folder, free_ports(1)
+    pools = "".join(f"{name}=host=127.0.0.1 port={database.old.port} dbname=postgres {more}\n" for name, more in POOLS.items())
+    (folder / "users").write_text('"quorate" "first"\n')
+    (folder / "pooler.ini").write_text(
+        f"[databases]\n{pools}[pgbouncer]\nlisten_addr=127.0.0.1\n"
+        f"listen_port={port}\nunix_socket_dir=\nauth_type=scram-sha-256\nauth_file={folder}/users\n"
+    )
+    database.site.cluster.spawn("pooler", ["pgbouncer", "-u", "nobody", str(folder / "pooler.ini")])
+    wait_for("the pooler listens", lambda: accepts(port))
+    return f"postgresql://quorate@127.0.0.1:{port}"
+
+
+def pgpool(database: Database) -> str:
+    """Sends every read that it may to the standby."""
+    folder, [port, admin_port] = database.old.folder, free_ports(2)
+    settings: dict[str, object] = {
+        "backend_clustering_mode": "streaming_replication",
+        "listen_addresses": "127.0.0.1",
+        "port": port,
+        "pcp_listen_addresses": "127.0.0.1",
+        "pcp_port": admin_port,
+        "pid_file_name": folder / "pgpool.pid",
+        "pool_passwd": folder / "pool_passwd",
+        "sr_check_user": "postgres",
+        "num_init_children": 8,
+    }
+    settings |= dict.fromkeys(["socket_dir", "unix_socket_directories", "pcp_socket_dir", "wd_ipc_socket_dir", "logdir"], folder)
+    for n in 0, 1:
+        settings |= {f"backend_hostname{n}": f"127.0.0.{n + 1}", f"backend_port{n}": database.old.port, f"backend_weight{n}": n}
+    (folder / "pgpool.conf").write_text("".join(f"{name} = '{value}'\n" for name, value in settings.items()))
+    (folder / "pool_passwd").write_text("quorate:TEXTfirst\n")
+    (folder / "pcp.conf").touch()
+    cluster = database.site.cluster
+    cluster.spawn("pooler", ["pgpool", "-n", "-f", f"{folder}/pgpool.conf", "-F", f"{folder}/pcp.conf"])
+    # A kill would leave its children.
+    database.site.stack.callback(cluster.stop, "pooler", signal.SIGINT)
+    cluster.await_output("pooler", "successfully started")
+    return f"postgresql://quorate@127.0.0.1:{port}/postgres"
