@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+import kafka_cluster
 import kafka_faults
 import postgres_conditions
 import postgres_faults
@@ -26,7 +27,7 @@ ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": provid
 FAULTS = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
 HEALTHY: Cases = {f"healthy-{name}": partial(postgres_conditions.run, it) for name, it in postgres_conditions.CONDITIONS.items()}
 HEALTHY["stand-in"] = postgres_conditions.a_stand_in_keeps_no_slot
-CASES = FAULTS | HEALTHY
+CASES = FAULTS | HEALTHY | kafka_cluster.CASES
 
 
 def passes(binary: str, home: Path, name: str) -> bool:
