@@ -440,8 +440,8 @@ def load_table(rows, seconds):
             continue
         level = row["level"]
         answer, failure = (level[name] for name in ("answer_us", "failure_us"))
-        asked = level["operations"] + sum(level["errors"].values()) + level["never_begun"]
-        sent = row["rate"] * (1 - level["never_begun"] / max(asked, 1))
+        asked = max(row["rate"] * level["seconds"], level["operations"])
+        sent = level["sent_per_second"]
         times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
             f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "

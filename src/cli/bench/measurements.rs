@@ -47,14 +47,16 @@ pub(super) struct OperationTimes {
 pub(super) struct Measurements {
     /// Microseconds from the beginning to the answer, of operations that ought to begin in the span and were answered.
     pub(super) latencies: Histogram<u64>,
-    /// The same from when they were sent: what the servers are to blame for, where the generator itself was late.
+    /// The same from when they were sent, of operations that ended in the span: the part that the servers are to blame for.
     pub(super) answers: Histogram<u64>,
     /// Microseconds from when an operation was sent to its failure.
     pub(super) failures: Histogram<u64>,
     /// Operations that were answered rightly within the span.
     pub(super) completed: u64,
     pub(super) items: u64,
-    /// Failures of operations that began in the span, by code.
+    /// Operations that were sent within the span.
+    pub(super) sent: u64,
+    /// Failures within the span, by code. Behind its schedule, the generator sends operations that were due long before the span.
     pub(super) errors: BTreeMap<String, u64>,
     /// What the first failure of each code said.
     pub(super) messages: BTreeMap<String, String>,
@@ -75,6 +77,7 @@ impl Measurements {
             failures: empty(),
             completed: 0,
             items: 0,
+            sent: 0,
             errors: BTreeMap::new(),
             messages: BTreeMap::new(),
             wrong: 0,
@@ -92,13 +95,14 @@ impl Measurements {
         outcome: &Result<OperationResult, Status>,
     ) {
         let since_sent = micros(ended.saturating_duration_since(sent));
+        self.sent += u64::from(span.contains(sent));
         match outcome {
             Ok(OperationResult::Right(_)) => {
                 if span.contains(begun) {
                     self.latencies.saturating_record(micros(ended.saturating_duration_since(begun)));
-                    self.answers.saturating_record(since_sent);
                 }
                 if span.contains(ended) {
+                    self.answers.saturating_record(since_sent);
                     self.completed += 1;
                     self.items += operation.items;
                 }
@@ -109,7 +113,7 @@ impl Measurements {
                     self.wrong_ones.push(format!("{why} (request {})", readable(&operation.body)));
                 }
             }
-            Err(status) if span.contains(begun) => {
+            Err(status) if span.contains(ended) => {
                 self.failures.saturating_record(since_sent);
                 let code = format!("{:?}", status.code());
                 *self.errors.entry(code.clone()).or_default() += 1;
@@ -137,6 +141,7 @@ impl Measurements {
         }
         self.completed += other.completed;
         self.items += other.items;
+        self.sent += other.sent;
         for (code, count) in other.errors {
             *self.errors.entry(code).or_default() += count;
         }
@@ -243,11 +248,12 @@ mod tests {
         measurements.add(span, times(4, 8), &operation, &right);
         measurements.add(span, times(14, 17), &operation, &right);
         assert_eq!((measurements.latencies.len(), measurements.completed, measurements.items), (2, 2, 6));
-        assert_eq!((measurements.latencies.max() / 1_000_000, measurements.answers.max() / 1_000_000), (3, 2));
+        assert_eq!((measurements.latencies.max() / 1_000_000, measurements.answers.max() / 1_000_000), (3, 3));
         measurements.add(span, times(1, 2), &operation, &Ok(OperationResult::Wrong("no".to_owned())));
         assert!(measurements.wrong == 1 && measurements.wrong_ones[0].contains("somebody"), "{measurements:?}");
         measurements.add(span, times(1, 2), &operation, &Err(Status::unavailable("early")));
-        measurements.add(span, times(7, 9), &operation, &Err(Status::unavailable("late")));
+        let behind_schedule = OperationTimes { begun: at(1), ..times(7, 9) };
+        measurements.add(span, behind_schedule, &operation, &Err(Status::unavailable("late")));
         assert_eq!((measurements.errors["Unavailable"], measurements.messages["Unavailable"].as_str()), (1, "late"));
         assert_eq!((measurements.failures.len(), measurements.failures.max() / 1_000_000), (1, 1));
         measurements.miss(span, at(7));
@@ -257,6 +263,7 @@ mod tests {
         both.merge(measurements.clone());
         both.merge(measurements);
         assert_eq!((both.completed, both.wrong, both.errors["Unavailable"], both.missed), (4, 2, 2, 2));
+        assert_eq!(both.sent, 6);
     }
 
     #[test]

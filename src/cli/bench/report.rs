@@ -64,6 +64,25 @@ impl LoadResult {
         self.throughput() < 0.95 * wanted || self.measurements.quantile(0.99) > Duration::from_secs(1)
     }
 
+    pub(super) fn sent_per_second(&self) -> f64 {
+        self.measurements.sent as f64 / self.span.as_secs_f64()
+    }
+
+    /// Why the servers got less load than was asked for; `None` if they got all of it.
+    pub(super) fn generator_limit(&self, threads: usize) -> Option<String> {
+        let (sent, rate) = (self.sent_per_second(), self.load.rate()?);
+        let cause = if self.generator.as_secs_f64() >= 0.9 * threads as f64 * self.span.as_secs_f64() {
+            "its threads were busy; raise --threads".to_owned()
+        } else {
+            format!(
+                "its {} clients were waiting for answers, or it got too little CPU time; raise --clients",
+                self.load.clients()
+            )
+        };
+        (sent < 0.95 * rate)
+            .then(|| format!("the generator sent only {sent:.0} of {rate:.0} operations a second: {cause}"))
+    }
+
     pub(super) fn json(&self) -> Value {
         let measurements = &self.measurements;
         json!({
@@ -75,6 +94,7 @@ impl LoadResult {
             "seconds": self.span.as_secs_f64(),
             "operations": measurements.completed,
             "operations_per_second": self.throughput(),
+            "sent_per_second": self.sent_per_second(),
             "items_per_second": measurements.items as f64 / self.span.as_secs_f64(),
             "latency_us": quantiles(&measurements.latencies),
             "answer_us": quantiles(&measurements.answers),
@@ -170,6 +190,7 @@ pub(super) mod tests {
         let mut measurements = Measurements::new();
         measurements.completed = completed;
         measurements.items = completed;
+        measurements.sent = completed;
         measurements.latencies.record_n(us, completed).unwrap();
         LoadResult {
             load: LoadLevel::Open { rate, clients: 8 },
@@ -201,6 +222,15 @@ pub(super) mod tests {
         assert!(!level(1000.0, 9_900, 250).is_saturated());
         assert!(level(1000.0, 9_000, 250).is_saturated());
         assert!(level(1000.0, 10_000, 2_000_000).is_saturated());
+    }
+
+    #[test]
+    fn the_report_says_when_the_generator_is_the_limit() {
+        assert_eq!(level(1000.0, 9_900, 250).generator_limit(1), None);
+        let slow = level(1000.0, 2_000, 250);
+        assert!(slow.generator_limit(1).unwrap().contains("only 200 of 1000 operations a second: its 8 clients"));
+        let busy = LoadResult { generator: Duration::from_secs(10), ..slow };
+        assert!(busy.generator_limit(1).unwrap().contains("--threads"));
     }
 
     #[test]

@@ -181,6 +181,9 @@ fn print_report(
             .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display())))?;
     }
     for level in measured {
+        if let Some(limit) = level.generator_limit(setting.threads) {
+            note(format_args!("{limit}"));
+        }
         for (code, message) in &level.measurements.messages {
             note(format_args!("{code}: {message}"));
         }
