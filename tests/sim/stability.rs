@@ -196,10 +196,11 @@ impl Run<'_> {
         Some(())
     }
 
-    /// Writes as much as an uplink carries in `seconds`.
-    fn import(&mut self, seconds: u64, writers: u64) -> Option<()> {
+    /// Writes as much as an uplink carries in `seconds`. Only the importers have `deadline`.
+    fn import(&mut self, seconds: u64, writers: u64, deadline: Duration) -> Option<()> {
         let batches = (seconds * self.uplinks.bytes_per_second).div_ceil(BATCH_BYTES * writers);
-        let writers = (0..writers).map(|_| self.clients.clone().write_batches(self.leader, batches));
+        let writers =
+            (0..writers).map(|_| Clients { deadline, ..self.clients.clone() }.write_batches(self.leader, batches));
         let importing = self.world.spawn_client(join_all(writers));
         self.watch(CATCH_UP_MS, |_| importing.is_finished())
     }
@@ -208,16 +209,13 @@ impl Run<'_> {
     fn import_over_narrow_uplink(&mut self, seconds: u64) -> Option<()> {
         let (followers, writers) = (self.world.nodes.len() as u64 - 1, 2);
         let sending_ms = writers * followers * BATCH_BYTES * 1000 / self.uplinks.bytes_per_second;
-        self.clients.deadline = DEADLINE.max(Duration::from_millis(sending_ms + PAUSE_MS));
-        self.import(seconds / followers, writers)?;
-        self.clients.deadline = DEADLINE;
-        Some(())
+        self.import(seconds / followers, writers, DEADLINE.max(Duration::from_millis(sending_ms + PAUSE_MS)))
     }
 
     /// An import over wide uplinks.
     fn load_quickly(&mut self, seconds: u64) -> Option<()> {
         self.world.net.conditions(|conditions| conditions.uplinks = None);
-        self.import(seconds, 20)?;
+        self.import(seconds, 20, DEADLINE)?;
         self.world.net.conditions(|conditions| conditions.uplinks = Some(self.uplinks.clone()));
         Some(())
     }
