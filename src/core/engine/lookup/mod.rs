@@ -5,11 +5,12 @@
 //!
 //! Both kinds of lookup walk the tuples for candidates ([`resource_walk`] from the subject, [`subject_walk`] from the resource)
 //! and check those that the walk itself does not decide. A lookup returns its results in batches, so that the caller
-//! decides when to continue; between batches it keeps nothing but what it has seen.
+//! decides when to continue; between batches it keeps nothing but what it has seen, and it can forget that too.
 
 mod attribute_scans;
 mod budget;
 mod exceptions;
+mod memory;
 mod resource_walk;
 mod resources;
 mod scan;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _, HashSet, HashSetExt as _};
 
 use super::budget::LookupMeter;
+use super::memory::{queue_bytes, table_bytes};
 use super::scan::{CertainUntil, Scan, object_of};
 use super::{LookupError, attribute_scans};
 use crate::engine::check::SubjectChecks;
@@ -197,8 +198,17 @@ impl ResourceWalk {
         self.candidates.pop_front()
     }
 
+    pub(super) fn walked_at(&self) -> TimestampMs {
+        self.walked_at
+    }
+
     pub(super) fn seen_objects(&self) -> usize {
         self.seen.len()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let seen = table_bytes::<(MemberId, ObjectId)>(self.seen.capacity(), self.seen.iter().map(|(_, id)| id));
+        seen + queue_bytes(&self.nodes) + queue_bytes(&self.pending_scans) + queue_bytes(&self.candidates)
     }
 
     pub(super) fn is_over(&self) -> bool {

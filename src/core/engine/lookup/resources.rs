@@ -116,6 +116,18 @@ impl ResourceLookup {
         self.walk.seen_objects()
     }
 
+    /// The memory of those objects.
+    pub fn memory_bytes(&self) -> usize {
+        self.walk.memory_bytes()
+    }
+
+    /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk, but none of the checks.
+    pub fn forget(&mut self, plan: &Plan) {
+        self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, self.walk.walked_at());
+        self.skip = self.skip.max(std::mem::take(&mut self.position));
+        self.spent = LookupMeter::new(*self.spent.bounds());
+    }
+
     /// Whether it is certain that there is no more, without another batch.
     pub fn is_over(&self) -> bool {
         self.failed.is_none() && self.walk.is_over()

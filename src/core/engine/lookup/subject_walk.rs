@@ -17,6 +17,7 @@ use std::sync::Arc;
 use foldhash::{HashSet, HashSetExt as _};
 
 use super::budget::LookupMeter;
+use super::memory::{queue_bytes, table_bytes};
 use super::scan::{CertainUntil, Scan};
 use super::{LookupError, attribute_scans};
 use crate::engine::check::{Residual, SubjectChecks};
@@ -167,6 +168,12 @@ impl SubjectWalk {
 
     pub(super) fn seen_objects(&self) -> usize {
         self.seen.len()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let seen =
+            table_bytes::<(MemberId, ObjectId, bool)>(self.seen.capacity(), self.seen.iter().map(|(_, id, _)| id));
+        seen + queue_bytes(&self.nodes) + queue_bytes(&self.pending_scans) + queue_bytes(&self.candidates)
     }
 
     pub(super) fn is_over(&self) -> bool {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 
 use super::budget::LookupMeter;
+use super::memory::table_bytes;
 use super::scan::CertainUntil;
 use super::subject_walk::{Candidate, SubjectWalk};
 use super::{BatchContext, LookupBudget, LookupError};
@@ -69,6 +70,8 @@ pub struct SubjectLookup {
     skip: u64,
     /// The id up to which an earlier lookup has returned a list with a wildcard.
     after: Option<ObjectId>,
+    /// The id of the last result in a list with a wildcard.
+    last: Option<ObjectId>,
     /// The most results of this batch.
     limit: usize,
     spent: LookupMeter,
@@ -132,6 +135,7 @@ impl SubjectLookup {
             walked_at,
             skip: 0,
             after: None,
+            last: None,
             limit: 0,
             spent,
             met,
@@ -188,6 +192,33 @@ impl SubjectLookup {
     /// The number of objects that the lookup remembers between batches.
     pub fn seen_objects(&self) -> usize {
         self.walk.seen_objects() + self.met.len()
+    }
+
+    /// The memory of those objects.
+    pub fn memory_bytes(&self) -> usize {
+        let met = table_bytes::<(ObjectId, SubjectEvidence)>(self.met.capacity(), self.met.keys());
+        let sorted = match &self.stage {
+            Stage::Deciding { left, excluded, .. } => {
+                left.capacity() * size_of::<ObjectId>() + excluded.capacity() * size_of::<ExcludedSubject>()
+            }
+            Stage::New | Stage::ByName | Stage::Gathering(_) | Stage::Done => 0,
+        };
+        self.walk.memory_bytes() + met + sorted
+    }
+
+    /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk.
+    pub fn forget(&mut self, plan: &Plan) {
+        match self.stage {
+            Stage::ByName => self.skip = self.skip.max(self.met.len() as u64),
+            Stage::Gathering(_) | Stage::Deciding { .. } => {
+                self.after = self.last.take().or(self.after.take());
+                (self.stage, self.holds_until) = (Stage::New, None);
+            }
+            Stage::New | Stage::Done => {}
+        }
+        self.walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, self.walked_at);
+        self.met = HashMap::new();
+        self.spent = LookupMeter::new(*self.spent.bounds());
     }
 
     /// Whether it is certain that there is no more, without another batch.
@@ -355,6 +386,7 @@ impl SubjectLookup {
             }
             let given = given && decision != Decision::Denied && !self.was_returned(&id);
             if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_decided, true) {
+                self.last = Some(id.clone());
                 found.push(FoundSubject { id, decision, excluded: Vec::new(), position: None });
             }
         }

@@ -148,11 +148,14 @@ impl World<'_> {
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
         let mut lookup =
             ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
-        let mut all = Vec::new();
+        let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.subject.object, &query.permission));
         while let Some(batch) =
             lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()), usize::MAX)?
         {
             all.extend(batch);
+            if forgets() {
+                lookup.forget(self.plan);
+            }
         }
         all.truncate(limit);
         Ok((all, lookup.is_of_known_objects()))
@@ -204,9 +207,12 @@ impl World<'_> {
     fn subjects(&self, query: &SubjectQuery) -> Result<Vec<FoundSubject>, LookupError> {
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
         let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
-        let mut all = Vec::new();
+        let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.resource, &query.permission));
         while let Some(batch) = lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()))? {
             all.extend(batch);
+            if forgets() {
+                lookup.forget(self.plan);
+            }
         }
         Ok(all)
     }
@@ -217,6 +223,13 @@ fn same_kind(a: &Decision, b: &Decision) -> bool {
         (Decision::Conditional { .. }, Decision::Conditional { .. }) => true,
         (a, b) => a == b,
     }
+}
+
+/// Says after each batch whether the lookup forgets its walk. It does so at most once, after a batch that depends on its query.
+fn forgets_once(object: &ObjectRef, permission: &RelationName) -> impl FnMut() -> bool + use<> {
+    let chosen = format!("{object}{permission}").bytes().map(usize::from).sum::<usize>() % 12;
+    let mut batches = 0..;
+    move || batches.next() == Some(chosen)
 }
 
 /// A batch that also ends for lack of memory.
