@@ -7,6 +7,7 @@
 //!   new ones, and cannot keep out clients that authenticate soon.
 //! - A connection that authenticates at a full listener displaces one of the owner that has most, an idle one if possible. A
 //!   connection with open calls yields only to an owner that has fewer. Connections between nodes have no owner, and never yield.
+//! - A certificate names no owner, so it displaces nobody: at a full listener, its connection stays a stranger until a key arrives.
 //!
 //! This module does not depend on how clients authenticate.
 
@@ -206,7 +207,8 @@ impl Admission {
     /// Counts a connection as authenticated. If that exceeds the limit, closes another connection, or else this one.
     fn authenticate(&self, entry: &Arc<ConnectionEntry>, owner: Option<ConnectionOwner>) {
         let mut table = self.table.lock();
-        if !entry.is_counted.load(Ordering::Relaxed) {
+        let is_full = table.open - table.strangers.len() >= self.limits.max_total;
+        if !entry.is_counted.load(Ordering::Relaxed) || (owner.is_none() && is_full) {
             return;
         }
         table.unlist(entry);
@@ -370,6 +372,11 @@ impl ConnectionHandle {
         OpenCall(Arc::clone(&self.0))
     }
 
+    /// Ends the connection, because its client does not read.
+    pub fn end_as_stalled(&self) {
+        self.end(CloseReason::Stalled);
+    }
+
     /// The flag that [`Self::asked`] sets.
     pub(super) fn has_asked(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.0.asked)
@@ -530,6 +537,20 @@ mod tests {
         assert_eq!(ended(), [false, false, false, true, false]);
         let _leaked: Vec<_> = (0..9).map(|_| connect(&admission, "leaky")).collect();
         assert_eq!((ended(), has_ended(&operator)), ([false, false, true, true, true], false));
+    }
+
+    #[test]
+    fn a_certificate_alone_displaces_no_connection() {
+        let admission = Admission::new("test", ConnectionLimits { max_total: 4, max_per_address: None });
+        let slots = ["busy"; 4].map(|key| connect(&admission, key));
+        let _watches = slots.each_ref().map(|slot| slot.handle().open_call(0));
+        for (key, gets_in) in [("busy", false), ("quiet", true)] {
+            let new = admission.admit(from("10.0.0.1")).expect("a spare place");
+            new.handle().prove();
+            assert!(!slots.iter().any(has_ended) && !has_ended(&new));
+            let owner = ConnectionOwner { key: key.into(), is_administration: false };
+            assert_eq!((new.handle().prove_as(|| Some(owner)), slots.iter().any(has_ended)), (gets_in, gets_in));
+        }
     }
 
     #[test]
