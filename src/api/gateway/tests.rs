@@ -66,7 +66,11 @@ impl Site {
         let reporter = HealthReporter::new();
         let services = routes(api, key.clone(), reporter.clone()).expect("the descriptors are usable");
         let address = "https://pdp.example/authz/".parse().expect("valid");
-        let site = Self { node, router: super::router(services, key, languages, Some(address)), reporter };
+        let site = Self {
+            node,
+            router: super::router(services, key, languages, Some(address), quorate_core::model::IdEscaping::Minimal),
+            reporter,
+        };
         let written = site.post("/v1/schema/write", &json!({ "schema": SCHEMA }).to_string()).await;
         assert_eq!(written.code, StatusCode::OK, "{written:?}");
         for document in ["a", "b"] {
