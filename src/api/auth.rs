@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use futures::future::Either;
 use http::{Extensions, HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::request_attributes::note_client;
+use quorate_runtime::request_attributes::{note_client, note_unread_answer};
 use quorate_runtime::security::{ConnectionHandle, Denied, KeyHolder, Keyring, Scope};
-use quorate_service::ClusterAdmin;
+use quorate_runtime::sharing::Client;
+use quorate_service::{AdmissionControl, ClusterAdmin};
 use quorate_tokens::{AdmissionCheck, ExpiringBody};
 use tonic::Status;
 use tonic::body::Body;
@@ -19,9 +21,9 @@ use crate::call_info::CallInfo;
 use crate::connection_auth::connection_owner;
 use crate::headers::bearer;
 use crate::headers::needed_scope;
-use crate::methods::{CallKind, Method};
+use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
-use crate::quotas::{Quotas, RequestPermit};
+use crate::quotas::{Quotas, RequestPermit, client_of};
 use crate::request_body::{RequestBody, aborted_if_broken};
 use crate::store_selector::{presumed_store, read_store};
 use crate::write_outcome::WriteCall;
@@ -83,6 +85,16 @@ impl RequireKey {
         let called =
             CallInfo { method, key: Some(name), token, bound: stores, read_store, sources, points, rates, binding };
         Ok(Admission { called, permit: admitted })
+    }
+
+    /// Whom a request with these headers would count for; `None` if its key may not make the call.
+    pub(crate) fn client_of(&self, headers: &HeaderMap, method: &Method) -> Option<Client> {
+        let holder = self.keyring.admit(bearer(headers), self.scope_of(headers, Some(method))).ok()?;
+        Some(client_of(&holder, presumed_store(headers, holder.stores.as_deref()), Some(method)))
+    }
+
+    pub(crate) fn admission_control(&self) -> Option<&AdmissionControl> {
+        self.quotas.admission_control()
     }
 
     /// Waits for the keys of the issuer, if a request has a token that is signed by a new one.
@@ -239,6 +251,10 @@ impl Middleware<Body> for RequireKey {
             let guarded = |body: Body| ExpiringBody::request(body, *at_s).while_admitted(Arc::clone(is_admitted));
             request = request.map(|body| Body::new(guarded(body)));
         }
+        // A check is too frequent, and its answer too small, for an account in advance.
+        if method.is_some_and(|method| !method.has(Property::OneCheck)) {
+            admitted.open_unread();
+        }
         with_permit(call(request), admitted, write, end)
     }
 }
@@ -260,8 +276,17 @@ fn with_permit<E: Send + 'static>(
 ) -> AnswerFuture<E> {
     Box::pin(async move {
         note_client(admitted.client().clone());
+        let unread = admitted.opened_unread().cloned();
+        unread.iter().cloned().for_each(note_unread_answer);
+        let is_change = admitted.client().is_change;
+        let answer =
+            if is_change { Either::Left(admitted.clone().serve_change(answer)) } else { Either::Right(answer) };
         let mut response = answer.await?;
-        admitted.release_decoded();
+        admitted.release_request();
+        // For the transport, which evicts the answer if its client does not read.
+        if let Some(unread) = unread {
+            response.extensions_mut().insert(unread);
+        }
         if let Some(write) = write {
             write.explain_answer(response.headers_mut());
         }

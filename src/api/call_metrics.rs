@@ -51,6 +51,11 @@ impl CallTimer {
     }
 }
 
+/// Counts a call that has ended before it was begun.
+pub(crate) fn count_call(method: Option<&Method>, code: Code) {
+    drop(CallCounter { method: method.map_or(OTHER, |method| method.name), code: code_name(code) });
+}
+
 /// A call that has not ended. It is counted when this is dropped.
 pub(crate) struct CallCounter {
     method: &'static str,

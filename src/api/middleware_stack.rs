@@ -2,6 +2,7 @@
 //!
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|
+//! | under overload: a turn for a read, or an early refusal | short calls | | `quotas/overload.rs` |
 //! | wait for a new key of a token's issuer | all calls | before the key | `auth.rs` |
 //! | state of the connection: is it in use, has its client a key | all calls | | `connection_auth.rs` |
 //! | headers and trailers of the answer | all calls | | `response.rs` |
@@ -26,6 +27,7 @@ use futures::future::Either;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Bytes;
 use quorate_runtime::security::{ConnectionHandle, OpenCall};
+use quorate_runtime::sharing::Client;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -39,13 +41,13 @@ use crate::connection_auth::note_request;
 use crate::decompression::Decompression;
 use crate::headers::{awaits, ensure_operation, has_own_names, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
-use crate::http2::Handler;
+use crate::http2::{Handler, Triage};
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::RequestId;
 use crate::response::{ResponseMeta, ResponseTrailers, STATUS, follow};
 use crate::shortcut::Shortcut;
-use crate::{openfga, to_status};
+use crate::{openfga, quotas, to_status};
 
 /// What all gRPC connections share.
 pub(crate) struct GrpcServer {
@@ -78,6 +80,14 @@ impl Handler for ClientCalls {
     /// A short call waits for its body before any limit counts it, so its client must have authenticated.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool {
         self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)
+    }
+
+    fn triage(&self, request: &mut Request<Body>, has_backlog: bool) -> Triage {
+        quotas::triage(&self.server.key, request, has_backlog)
+    }
+
+    fn shed(request: &mut Request<Body>, client: &Client) -> Response<Body> {
+        quotas::shed(request, client)
     }
 
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {

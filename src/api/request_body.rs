@@ -208,7 +208,7 @@ mod tests {
             read_message(&admitted(&quotas), kind, 1_000).await.expect("a small one");
             let quiet = quotas.begin(&KeyHolder::unbound("k", RateLimits::default()), "quiet".into(), None);
             read_message(&quiet.expect("nothing is bounded"), kind, length).await.expect("another client");
-            first.release_decoded();
+            first.release_request();
             waiting.await.expect("room again");
             assert_eq!(read_message(&fourth, kind, length).await, Err(Code::ResourceExhausted));
         }

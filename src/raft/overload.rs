@@ -6,7 +6,8 @@
 //! once there is one.
 //!
 //! Bulk writes and small writes each have their own limit and their own backlog. So no bulk write gets a small write refused.
-//! A backlog refuses only clients that have at least the average number of writes in flight.
+//! A backlog refuses only clients that have at least the average number of writes in flight. It then keeps as many writes in flight as
+//! commit with a short wait (Little's law), for a few seconds; a backlog that ended with the first quick write would return at once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,8 +26,10 @@ const BACKLOG_DELAY: Duration = Duration::from_secs(1);
 /// With at most this many proposals in flight, another proposal is always accepted: its latency shows whether the
 /// backlog is gone.
 const ALWAYS_ACCEPTED: usize = 64;
-/// A few bulk writes at once are no flood: each deletion with a limit of 100 is one.
-const PROTECTED_BULK_WRITES: usize = 3;
+/// How long a backlog lasts after the last late proposal.
+const BACKLOG_TIME: Duration = Duration::from_secs(5);
+/// During a backlog, a write should take this much longer than without load.
+const TARGET_WAIT: Duration = Duration::from_millis(200);
 
 /// The writes of clients that are in flight on one node.
 pub(crate) struct WriteAdmission {
@@ -46,20 +49,21 @@ pub(crate) struct AdmittedWrite {
     _place: Claim,
     backlog: Arc<OverloadDetector>,
     since: Instant,
+    /// The writes of its class that were in flight when it was admitted.
+    ahead: usize,
 }
 
 impl WriteAdmission {
     pub(crate) fn new(limit: usize) -> Self {
         let class = |protected| WriteClass { in_flight: FairLimit::new(limit), backlog: Arc::default(), protected };
-        Self { small: class(ALWAYS_ACCEPTED), bulk: class(PROTECTED_BULK_WRITES) }
+        Self { small: class(ALWAYS_ACCEPTED), bulk: class(0) }
     }
 
     /// `None` if the write is shed.
     pub(crate) fn admit(&self, body: &CommandBody, now: Instant) -> Option<AdmittedWrite> {
         let is_bulk = bulk_tuples(body).is_some();
-        // Beside bulk writes, small writes may be late through no fault of their clients.
         let may_shed =
-            is_bulk || (self.bulk.in_flight.held() == 0 && !matches!(body.change(), CommandBody::ChangeSuspensions(_)));
+            is_bulk || (self.may_shed_small() && !matches!(body.change(), CommandBody::ChangeSuspensions(_)));
         let class = if is_bulk { &self.bulk } else { &self.small };
         // All are changes, so none needs protection from reads.
         let mut client = Client { is_change: false, ..Client::current() };
@@ -75,17 +79,30 @@ impl WriteAdmission {
         }
         admitted
     }
+
+    /// Whether a small write of `client` would be shed, unless it is a suspension. Calls `client` only during a backlog.
+    pub(crate) fn sheds_small(&self, client: &dyn Fn() -> Option<Client>, now: Instant) -> bool {
+        self.small.sheds(client, now) && self.may_shed_small()
+    }
+
+    /// Beside bulk writes, small writes may be late through no fault of their clients.
+    fn may_shed_small(&self) -> bool {
+        self.bulk.in_flight.held() == 0
+    }
 }
 
 impl WriteClass {
+    fn sheds(&self, client: &dyn Fn() -> Option<Client>, now: Instant) -> bool {
+        self.backlog.has_backlog(self.in_flight.held(), now)
+            && client().is_some_and(|client| self.in_flight.is_heavy(&client, self.protected))
+    }
+
     fn admit(&self, client: &Client, may_shed: bool, now: Instant) -> Option<AdmittedWrite> {
-        if may_shed
-            && self.backlog.has_backlog(self.in_flight.held(), now)
-            && self.in_flight.is_heavy(client, self.protected)
-        {
+        if self.sheds(&|| may_shed.then(|| client.clone()), now) {
             return None;
         }
         Some(AdmittedWrite {
+            ahead: self.in_flight.held(),
             _place: self.in_flight.try_claim(client, 1)?,
             backlog: Arc::clone(&self.backlog),
             since: now,
@@ -95,32 +112,51 @@ impl WriteClass {
 
 impl AdmittedWrite {
     pub(crate) fn committed(self, now: Instant) {
-        self.backlog.through(self.since, now);
+        self.backlog.through(self.since, self.ahead, now);
     }
 }
 
 /// Tracks how late proposals are.
 #[derive(Debug, Default)]
-struct OverloadDetector {
+struct OverloadDetector(Mutex<Latencies>);
+
+#[derive(Debug, Default)]
+struct Latencies {
     /// The end of the first proposal in the current, unbroken series of late ones.
-    late_since: Mutex<Option<Instant>>,
+    late_since: Option<Instant>,
+    backlog_until: Option<Instant>,
+    /// The latency of the last proposal that had few others ahead of it.
+    unloaded: Duration,
+    /// So many proposals in flight would wait for [`TARGET_WAIT`].
+    target_in_flight: usize,
 }
 
 impl OverloadDetector {
-    /// Records that a proposal made at `proposed` is done.
-    fn through(&self, proposed: Instant, now: Instant) {
-        let mut late_since = self.late_since.lock();
-        if now.saturating_duration_since(proposed) <= MAX_LATENCY {
-            *late_since = None;
-        } else {
-            late_since.get_or_insert(now);
+    /// Records that a proposal made at `proposed`, with others `ahead` of it, is done.
+    fn through(&self, proposed: Instant, ahead: usize, now: Instant) {
+        let (mut state, latency) = (self.0.lock(), now.saturating_duration_since(proposed));
+        state.late_since = (latency > MAX_LATENCY).then(|| state.late_since.unwrap_or(now));
+        if ahead <= ALWAYS_ACCEPTED {
+            state.unloaded = latency.min(MAX_LATENCY);
         }
+        let target = ahead as u128 * (state.unloaded + TARGET_WAIT).as_micros() / latency.as_micros().max(1);
+        state.target_in_flight = usize::try_from(target).unwrap_or(usize::MAX);
     }
 
     /// Whether there is a backlog, with this many proposals in flight.
     fn has_backlog(&self, in_flight: usize, now: Instant) -> bool {
-        in_flight > ALWAYS_ACCEPTED
-            && self.late_since.lock().is_some_and(|since| now.saturating_duration_since(since) > BACKLOG_DELAY)
+        let mut state = self.0.lock();
+        if in_flight == 0 {
+            // Earlier proposals say nothing about the next burst.
+            (state.late_since, state.backlog_until) = (None, None);
+        }
+        if in_flight <= ALWAYS_ACCEPTED {
+            return false;
+        }
+        if state.late_since.is_some_and(|since| now.saturating_duration_since(since) > BACKLOG_DELAY) {
+            state.backlog_until = Some(now + BACKLOG_TIME);
+        }
+        in_flight > state.target_in_flight && state.backlog_until.is_some_and(|until| now < until)
     }
 }
 
@@ -136,18 +172,46 @@ mod tests {
         let at = |ms: u64| begin + Duration::from_millis(ms);
         assert!(!backlog.has_backlog(10_000, at(0)));
         // A burst after an election.
-        backlog.through(at(0), at(2_000));
-        backlog.through(at(100), at(2_100));
+        backlog.through(at(0), 1_000, at(2_000));
+        backlog.through(at(100), 1_000, at(2_100));
         assert!(!backlog.has_backlog(10_000, at(2_200)));
-        backlog.through(at(2_150), at(2_250));
+        backlog.through(at(2_150), 1_000, at(2_250));
         assert!(!backlog.has_backlog(10_000, at(9_000)), "one of them was not late");
         // The lateness continues.
-        backlog.through(at(9_000), at(9_600));
-        backlog.through(at(9_900), at(10_500));
+        backlog.through(at(9_000), 1_000, at(9_600));
+        backlog.through(at(9_900), 1_000, at(10_500));
         assert!(!backlog.has_backlog(10_000, at(10_600)));
         assert!(backlog.has_backlog(10_000, at(10_601)) && !backlog.has_backlog(ALWAYS_ACCEPTED, at(10_601)));
-        backlog.through(at(10_650), at(10_700));
-        assert!(!backlog.has_backlog(10_000, at(10_700)));
+        backlog.through(at(10_650), 1_000, at(10_700));
+        assert!(!backlog.has_backlog(4_000, at(10_700)) && backlog.has_backlog(4_001, at(10_700)), "200 ms of writes");
+        assert!(!backlog.has_backlog(10_000, at(10_601) + BACKLOG_TIME));
+    }
+
+    #[test]
+    fn distance_is_no_backlog() {
+        let (backlog, begin) = (OverloadDetector::default(), Instant::now());
+        let at = |ms: u64| begin + Duration::from_millis(ms);
+        backlog.through(at(0), 1, at(400));
+        backlog.through(at(0), 1_000, at(600));
+        assert!(!backlog.has_backlog(1_000, at(2_000)) && backlog.has_backlog(1_001, at(2_000)));
+    }
+
+    #[test]
+    fn one_late_write_gets_no_later_burst_refused() {
+        let (admission, begin) = (WriteAdmission::new(1_000), Instant::now());
+        admission.admit(&write(2, 1_000), begin).unwrap().committed(begin + 2 * MAX_LATENCY);
+        let burst = (0..200).map_while(|_| admission.admit(&write(2, 1_000), begin + 3_600 * BACKLOG_DELAY));
+        assert_eq!(burst.collect::<Vec<_>>().len(), 200);
+    }
+
+    #[test]
+    fn many_stores_with_a_few_bulk_writes_each_are_shed_too() {
+        let (admission, begin) = (WriteAdmission::new(1_000), Instant::now());
+        let admit = |store, now| admission.admit(&write(store, 1_000), now);
+        let mut open: Vec<_> = (0..120).map(|number| admit(2 + number % 40, begin).unwrap()).collect();
+        open.remove(0).committed(begin + 2 * MAX_LATENCY);
+        let later = begin + 10 * BACKLOG_DELAY;
+        assert!(admit(3, later).is_none() && admit(99, later).is_some());
     }
 
     #[test]
@@ -169,7 +233,10 @@ mod tests {
             assert_only_the_flood_is_refused();
             open.truncate(200);
             assert_eq!(admit(&flood, 1).len(), 1, "nothing is late yet");
+            let sheds_early = |store| admission.sheds_small(&|| Some(Client::new(store, "")), later);
+            assert!(!sheds_early("#2"));
             first.committed(begin + 2 * MAX_LATENCY);
+            assert_eq!([sheds_early("#2"), sheds_early("#3")], [tuples == 1, false]);
             assert_only_the_flood_is_refused();
             let _bulk = admit(&write(3, 1_000), 1);
             assert_eq!(admit(&write(2, 1), 1).len(), 1, "the bulk write may be why small writes are late");

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use quorate_core::model::{Effect, Error, ErrorCode};
+use quorate_runtime::sharing::Client;
 use quorate_state_machine::{Applied, CommandBody};
 use serde::{Deserialize, Serialize};
 
@@ -51,5 +52,11 @@ pub trait Propose: Send + Sync {
     /// The shortage, while no majority of the voters has more free disk space than its reserve.
     fn disk_shortage(&self) -> Option<DiskShortage> {
         None
+    }
+
+    /// Whether a write of a few relationships would now end with [`ProposeError::Overloaded`], so that it need not be read. Calls
+    /// `client` only while writes are overloaded.
+    fn sheds_write(&self, _client: &dyn Fn() -> Option<Client>) -> bool {
+        false
     }
 }

@@ -16,6 +16,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use quorate_core::model::Revision;
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_state_machine::apply::ClusterSettings;
 use quorate_state_machine::codec::RECORD_BYTES;
@@ -347,5 +348,9 @@ impl Propose for Proposer {
 
     fn disk_shortage(&self) -> Option<DiskShortage> {
         self.peers.disks().shortage(self.peers.node_id(), || self.leader.voters())
+    }
+
+    fn sheds_write(&self, client: &dyn Fn() -> Option<Client>) -> bool {
+        self.admission.sheds_small(client, monotonic())
     }
 }

@@ -15,7 +15,7 @@ use quorate_core::model::{StoreName, StoreUlid};
 use tonic::codegen::http::HeaderValue;
 use tonic::codegen::http::uri::PathAndQuery;
 
-use crate::sharing::Client;
+use crate::sharing::{Client, UnreadAnswer};
 
 /// What the log lines of a request say about it.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,6 +60,8 @@ pub struct RequestAttributes {
     request: Option<RequestName>,
     /// Whom the call counts for, once it is admitted.
     pub(crate) client: Option<Client>,
+    /// What the transport holds of the answer, until a stream adds its queue.
+    unread: Option<UnreadAnswer>,
 }
 
 impl RequestAttributes {
@@ -83,6 +85,7 @@ impl RequestAttributes {
         recording: None,
         request: None,
         client: None,
+        unread: None,
     };
 
     /// The log index that the call took effect at, or else the one that it was answered from.
@@ -188,6 +191,15 @@ pub fn note_consistency(name: &'static str) {
 /// Notes whom the call counts for.
 pub fn note_client(client: Client) {
     note(|notes| notes.client = Some(client));
+}
+
+/// Notes the account of the call's unread answer.
+pub fn note_unread_answer(unread: UnreadAnswer) {
+    note(|notes| notes.unread = Some(unread));
+}
+
+pub(crate) fn take_unread_answer() -> Option<UnreadAnswer> {
+    NOTES.try_with(|notes| notes.borrow_mut().unread.take()).ok().flatten()
 }
 
 /// Notes the name of the API key in the call.

@@ -6,8 +6,7 @@ use quorate_core::model::{ObjectId, Tuple, TupleUpdate};
 use crate::{ExportPage, PointEvent, ResourceWithCursor, TupleWithCursor, WatchEvent};
 
 pub(crate) trait StreamItem {
-    /// The memory to claim before a first item is made. It is 0 for streams of changes, which carry revocations: sending never
-    /// waits for memory while their reader keeps up.
+    /// The least memory to charge before an item is made.
     const EXPECTED_BYTES: usize;
 
     fn bytes(&self) -> usize;
@@ -71,7 +70,8 @@ impl StreamItem for Vec<String> {
 }
 
 impl StreamItem for WatchEvent {
-    const EXPECTED_BYTES: usize = 0;
+    /// A page of a snapshot.
+    const EXPECTED_BYTES: usize = 256 << 10;
 
     fn bytes(&self) -> usize {
         match self {

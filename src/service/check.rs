@@ -131,9 +131,9 @@ impl CheckService {
         let zookie = read_context.zookie;
         let raised = read_context.raised.clone();
         let part = EvaluationContext(read_context);
-        // Most checks take less time than handing them to another thread.
+        // Most checks take less time than handing them to another thread, also when the node is overloaded.
         if explain == Explain::No
-            && self.backend.pool.has_time()
+            && self.backend.pool.has_threads()
             && monotonic() < call.deadline
             && let Some(decision) = part.decide_inline(&item)
         {

@@ -2,8 +2,8 @@
 //! from the threads that serve the network: evaluation is synchronous, recursive and reads a disk. The stacks are large
 //! enough for the deepest evaluation that the engine's budget allows.
 //!
-//! Most single checks need none of that, only a few reads in memory. While the network threads have time
-//! ([`EvaluationPool::has_time`]), a check is tried there first, within a budget of microseconds.
+//! Most single checks need none of that, only a few reads in memory. So a check is tried on its network thread
+//! first, within a budget of microseconds.
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
 //! time (after it, the work is shed). Each limit applies to the [`Client`] (store and API key) of the calling task by
@@ -25,7 +25,7 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::clock::{monotonic, thread_cpu_time};
 use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_debug;
-use quorate_runtime::sharing::{Claim, Client, FairLimit, count_cpu, count_refusal};
+use quorate_runtime::sharing::{Claim, Client, FairLimit, UnreadMemory, count_cpu, count_refusal};
 use quorate_runtime::telemetry::{METRICS, part_of_trace};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
@@ -36,8 +36,8 @@ use crate::runtime_lag::RuntimeLag;
 use crate::walk_memory::WalkMemory;
 
 /// The memory for answers that their clients have not read, and what a node with little memory keeps of it.
-const UNREAD_BYTES: usize = 128 << 20;
-const LEAST_UNREAD_BYTES: usize = 32 << 20;
+const UNREAD_BYTES: usize = 192 << 20;
+const LEAST_UNREAD_BYTES: usize = 48 << 20;
 /// Limit of waiting evaluations, besides the running ones: it bounds their memory. Their waiting time is bounded too.
 const WAITING: usize = 4_096;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
@@ -62,9 +62,7 @@ pub(crate) struct EvaluationPool {
     /// A claim for each evaluation that runs or waits. So the queue itself needs no limit.
     admitted: FairLimit,
     /// The bytes of results that wait for their clients.
-    pub(crate) unread: FairLimit,
-    /// The same for watches, which carry revocations, and so must not wait for the readers of lists.
-    pub(crate) unread_changes: FairLimit,
+    pub(crate) unread: UnreadMemory,
     pub(crate) walks: WalkMemory,
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
@@ -134,37 +132,6 @@ fn overloaded(client: &Client) -> Error {
     Error::new(ErrorCode::ResourceExhausted, message)
 }
 
-/// Refuses requests before they are read, if their client is over its share of an overloaded node.
-#[derive(Debug, Clone)]
-pub struct AdmissionControl(EvaluationPool);
-
-impl AdmissionControl {
-    /// Refuses a request that would surely wait for too long.
-    pub fn enter(&self, client: &Client) -> Result<(), Error> {
-        let Some(queue) = &self.0.queue else { return Ok(()) };
-        let now = Instant::now();
-        let admits =
-            queue.0.waiting.lock().jobs.backlog(client).is_none_or(|backlog| backlog.admits(now, queue.0.burst));
-        if admits { Ok(()) } else { Err(queue.shed(client)) }
-    }
-
-    /// The memory for answers that their clients have not read.
-    pub fn unread_answers(&self) -> &FairLimit {
-        &self.0.unread
-    }
-
-    /// Refuses every request of `client`, whose job has been waiting for long.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn closed_to(client: &Client) -> Self {
-        let mut jobs = FairQueue::new(1);
-        let began = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine is older than a second");
-        jobs.push(client, Job { client: client.clone(), sheddable_since: None, run: Box::new(drop) }, began);
-        let waiting = Mutex::new(Waiting { jobs, closed: false });
-        let queue = Queue(Arc::new(Jobs { waiting, changed: Condvar::new(), burst: Duration::from_millis(10) }));
-        Self(EvaluationPool { queue: Some(Arc::new(queue)), ..EvaluationPool::new(0, Duration::ZERO) })
-    }
-}
-
 /// Whether work is shed when it has waited for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SheddingPolicy {
@@ -172,24 +139,24 @@ enum SheddingPolicy {
     Bounded,
     /// It is a change, or the next step of something that has begun, and may wait until its deadline.
     UntilDeadline,
+    /// The same for a stream that has sent results. Such steps take turns with their client's new calls, as if they had a key of
+    /// their own. Otherwise, a few long exports would be a standing queue, for which those calls are shed.
+    BesideNewCalls,
 }
 
 impl EvaluationPool {
     /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. An evaluation may wait
     /// for `wait` during a burst, and for a tenth of that under constant load.
     pub(crate) fn new(concurrent: usize, wait: Duration) -> Self {
-        let admitted = FairLimit::new(concurrent + WAITING);
-        let unread = FairLimit::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES));
-        let unread_changes = FairLimit::new(buffer_size(UNREAD_BYTES / 2).max(LEAST_UNREAD_BYTES));
+        let inline = Self {
+            admitted: FairLimit::new(concurrent + WAITING),
+            unread: UnreadMemory::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES)),
+            walks: WalkMemory::default(),
+            queue: None,
+            network: Arc::default(),
+        };
         if concurrent == 0 {
-            return Self {
-                admitted,
-                unread,
-                unread_changes,
-                walks: WalkMemory::default(),
-                queue: None,
-                network: Arc::default(),
-            };
+            return inline;
         }
         let jobs = FairQueue::new(concurrent);
         let threads = jobs.threads_with_spares();
@@ -206,25 +173,37 @@ impl EvaluationPool {
                 })
                 .expect("a node that cannot start its threads at the start of its life cannot serve");
         }
-        Self {
-            admitted,
-            unread,
-            unread_changes,
-            walks: WalkMemory::default(),
-            queue: Some(Arc::new(Queue(jobs))),
-            network: Arc::default(),
-        }
+        Self { queue: Some(Arc::new(Queue(jobs))), ..inline }
     }
 
-    /// Whether the network threads have time for work that needs next to none. If they are late for anything, they have
-    /// not: then all evaluations wait for a thread of the pool.
+    /// A pool that admits no request of `client`, whose job has been waiting for long.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn closed_to(client: &Client) -> Self {
+        let mut jobs = FairQueue::new(1);
+        let began = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine is older than a second");
+        jobs.push(client, Job { client: client.clone(), sheddable_since: None, run: Box::new(drop) }, began);
+        let waiting = Mutex::new(Waiting { jobs, closed: false });
+        let queue = Queue(Arc::new(Jobs { waiting, changed: Condvar::new(), burst: Duration::from_millis(10) }));
+        Self { queue: Some(Arc::new(queue)), ..Self::new(0, Duration::ZERO) }
+    }
+
+    /// Whether work must be handed to another thread, which a try on the calling thread can save.
+    pub(crate) fn has_threads(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// Whether the network threads have time for optional work. If they are late for anything, they have not.
     pub(crate) fn has_time(&self) -> bool {
-        self.queue.is_some() && self.network.has_time()
+        self.has_threads() && self.network.has_time()
     }
 
-    /// The admission control, which can refuse requests for this pool before they are read.
-    pub(crate) fn admission_control(&self) -> AdmissionControl {
-        AdmissionControl(self.clone())
+    /// Refuses a request that would surely wait for too long.
+    pub(crate) fn admit(&self, client: &Client) -> Result<(), Error> {
+        let Some(queue) = &self.queue else { return Ok(()) };
+        let now = Instant::now();
+        let admits =
+            queue.0.waiting.lock().jobs.backlog(client).is_none_or(|backlog| backlog.admits(now, queue.0.burst));
+        if admits { Ok(()) } else { Err(queue.shed(client)) }
     }
 
     /// Runs `work`, which must be short, and waits for its result until `deadline`.
@@ -253,13 +232,19 @@ impl EvaluationPool {
 
     /// Runs the next step of a stream that was admitted before. That is never refused: a stream takes one step at a time, and the
     /// number of streams has limits of its own.
-    pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, work: W) -> Result<T, Error>
+    pub(crate) async fn resume_evaluation<T, W>(
+        &self,
+        deadline: Instant,
+        has_results: bool,
+        work: W,
+    ) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         let permit = self.admitted.force_claim(Client::current(), 1);
-        self.answer(permit, deadline, SheddingPolicy::UntilDeadline, work).await
+        let policy = if has_results { SheddingPolicy::BesideNewCalls } else { SheddingPolicy::UntilDeadline };
+        self.answer(permit, deadline, policy, work).await
     }
 
     async fn answer<T, W>(&self, permit: Claim, deadline: Instant, policy: SheddingPolicy, work: W) -> Result<T, Error>
@@ -294,7 +279,12 @@ impl EvaluationPool {
             }
             drop((permit, counted, span));
         });
-        queue.push(&client, Job { client: client.clone(), sheddable_since: can_be_shed.then_some(began), run }, began);
+        let job = Job { client: client.clone(), sheddable_since: can_be_shed.then_some(began), run };
+        if policy == SheddingPolicy::BesideNewCalls {
+            queue.push(&Client { key: format!("{}\0streams", client.key).into(), ..client.clone() }, job, began);
+        } else {
+            queue.push(&client, job, began);
+        }
         // If all threads are busy for long, only the waiting callers watch the queue.
         let mut next_check = began + shortest_wait(queue.0.burst);
         let mut sheddable = can_be_shed;
@@ -470,7 +460,7 @@ mod tests {
         let error = run_as(&noisy).await.expect_err("full");
         assert_eq!(error.code, ErrorCode::ResourceExhausted);
         assert!(error.message.contains("the key app is over its share in the store noisy"), "{error:?}");
-        assert_eq!(noisy.clone().serve(pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7))).await, Ok(7));
+        assert_eq!(noisy.clone().serve(pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(7))).await, Ok(7));
         assert_eq!(run_as(&Client { is_change: true, ..noisy.clone() }).await, Ok(()));
         assert_eq!(run_as(&Client::new("quiet", "app")).await, Ok(()));
         drop(taken);
@@ -489,22 +479,35 @@ mod tests {
                 let _ = gate.recv();
                 Ok(())
             };
-            async move { pool.resume_evaluation(soon(), wait).await }
+            async move { pool.resume_evaluation(soon(), false, wait).await }
         });
         has_started.await.expect("it runs");
         let shed = pool.run(soon(), || Ok(())).await.expect_err("the only thread is held");
         assert_eq!(shed.code, ErrorCode::ResourceExhausted);
         assert!(shed.retry_after.is_some());
         // Another client has a spare thread.
-        let other = pool.resume_evaluation(soon(), |_: &CancelToken| Ok(()));
+        let other = pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(()));
         assert_eq!(Client::new("quiet", "app").serve(other).await, Ok(()));
         // The next step of something that has begun is not shed.
-        let step =
-            tokio::time::timeout(Duration::from_millis(150), pool.resume_evaluation(soon(), |_: &CancelToken| Ok(())));
+        let step = tokio::time::timeout(
+            Duration::from_millis(150),
+            pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(())),
+        );
         assert!(step.await.is_err(), "it still waits");
         release.send(()).expect("held");
         held.await.expect("joins").expect("it ends");
-        assert_eq!(pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7)).await, Ok(7));
+        assert_eq!(pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(7)).await, Ok(7));
+    }
+
+    #[tokio::test]
+    async fn streams_that_have_sent_results_get_no_new_call_of_their_key_shed() {
+        let pool = EvaluationPool::new(1, Duration::from_secs(5));
+        let (release, gate) = mpsc::channel::<()>();
+        let mut held = Box::pin(pool.resume_evaluation(soon(), true, move |_: &CancelToken| Ok(gate.recv())));
+        let mut waiting = Box::pin(pool.resume_evaluation(soon(), true, |_: &CancelToken| Ok(())));
+        assert!(futures::poll!(&mut held).is_pending() && futures::poll!(&mut waiting).is_pending());
+        assert_eq!(pool.run(soon(), || Ok(7)).await, Ok(7));
+        drop(release);
     }
 
     #[cfg(target_os = "linux")]

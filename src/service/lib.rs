@@ -12,6 +12,7 @@
 //!
 //! A request is answered from one view, and every answer carries the zookie of that view.
 
+mod admission_control;
 mod answer_bytes;
 mod backend;
 mod backup;
@@ -53,6 +54,7 @@ mod tuples;
 mod walk_memory;
 mod watch;
 
+pub use admission_control::AdmissionControl;
 pub use backend::{QueryState, ServiceLimits, WriteReceipt, with_author};
 pub use backup::{BackupRequest, BackupStream, ContinuousBackup};
 pub use call::{Call, Past, StoreUse};
@@ -64,7 +66,6 @@ pub use enforcement::{
     PointMessage, PointPosition, PointStream,
 };
 pub use evaluation::{Explained, ItemAnswer};
-pub use evaluation_pool::AdmissionControl;
 pub use floors::{FloorService, FloorsAnswer};
 pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,

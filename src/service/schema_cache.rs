@@ -8,7 +8,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use quorate_core::engine::Plan;
 use quorate_core::model::{Error, ErrorCode, Language, ModelUlid, Revision, StoreId};
-use quorate_core::schema::{self, Schema};
+use quorate_core::schema::{self, Member, Schema};
 use quorate_runtime::config::MemorySize;
 use quorate_storage::store::{ReadView, StoreError, StoredModel, StoredSchema};
 
@@ -21,6 +21,8 @@ const MIN_BUDGET_BYTES: usize = 32 << 20;
 const PLAN_BYTES_PER_TEXT_BYTE: usize = 26;
 const PLAN_BYTES_PER_JSON_BYTE: usize = 8;
 const VERSION_BYTES: usize = 512;
+/// The least memory of a member, of an operand, and of a type that a relation allows. Partials make many of these from little text.
+const PART_BYTES: usize = 200;
 
 /// The language of a schema, and the hash of its text.
 type PlanKey = (Language, blake3::Hash);
@@ -36,6 +38,8 @@ pub(crate) struct ReadySchema {
     pub(crate) text: Arc<str>,
     /// The evaluation plan, which includes the schema.
     pub(crate) plan: Arc<Plan>,
+    /// The memory of the plan.
+    plan_bytes: usize,
     /// `None` if the plan depends on more than the text, and so cannot be shared.
     plan_key: Option<PlanKey>,
     /// The decisions made with it, for a deliberate bug: a decision also depends on the state.
@@ -57,11 +61,13 @@ impl ReadySchema {
     }
 
     fn with_plan(revision: Option<Revision>, text: Arc<str>, plan: impl Into<Arc<Plan>>) -> Self {
+        let plan: Arc<Plan> = plan.into();
         Self {
             revision,
             model: None,
+            plan_bytes: plan_bytes(&text, plan.schema()),
             text,
-            plan: plan.into(),
+            plan,
             plan_key: None,
             #[cfg(feature = "testing")]
             decisions: Mutex::default(),
@@ -202,9 +208,18 @@ impl Entries {
 }
 
 fn bytes_of(ready: &ReadySchema, with_plan: bool) -> usize {
-    let per_byte =
-        if ready.text.trim_start().starts_with('{') { PLAN_BYTES_PER_JSON_BYTE } else { PLAN_BYTES_PER_TEXT_BYTE };
-    VERSION_BYTES + if with_plan { per_byte * ready.text.len() } else { 0 }
+    VERSION_BYTES + if with_plan { ready.plan_bytes } else { 0 }
+}
+
+fn plan_bytes(text: &str, schema: &Schema) -> usize {
+    let per_byte = if text.trim_start().starts_with('{') { PLAN_BYTES_PER_JSON_BYTE } else { PLAN_BYTES_PER_TEXT_BYTE };
+    let parts_of = |member: &Member| match member {
+        Member::Relation(relation) => 1 + relation.allowed.len(),
+        Member::Permission(permission) => 1 + permission.rewrite.leaves().len(),
+    };
+    let parts: usize = schema.definitions.values().flat_map(|it| it.members.values()).map(parts_of).sum();
+    let pattern_bytes: usize = schema.caveats.values().map(|caveat| caveat.pattern_bytes()).sum();
+    (per_byte * text.len()).max(PART_BYTES * parts) + pattern_bytes
 }
 
 impl SchemaCache {
@@ -400,6 +415,25 @@ mod tests {
         assert_eq!(entries.bytes, 1_000 * VERSION_BYTES + PLAN_BYTES_PER_TEXT_BYTE * texts.concat().len());
         assert!(ready.iter().all(|(key, _)| entries.remove(*key).is_some()));
         assert!(entries.bytes == 0 && entries.plans.is_empty() && entries.by_store.is_empty());
+    }
+
+    #[test]
+    fn compiled_patterns_and_expanded_partials_are_charged() {
+        let bytes = |text: &str| {
+            let (state, at) = (MemoryStore::new(), Revision::new(1));
+            let mut batch = state.batch();
+            batch.put_schema(StoreId::DEFAULT, at, text).expect("writes");
+            batch.commit(at).expect("commits");
+            let cache = SchemaCache::default();
+            cache.active(StoreId::DEFAULT, &*state.view(StoreId::DEFAULT, at).expect("there")).expect("valid");
+            cache.entries.lock().bytes
+        };
+        assert!(bytes(r#"caveat staff(email string) { email.matches("^[\\p{L}0-9]{1,64}@example$") }"#) > 1 << 20);
+        let members: String = (0..100).map(|n| format!("relation rel{n}: user\n")).collect();
+        let types: String = (0..100).map(|n| format!("definition doc{n} {{\n...shared\n}}\n")).collect();
+        assert!(
+            bytes(&format!("use partial\ndefinition user {{}}\npartial shared {{\n{members}}}\n{types}")) > 2 << 20
+        );
     }
 
     #[test]

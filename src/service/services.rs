@@ -8,8 +8,8 @@ use quorate_raft::{EnforcementPoints, Propose};
 use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
 
+use crate::admission_control::AdmissionControl;
 use crate::backend::Backend;
-use crate::evaluation_pool::AdmissionControl;
 use crate::openfga::OpenfgaService;
 use crate::{
     CheckService, CounterService, EnforcementService, FloorService, HistoryService, LookupService, PlaygroundService,
@@ -142,9 +142,9 @@ impl Services {
         self.ready.subscribe()
     }
 
-    /// The admission control, which can refuse requests for evaluations before they are read.
+    /// The admission control, which can refuse requests before they are read.
     pub fn admission_control(&self) -> AdmissionControl {
-        self.backend.pool.admission_control()
+        AdmissionControl(Arc::clone(&self.backend))
     }
 
     /// Time limit of a request if the client sets none.

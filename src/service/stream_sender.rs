@@ -3,48 +3,52 @@
 //! Invariant: a stream ends without an error only if its writer said that it is complete. If it ends by an error, by
 //! its deadline, by a reader that reads nothing or by a panic, the reader gets an error.
 //!
-//! Each item counts against the node's memory for unread answers, from before it is made until the reader asks for the next. A
-//! stream whose client is over its share of that memory waits, as it does for a slow reader.
+//! Each item is charged to the node's [`UnreadMemory`], until the reader asks for the next. While that memory is short, a stream does
+//! not read ahead: it makes the next item only when its reader has taken everything.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use parking_lot::Mutex;
+use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::sharing::{Claim, Client, FairLimit, count_refusal};
+use quorate_runtime::sharing::{UnreadAnswer, UnreadBytes, UnreadMemory, count_refusal};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::answer_bytes::StreamItem;
+use crate::evaluation_pool::EvaluationPool;
 
-/// The first and the longest pause of a stream that waits for memory. Waking all of them for each page that is read would cost more.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// The most memory that a stream waits for, so that it fits into the limit of any node.
-const MAX_AWAITED_BYTES: usize = 4 << 20;
+/// The memory that a stream gets without waiting, if its reader has taken everything.
+pub(crate) const FREE_BYTES: usize = 64 << 10;
 
-type Queued<T> = Result<(T, Claim), Error>;
+type Queued<T> = Result<(T, UnreadBytes), Error>;
 
 /// The writing end of a stream, whose reader reads the items or disconnects.
 #[derive(Debug)]
 pub(crate) struct StreamSender<T> {
     items: mpsc::Sender<Queued<T>>,
+    /// The reader's end, from which the items of an evicted stream are dropped.
+    queue: Weak<Mutex<mpsc::Receiver<Queued<T>>>>,
     final_error: Option<mpsc::OwnedPermit<Queued<T>>>,
     limits: StreamLimits,
-    client: Client,
-    /// What the next item will probably take: as much as the last.
-    expected_bytes: AtomicUsize,
+    unread: UnreadAnswer,
+    /// The size of the last item; the next will probably be as large.
+    last_bytes: AtomicUsize,
 }
 
 /// The reading end of a stream. It ends after the last item, or after an error.
 #[derive(Debug)]
 pub struct StreamReceiver<T> {
-    items: mpsc::Receiver<Queued<T>>,
+    items: Arc<Mutex<mpsc::Receiver<Queued<T>>>>,
+    unread: UnreadAnswer,
     /// The memory of the item that is on its way to the client.
-    sending: Option<Claim>,
+    sending: Option<UnreadBytes>,
 }
 
 impl<T> StreamReceiver<T> {
@@ -55,7 +59,7 @@ impl<T> StreamReceiver<T> {
     /// Whether the writer has ended the stream.
     #[cfg(test)]
     pub(crate) fn is_closed(&self) -> bool {
-        self.items.is_closed()
+        self.items.lock().is_closed()
     }
 }
 
@@ -65,7 +69,8 @@ impl<T> Stream for StreamReceiver<T> {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         this.sending = None;
-        let next = ready!(this.items.poll_recv(context));
+        let next = ready!(this.items.lock().poll_recv(context));
+        this.unread.note_read();
         Poll::Ready(next.map(|next| {
             let (item, memory) = next?;
             this.sending = Some(memory);
@@ -84,7 +89,7 @@ pub(crate) struct StreamLimits {
     /// What the reader can do after that.
     pub(crate) advice: &'static str,
     /// The node's memory for unread answers.
-    pub(crate) unread: FairLimit,
+    pub(crate) unread: UnreadMemory,
 }
 
 /// Why a stream ends before it is complete; `None` when the reader has gone.
@@ -95,61 +100,86 @@ impl<T: StreamItem> StreamSender<T> {
     pub(crate) fn new(ahead: usize, limits: StreamLimits) -> (Self, StreamReceiver<T>) {
         let (items, reader) = mpsc::channel(ahead + 1);
         let final_error = Some(items.clone().try_reserve_owned().expect("a new channel has room"));
-        let expected_bytes = AtomicUsize::new(T::EXPECTED_BYTES);
-        let sender = Self { items, final_error, limits, client: Client::current(), expected_bytes };
-        (sender, StreamReceiver { items: reader, sending: None })
+        let (reader, unread) = (Arc::new(Mutex::new(reader)), limits.unread.of_call());
+        let queue = Arc::downgrade(&reader);
+        let receiver = StreamReceiver { items: reader, unread: unread.clone(), sending: None };
+        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0) }, receiver)
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
     pub(crate) async fn reserve(&self) -> Result<SendPermit<'_, T>, StreamError> {
-        let stalled_at = monotonic() + self.limits.reader_timeout;
-        let until = self.limits.deadline.map_or(stalled_at, |deadline| deadline.min(stalled_at));
-        let mut memory = self.limits.unread.claim_for(self.client.clone());
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let slot = match timeout_at(until.into(), self.items.reserve()).await {
-                Ok(Ok(slot)) => slot,
-                Ok(Err(_)) => return Err(None),
-                Err(_) => return Err(Some(self.timeout_error(until < stalled_at))),
-            };
-            // Only this slot and that of the final error are taken.
-            let keeps_up = self.items.capacity() + 2 == self.items.max_capacity();
-            if (T::EXPECTED_BYTES == 0 && keeps_up) || memory.try_grow(self.expected_bytes.load(Ordering::Relaxed)) {
-                return Ok(SendPermit { slot, memory, expected_bytes: &self.expected_bytes });
-            }
-            drop(slot);
-            if timeout_at(until.into(), sleep(pause)).await.is_err() {
-                return Err(Some(self.memory_error()));
-            }
-            pause = LONGEST_PAUSE.min(2 * pause);
+        let mut permit = self.reserve_slot().await?;
+        if !permit.memory.try_read_ahead(T::EXPECTED_BYTES.max(self.last_bytes.load(Ordering::Relaxed))) {
+            self.await_backlog(0).await?;
+            permit.is_memory_short = true;
+        }
+        Ok(permit)
+    }
+
+    /// The same for an item whose memory the writer has already.
+    pub(crate) async fn reserve_slot(&self) -> Result<SendPermit<'_, T>, StreamError> {
+        let slot = match self.items.try_reserve() {
+            Ok(slot) => slot,
+            Err(_) => self.await_reader(self.items.reserve()).await?.map_err(|_| None)?,
+        };
+        Ok(self.permit(slot))
+    }
+
+    fn permit<'a>(&'a self, slot: mpsc::Permit<'a, Queued<T>>) -> SendPermit<'a, T> {
+        SendPermit { slot, memory: self.no_memory(), is_memory_short: false, last_bytes: &self.last_bytes }
+    }
+
+    /// A charge of nothing, for what the writer holds before it makes items of that.
+    pub(crate) fn no_memory(&self) -> UnreadBytes {
+        self.unread.charge(0)
+    }
+
+    /// If more than `max_bytes` are unread, waits until the reader has taken everything. The writer must hold no memory.
+    pub(crate) async fn await_backlog(&self, max_bytes: usize) -> Result<(), StreamError> {
+        if self.unread.bytes() > max_bytes { self.await_reader(self.unread.emptied()).await } else { Ok(()) }
+    }
+
+    /// Waits until at least `bytes` are charged. The writer must hold no memory.
+    pub(crate) async fn await_memory(&self, bytes: usize) -> Result<UnreadBytes, StreamError> {
+        self.await_backlog(0).await?;
+        if bytes <= FREE_BYTES {
+            return Ok(self.unread.charge(FREE_BYTES));
+        }
+        // No time limit is needed: each answer ahead is either read or evicted.
+        tokio::select! {
+            biased;
+            memory = self.unread.await_room(bytes) => Ok(memory),
+            ended = self.over() => Err(ended),
         }
     }
 
-    /// A claim of nothing, for what the writer holds before it makes items of that.
-    pub(crate) fn no_memory(&self) -> Claim {
-        self.limits.unread.claim_for(self.client.clone())
-    }
-
-    /// Whether the stream's client could claim `bytes` now.
-    pub(crate) fn has_memory(&self, bytes: usize) -> bool {
-        self.limits.unread.admits(&self.client, bytes)
-    }
-
-    /// Waits until `bytes` are claimed. The writer must hold no other claim, or streams could wait for each other.
-    pub(crate) async fn await_memory(&self, bytes: usize) -> Result<Claim, StreamError> {
-        let (mut memory, mut pause) = (self.no_memory(), FIRST_PAUSE);
-        let claim = async {
-            while !memory.try_grow(bytes.min(MAX_AWAITED_BYTES)) {
-                sleep(pause).await;
-                pause = LONGEST_PAUSE.min(2 * pause);
+    /// Waits for `done`, which depends on the reader.
+    async fn await_reader<R>(&self, done: impl Future<Output = R>) -> Result<R, StreamError> {
+        let StreamLimits { reader_timeout, advice, .. } = self.limits;
+        let why = tokio::select! {
+            biased;
+            done = done => return Ok(done),
+            ended = self.over() => return Err(ended),
+            // Boxed, so that the futures of all streams stay small.
+            () = self.unread.unread_for(reader_timeout).boxed() => format!("nothing was read from it for {reader_timeout:?}"),
+            () = self.unread.evicted().boxed() => {
+                self.drop_items();
+                let who = self.unread.client().over_share();
+                format!("it was not being read while this node's memory for unread answers was full, and {who}")
             }
         };
-        self.pause_until(claim).await?;
-        memory.resize(bytes);
-        Ok(memory)
+        let message = format!("the stream is incomplete, because {why}; {advice}, and read faster");
+        Err(Some(Error::new(ErrorCode::ResourceExhausted, message)))
     }
 
-    /// Waits for `memory`, but no longer than for a reader.
+    fn drop_items(&self) {
+        if let Some(queue) = self.queue.upgrade() {
+            let mut queue = queue.lock();
+            while queue.try_recv().is_ok() {}
+        }
+    }
+
+    /// Waits for the `memory` of a lookup, but no longer than for a reader.
     pub(crate) async fn pause_until<R>(&self, memory: impl Future<Output = R>) -> Result<R, StreamError> {
         tokio::select! {
             biased;
@@ -160,19 +190,29 @@ impl<T: StreamItem> StreamSender<T> {
 
     /// Sends the first item, which is made already.
     pub(crate) fn send_first(&self, item: T) {
-        let slot = self.items.try_reserve().expect("a new stream has a reader, and room");
-        let memory = self.limits.unread.claim_for(self.client.clone());
-        SendPermit { slot, memory, expected_bytes: &AtomicUsize::default() }.send(item);
+        self.permit(self.items.try_reserve().expect("a new stream has a reader, and room")).send(item);
     }
 
     fn memory_error(&self) -> Error {
-        count_refusal(&self.client);
-        let (who, advice) = (self.client.over_share(), self.limits.advice);
+        count_refusal(self.unread.client());
+        let (who, advice) = (self.unread.client().over_share(), self.limits.advice);
         let message = format!(
-            "the stream is incomplete, because this node's memory for lookups or unread answers is full, and {who}; read or cancel \
-             the other streams, and {advice}"
+            "the stream is incomplete, because this node's memory for lookups is full, and {who}; make fewer long lookups at \
+             once, and {advice}"
         );
         Error::new(ErrorCode::ResourceExhausted, message)
+    }
+
+    /// Runs the next step of the stream on `pool`, for at most `timeout`, and only as long as there is a reader.
+    pub(crate) async fn step<R, W>(&self, pool: &EvaluationPool, timeout: Duration, work: W) -> Result<R, StreamError>
+    where
+        R: Send + 'static,
+        W: FnOnce(&CancelToken) -> Result<R, Error> + Send + 'static,
+    {
+        let end = monotonic() + timeout;
+        let deadline = self.limits.deadline.map_or(end, |deadline| deadline.min(end));
+        let has_results = self.last_bytes.load(Ordering::Relaxed) > 0;
+        self.while_read(pool.resume_evaluation(deadline, has_results, work)).await
     }
 
     /// Waits for `work`, but only as long as there is a reader.
@@ -192,15 +232,9 @@ impl<T: StreamItem> StreamSender<T> {
             }
         };
         tokio::select! {
-            () = deadline => Some(self.timeout_error(true)),
+            () = deadline => Some(self.deadline_error()),
             () = self.items.closed() => None,
         }
-    }
-
-    /// The deadline of a step that may take `timeout`.
-    pub(crate) fn step(&self, timeout: Duration) -> Instant {
-        let end = monotonic() + timeout;
-        self.limits.deadline.map_or(end, |deadline| deadline.min(end))
     }
 
     /// Ends the stream: complete, or with the reason why it is not.
@@ -210,16 +244,9 @@ impl<T: StreamItem> StreamSender<T> {
         }
     }
 
-    fn timeout_error(&self, late: bool) -> Error {
-        let StreamLimits { reader_timeout, advice, .. } = self.limits;
-        if late {
-            let message = format!("the stream is incomplete, because its deadline passed; {advice}");
-            return Error::new(ErrorCode::DeadlineExceeded, message);
-        }
-        let message = format!(
-            "the stream is incomplete, because nothing was read from it for {reader_timeout:?}; {advice}, and read faster"
-        );
-        Error::new(ErrorCode::ResourceExhausted, message)
+    fn deadline_error(&self) -> Error {
+        let message = format!("the stream is incomplete, because its deadline passed; {}", self.limits.advice);
+        Error::new(ErrorCode::DeadlineExceeded, message)
     }
 }
 
@@ -234,21 +261,26 @@ impl<T> Drop for StreamSender<T> {
 
 pub(crate) struct SendPermit<'a, T> {
     slot: mpsc::Permit<'a, Queued<T>>,
-    memory: Claim,
-    expected_bytes: &'a AtomicUsize,
+    memory: UnreadBytes,
+    /// Whether the item should take no more than about [`FREE_BYTES`], if the writer has a choice.
+    pub(crate) is_memory_short: bool,
+    last_bytes: &'a AtomicUsize,
 }
 
 impl<T: StreamItem> SendPermit<'_, T> {
     pub(crate) fn send(mut self, item: T) {
         let bytes = item.bytes();
         self.memory.resize(bytes);
-        self.expected_bytes.store(bytes.min(MAX_AWAITED_BYTES), Ordering::Relaxed);
+        self.last_bytes.store(bytes, Ordering::Relaxed);
         self.slot.send(Ok((item, self.memory)));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::sharing::Client;
+    use tokio::time::sleep;
+
     use super::*;
 
     const SHORT: Duration = Duration::from_millis(20);
@@ -262,46 +294,62 @@ mod tests {
         }
     }
 
-    /// An item of a stream of changes.
-    impl StreamItem for char {
-        const EXPECTED_BYTES: usize = 0;
-
-        fn bytes(&self) -> usize {
-            10
-        }
+    fn patient() -> StreamLimits {
+        StreamLimits { deadline: None, reader_timeout: LONG, advice: "", unread: UnreadMemory::new(150) }
     }
 
-    fn patient() -> StreamLimits {
-        StreamLimits { deadline: None, reader_timeout: LONG, advice: "", unread: FairLimit::new(100) }
+    async fn stream_in(store: &str, limits: &StreamLimits) -> (StreamSender<usize>, StreamReceiver<usize>) {
+        Client::new(store, "app").serve(async { StreamSender::new(50, limits.clone()) }).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unread_items_stop_the_streams_of_their_own_client_only() {
+    async fn unread_items_pause_no_stream_that_keeps_up() {
         let limits = patient();
-        let stream_in =
-            |store| Client::new(store, "app").serve(async { StreamSender::<usize>::new(50, limits.clone()) });
-        let (leaked, mut reader) = stream_in("noisy").await;
+        let (leaked, mut reader) = stream_in("noisy", &limits).await;
         for item in 0..10 {
             leaked.reserve().await.expect("there is memory").send(item);
         }
-        let error = leaked.reserve().await.err().flatten().expect("no memory comes free");
-        assert!(error.code == ErrorCode::ResourceExhausted && error.message.contains("over its share"), "{error:?}");
-        let (other, _) = &stream_in("quiet").await;
-        drop(other.reserve().await.expect("below its share"));
-
-        let changes = Client::new("noisy", "app").serve(async { StreamSender::<char>::new(50, limits.clone()) }).await;
-        changes.0.reserve().await.expect("its reader keeps up").send('a');
-        assert!(changes.0.reserve().await.is_err(), "its reader is behind");
-        drop(changes);
-
-        let read = async {
-            sleep(LONG / 2).await;
-            assert_eq!((reader.recv().await, limits.unread.held()), (Some(Ok(0)), 100), "it is being sent");
-            assert_eq!(reader.recv().await, Some(Ok(1)));
-        };
-        assert!(tokio::join!(leaked.reserve(), read).0.is_ok());
+        assert!(leaked.reserve().now_or_never().is_none(), "it reads ahead no further");
+        for (store, is_memory_short) in [("quiet", false), ("noisy", true)] {
+            let (other, mut reader) = stream_in(store, &limits).await;
+            for item in 0..20 {
+                let permit = other.reserve().now_or_never().expect("its reader keeps up").expect("no error");
+                assert_eq!(permit.is_memory_short, is_memory_short);
+                permit.send(item);
+                assert!(reader.recv().await == Some(Ok(item)) && reader.recv().now_or_never().is_none());
+            }
+        }
+        assert_eq!((reader.recv().await, limits.unread.held()), (Some(Ok(0)), 100), "it is being sent");
         drop((leaked, reader));
         assert_eq!(limits.unread.held(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_pressure_an_unread_stream_ends_and_frees_its_queue_and_a_slow_one_does_not() {
+        let limits = patient();
+        let (hung, mut hung_reader) = stream_in("acme", &limits).await;
+        let (slow, mut slow_reader) = stream_in("acme", &limits).await;
+        for item in 0..5 {
+            hung.reserve().await.expect("there is memory").send(item);
+            slow.reserve().await.expect("there is memory").send(item);
+        }
+        let _others = limits.unread.open(Client::new("acme", "app")).charge(200);
+        let read_slowly = async {
+            for item in 0..5 {
+                sleep(Duration::from_secs(2)).await;
+                assert_eq!(slow_reader.recv().await, Some(Ok(item)));
+            }
+            assert!(slow_reader.recv().now_or_never().is_none());
+        };
+        let (hung_error, slow_error) = tokio::join!(
+            hung.reserve().map(Result::err),
+            futures::future::join(slow.reserve().map(Result::err), read_slowly).map(|(error, ())| error)
+        );
+        let error = hung_error.flatten().expect("it is evicted");
+        assert!(error.code == ErrorCode::ResourceExhausted && error.message.contains("over its share"), "{error:?}");
+        assert_eq!((slow_error, limits.unread.held()), (None, 200));
+        hung.end(Err(Some(error.clone())));
+        assert_eq!(hung_reader.recv().await, Some(Err(error)));
     }
 
     /// Writes `items`; the reader only reads when the stream has ended.

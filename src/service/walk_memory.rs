@@ -1,35 +1,51 @@
-//! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen, until the lookup ends.
+//! Limits the memory of all lookups together. The walk of a lookup remembers each object that it has seen.
 //!
-//! A walk grows only if its client could then claim the walk's size again, so large walks pause first and leave room for small ones.
-//! Paused lookups free nothing, and could wait for each other for ever. Therefore two at a time run to their end outside the limit.
+//! A walk can be repeated, as each page of a list does. So memory that is short costs CPU time, and ends no lookup: while others
+//! need the memory, a lookup that has waited for longer than it has worked *forgets* its walk, whether it waits for its reader or for
+//! more memory. Lookups get memory in the order of their age, small ones first.
+//!
+//! Invariants: no lookups wait for each other for ever, since each of them soon holds nothing. A lookup's repeated walks take no
+//! longer than the lookup has waited. At most two lookups grow beyond the limit, and one more from the reserve.
 
-use std::sync::{Arc, Weak};
+use std::pin::pin;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_core::engine::{ResourceLookup, SubjectLookup};
+use quorate_core::engine::{Plan, ResourceLookup, SubjectLookup};
 use quorate_runtime::config::MemorySize;
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
+use quorate_runtime::telemetry::METRICS;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// The limit, and that limit on the smallest node.
 const BUDGET: MemorySize = MemorySize::Percent(15);
 const MIN_BUDGET_BYTES: usize = 32 << 20;
-/// The memory of a seen object, with its place in an answer that is one message.
-const OBJECT_BYTES: usize = 160;
-/// A smaller walk never pauses: its client may be waiting for it before it reads on from a large one.
+/// The label of the lookups that wait.
+const BUDGET_NAME: &str = "lookups";
+/// The memory that is claimed for an object before a batch has seen it.
+const OBJECT_BYTES: usize = 100;
+/// A smaller walk never waits for memory.
 const FREE_OBJECTS: usize = if cfg!(test) { 3 } else { 1_000 };
 /// The most objects that one batch adds to a walk.
 const MAX_GROWTH: usize = 20 * FREE_OBJECTS;
-/// How often a paused lookup checks for room.
-const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) trait Walk: Send + 'static {
     fn objects(&self) -> usize;
+    fn bytes(&self) -> usize;
+    /// Frees the memory; later batches repeat the walk.
+    fn forget(&mut self, plan: &Plan);
 }
 
 impl Walk for ResourceLookup {
     fn objects(&self) -> usize {
         self.seen_objects()
+    }
+
+    fn bytes(&self) -> usize {
+        self.memory_bytes()
+    }
+
+    fn forget(&mut self, plan: &Plan) {
+        Self::forget(self, plan);
     }
 }
 
@@ -37,115 +53,222 @@ impl Walk for SubjectLookup {
     fn objects(&self) -> usize {
         self.seen_objects()
     }
+
+    fn bytes(&self) -> usize {
+        self.memory_bytes()
+    }
+
+    fn forget(&mut self, plan: &Plan) {
+        Self::forget(self, plan);
+    }
 }
 
 /// A clone is the same limit.
 #[derive(Debug, Clone)]
 pub(crate) struct WalkMemory {
     limit: FairLimit,
-    /// The clients whose lookups run outside the limit. A store gets only one slot, since its client may stop reading.
-    overdrafts: Arc<Mutex<[Weak<Client>; 2]>>,
+    bytes: usize,
 }
 
 /// The memory of one lookup, released on drop.
 pub(crate) struct WalkClaim<'a> {
     memory: &'a WalkMemory,
+    plan: &'a Plan,
     claim: Claim,
-    overdraft: Option<Arc<Client>>,
+    /// What a forgotten walk claims at once, so that it need not wait again before it has caught up. Otherwise 0.
+    least_bytes: usize,
+    /// How much longer the lookup has worked on its walk than it has waited.
+    credit: Duration,
 }
 
 impl Default for WalkMemory {
     fn default() -> Self {
-        Self { limit: FairLimit::new(BUDGET.bytes().max(MIN_BUDGET_BYTES)), overdrafts: Arc::default() }
+        Self::new(BUDGET.bytes().max(MIN_BUDGET_BYTES))
     }
 }
 
 impl WalkMemory {
-    pub(crate) fn claim_for(&self, client: Client) -> WalkClaim<'_> {
-        WalkClaim { memory: self, claim: self.limit.claim_for(client), overdraft: None }
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { limit: FairLimit::new(bytes), bytes }
     }
 
-    fn try_overdraft(&self, client: &Client) -> Option<Arc<Client>> {
-        let (mut slots, holder) = (self.overdrafts.lock(), Arc::new(client.clone()));
-        let has_slot = slots.iter().filter_map(Weak::upgrade).any(|other| other.store == client.store);
-        *slots.iter_mut().find(|slot| !has_slot && slot.strong_count() == 0)? = Arc::downgrade(&holder);
-        Some(holder)
+    pub(crate) fn claim_for<'a>(&'a self, client: Client, plan: &'a Plan) -> WalkClaim<'a> {
+        WalkClaim { memory: self, plan, claim: self.limit.claim_for(client), least_bytes: 0, credit: Duration::ZERO }
     }
 }
 
 impl WalkClaim<'_> {
-    /// Waits until a walk of `objects` may grow, and returns the number of objects that its next batch may reach. The growth is
-    /// claimed before the batch runs: otherwise, all lookups that begin together would find room.
-    pub(crate) async fn await_room(&mut self, objects: usize) -> usize {
-        let growth = objects.clamp(FREE_OBJECTS, MAX_GROWTH);
-        let bytes = (objects + growth) * OBJECT_BYTES;
-        let Self { memory, claim, overdraft } = self;
-        if objects >= FREE_OBJECTS && overdraft.is_none() {
-            claim.resize(objects * OBJECT_BYTES);
-            while !(memory.limit.admits(claim.client(), bytes) && claim.try_grow(growth * OBJECT_BYTES)) {
-                *overdraft = memory.try_overdraft(claim.client());
-                if overdraft.is_some() {
-                    break;
-                }
-                tokio::time::sleep(PAUSE).await;
+    /// Notes a batch that took `cpu`, and charges what `walk` holds after it.
+    pub(crate) fn worked(&mut self, walk: &impl Walk, cpu: Duration) {
+        self.credit += cpu;
+        self.claim.resize(walk.bytes().max(self.least_bytes));
+    }
+
+    /// Waits for `reader`. Meanwhile, `walk` may be forgotten.
+    pub(crate) async fn await_reader<R>(&mut self, walk: &mut impl Walk, reader: impl Future<Output = R>) -> R {
+        if walk.objects() < FREE_OBJECTS && self.least_bytes == 0 {
+            return reader.await;
+        }
+        let (mut reader, credit_ends) = (pin!(reader), Instant::now() + self.credit);
+        let memory = self.memory;
+        let limit = &memory.limit;
+        let needed_elsewhere = async {
+            limit.contended().await;
+            sleep_until(credit_ends).await;
+            limit.contended().await;
+        };
+        tokio::select! {
+            biased;
+            read = &mut reader => {
+                self.credit = credit_ends.saturating_duration_since(Instant::now());
+                return read;
+            }
+            () = needed_elsewhere => {}
+        }
+        let bytes = walk.bytes();
+        self.forget(walk, bytes.max(1));
+        // With a new claim, the lookup is the youngest: those that have waited meanwhile come first.
+        self.claim = limit.claim_for(self.claim.client().clone());
+        reader.await
+    }
+
+    /// Waits until `walk` may grow, and returns the number of objects that its next batch may reach. The growth is claimed before
+    /// the batch runs: otherwise, all lookups that begin together would find room.
+    pub(crate) async fn await_room(&mut self, walk: &mut impl Walk) -> usize {
+        let growth = |objects: usize| objects.clamp(FREE_OBJECTS, MAX_GROWTH);
+        let mut needed = self.least_bytes.max(walk.bytes() + growth(walk.objects()) * OBJECT_BYTES);
+        if walk.objects() >= FREE_OBJECTS {
+            let began = Instant::now();
+            if timeout(self.credit, self.grow_to(needed)).await.is_ok() {
+                self.credit = self.credit.saturating_sub(began.elapsed());
+            } else {
+                // With twice as much each time, a walk is repeated only a few times.
+                needed *= 2;
+                self.forget(walk, needed);
             }
         }
-        claim.resize(if overdraft.is_some() { 0 } else { bytes });
-        objects + growth
+        let is_forgotten = self.least_bytes > 0 && self.claim.amount() == 0;
+        if is_forgotten {
+            self.grow_to(needed).await;
+        }
+        self.claim.resize(needed);
+        walk.objects() + growth(walk.objects())
+    }
+
+    /// A walk that has half of the limit grows freely, or the largest lookups could never end.
+    async fn grow_to(&mut self, bytes: usize) {
+        let lacking = bytes.min(self.memory.bytes / 2).saturating_sub(self.claim.amount());
+        self.claim.grow(lacking, BUDGET_NAME).await;
+    }
+
+    fn forget(&mut self, walk: &mut impl Walk, least_bytes: usize) {
+        METRICS.lookups_restarted.inc();
+        walk.forget(self.plan);
+        self.claim.resize(0);
+        (self.least_bytes, self.credit) = (self.least_bytes.max(least_bytes), Duration::ZERO);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures::future::join_all;
+    use tokio::time::sleep;
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn large_walks_stay_near_the_limit_and_all_end_and_delay_no_other_client() {
-        const WALKS: usize = 20;
-        const OBJECTS: usize = 150;
-        let memory = WalkMemory { limit: FairLimit::new(100 * OBJECT_BYTES), overdrafts: Arc::default() };
-        let seen = std::cell::Cell::new(0);
-        let walks = (0..WALKS).map(async |_| {
-            let mut walk = memory.claim_for(Client::new("noisy", "app"));
-            let mut objects = 0;
-            while objects < OBJECTS {
-                let allowed = walk.await_room(objects).await.min(OBJECTS);
-                // All walks get here before the first batch ends, and each batch takes all that it may.
-                seen.set(seen.get() + allowed - objects);
-                objects = allowed;
-                assert!(seen.get() <= 100 + OBJECTS, "{seen:?}");
-                assert!(memory.claim_for(Client::new("quiet", "app")).await_room(10).now_or_never().is_some());
-                assert!(memory.claim_for(Client::new("noisy", "app")).await_room(0).now_or_never().is_some());
-                tokio::time::sleep(Duration::from_millis(1)).await;
+    const LIMIT: usize = 400;
+    const BATCH_TIME: Duration = Duration::from_millis(1);
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Adds its objects to `all`.
+    struct CountedWalk {
+        objects: usize,
+        all: Arc<AtomicUsize>,
+    }
+
+    impl Walk for CountedWalk {
+        fn objects(&self) -> usize {
+            self.objects
+        }
+
+        fn bytes(&self) -> usize {
+            self.objects * OBJECT_BYTES
+        }
+
+        fn forget(&mut self, _: &Plan) {
+            self.all.fetch_sub(std::mem::take(&mut self.objects), Ordering::Relaxed);
+        }
+    }
+
+    struct Node {
+        memory: WalkMemory,
+        plan: Plan,
+        objects: Arc<AtomicUsize>,
+        most_objects: AtomicUsize,
+    }
+
+    impl Node {
+        fn new() -> Self {
+            let (memory, plan) = (WalkMemory::new(LIMIT * OBJECT_BYTES), Plan::new(Arc::default()));
+            Self { memory, plan, objects: Arc::default(), most_objects: AtomicUsize::default() }
+        }
+
+        /// A lookup that must see `objects` for each of its `pages`, whose reader pauses after each. Returns its batches.
+        async fn look_up(&self, store: &str, objects: usize, pages: usize, pause: Duration) -> usize {
+            let mut claim = self.memory.claim_for(Client::new(store, "app"), &self.plan);
+            let (mut walk, mut batches) = (CountedWalk { objects: 0, all: Arc::clone(&self.objects) }, 0);
+            for _ in 0..pages {
+                while walk.objects < objects {
+                    let allowed = claim.await_room(&mut walk).await.min(objects);
+                    let more = allowed - walk.objects;
+                    self.most_objects
+                        .fetch_max(self.objects.fetch_add(more, Ordering::Relaxed) + more, Ordering::Relaxed);
+                    (walk.objects, batches) = (allowed, batches + 1);
+                    sleep(BATCH_TIME).await;
+                    claim.worked(&walk, BATCH_TIME);
+                }
+                claim.await_reader(&mut walk, sleep(pause)).await;
             }
-            seen.set(seen.get() - objects);
-        });
-        tokio::time::timeout(Duration::from_secs(60), join_all(walks)).await.expect("none waits for ever");
-        assert_eq!(memory.limit.held(), 0);
+            walk.forget(&self.plan);
+            batches
+        }
     }
 
-    /// A walk that has grown as far as it may, and whose client does not read on.
-    fn stalled<'a>(memory: &'a WalkMemory, store: &str) -> WalkClaim<'a> {
-        let (mut walk, mut objects) = (memory.claim_for(Client::new(store, "app")), 0);
-        while let Some(allowed) = walk.await_room(objects).now_or_never().filter(|_| objects < 20_000) {
-            objects = allowed;
+    #[tokio::test(start_paused = true)]
+    async fn lookups_of_any_size_all_end_and_stay_near_the_limit() {
+        const LOOKUPS: usize = 20;
+        for objects in [100, 3 * LIMIT] {
+            let node = Node::new();
+            let lookups = (0..LOOKUPS).map(|_| node.look_up("acme", objects, 5, Duration::from_secs(1)));
+            timeout(MINUTE, join_all(lookups)).await.expect("none waits for ever");
+            let most = node.most_objects.load(Ordering::Relaxed);
+            assert!(most <= LIMIT.max(2 * objects) + LOOKUPS * 2 * FREE_OBJECTS, "{most} with walks of {objects}");
+            assert_eq!(node.memory.limit.held(), 0);
         }
-        walk
     }
 
-    #[tokio::test]
-    async fn stalled_walks_leave_room_for_a_page_and_another_store_and_share_one_reserve() {
-        const LIMIT: usize = 10_000 * OBJECT_BYTES;
-        let memory = WalkMemory { limit: FairLimit::new(LIMIT), overdrafts: Arc::default() };
-        let _own = ["busy"; 3].map(|store| stalled(&memory, store));
-        assert!(memory.claim_for(Client::new("busy", "app")).await_room(500).now_or_never().is_some());
-        for _ in 0..2 {
-            assert!(memory.claim_for(Client::new("quiet", "app")).await_room(50_000).now_or_never().is_some());
+    #[tokio::test(start_paused = true)]
+    async fn unread_lookups_delay_no_page_of_their_own_key_or_of_another_store() {
+        let node = Node::new();
+        let unread = ["acme", "acme", "acme", "other", "third"].map(|store| node.look_up(store, LIMIT, 1, 60 * MINUTE));
+        let pages = async {
+            sleep(MINUTE).await;
+            for store in ["acme", "quiet"] {
+                timeout(Duration::from_secs(1), node.look_up(store, LIMIT, 1, Duration::ZERO)).await.expect(store);
+            }
+        };
+        tokio::select! {
+            _ = join_all(unread) => panic!("nobody reads these"),
+            () = pages => {}
         }
-        let _others: Vec<_> = (0..100).map(|number| stalled(&memory, &format!("store{number}"))).collect();
-        assert!(memory.limit.held() <= 2 * LIMIT + 100 * FREE_OBJECTS * OBJECT_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_keeps_its_walk_while_nobody_needs_the_memory() {
+        let node = Node::new();
+        assert_eq!(node.look_up("acme", LIMIT, 10, MINUTE).await, node.look_up("acme", LIMIT, 1, MINUTE).await);
     }
 }

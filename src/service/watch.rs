@@ -4,8 +4,8 @@
 //! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
 //! A watcher that reads nothing keeps its position but no data, and gets an error after a while.
 //!
-//! What a watcher has read counts against the memory for unread changes. While its client is over its share of that memory, a
-//! watcher still sends small transactions, which may be revocations. It drops a large one, waits, and reads it again.
+//! What a watcher has read is charged to the memory for unread answers. A watcher that gets no memory for a transaction drops the
+//! transaction, waits for its reader and then for memory, and reads the transaction again.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use quorate_core::model::{
     WriteRecord, limits,
 };
 use quorate_core::mutant::Mutant;
-use quorate_runtime::sharing::{Claim, Client};
+use quorate_runtime::sharing::{Client, UnreadBytes};
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,7 @@ use crate::backend::Backend;
 use crate::consistency::lost;
 use crate::evaluation_pool::EvaluationPool;
 use crate::stores::require_live;
-use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
+use crate::stream_sender::{FREE_BYTES, StreamError, StreamReceiver, StreamSender};
 use crate::tuples::validation;
 
 /// Messages that wait for the reader.
@@ -39,10 +39,10 @@ const MESSAGES_AHEAD: usize = 16;
 const TRANSACTIONS_AT_ONCE: usize = 128;
 /// The same while memory is short, when most of a larger read would be dropped.
 const TRANSACTIONS_WITHOUT_MEMORY: usize = 8;
-/// A batch of transactions or a page of a snapshot ends at this much memory.
+/// A batch of transactions ends at this much memory.
 const BATCH_BYTES: usize = 256 << 10;
-/// The memory that a batch gets whatever its client holds.
-const FREE_BYTES: usize = 8 << 10;
+/// A watch with more unread changes reads no further until its reader has taken them.
+const MAX_BACKLOG_BYTES: usize = 4 * BATCH_BYTES;
 /// Tuples in one message of a snapshot.
 const TUPLES_AT_ONCE: usize = 500;
 /// Rows that are read at once for it, whether they match or not.
@@ -160,8 +160,7 @@ impl WatchService {
             // If the start is too old, the call fails at once, and not the stream.
             let source = Arc::clone(&changes);
             self.backend.pool.run(call.deadline, move || source.changes(store, from, 1).map(drop)).await?;
-            let mut stream_limits = self.backend.stream_limits(call, "continue after the last token");
-            stream_limits.unread = self.backend.pool.unread_changes.clone();
+            let stream_limits = self.backend.stream_limits(call, "continue after the last token");
             let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let watcher = Watcher {
                 pool: self.backend.pool.clone(),
@@ -221,7 +220,7 @@ type Events = StreamSender<WatchEvent>;
 struct Batch {
     events: Vec<Result<WatchEvent, Error>>,
     through: Revision,
-    memory: Claim,
+    memory: UnreadBytes,
 }
 
 struct Watcher {
@@ -282,7 +281,8 @@ impl Watcher {
     }
 
     async fn read(&self, events: &Events, after: Revision) -> Result<Changes, StreamError> {
-        let count = if events.has_memory(BATCH_BYTES) { TRANSACTIONS_AT_ONCE } else { TRANSACTIONS_WITHOUT_MEMORY };
+        let has_memory = events.no_memory().try_read_ahead(BATCH_BYTES);
+        let count = if has_memory { TRANSACTIONS_AT_ONCE } else { TRANSACTIONS_WITHOUT_MEMORY };
         if let Some(known) = self.changes.remembered(self.store, after, count).map_err(Some)? {
             return Ok(known);
         }
@@ -291,8 +291,12 @@ impl Watcher {
         self.step(events, move |_: &CancelToken| source.changes(store, after, count)).await
     }
 
-    async fn await_memory(&self, events: &Events, bytes: usize) -> Result<Claim, StreamError> {
-        self.stopping.run_until_cancelled(events.await_memory(bytes)).await.unwrap_or_else(|| Err(Some(stopping())))
+    async fn unless_stopping<R>(&self, wait: impl Future<Output = Result<R, StreamError>>) -> Result<R, StreamError> {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(Some(stopping())),
+            waited = wait => waited,
+        }
     }
 
     /// Runs a step of the work, as long as it is of use. Every watch at the end of the log takes one at the same time,
@@ -302,20 +306,17 @@ impl Watcher {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        tokio::select! {
-            biased;
-            () = self.stopping.cancelled() => Err(Some(stopping())),
-            done = events.while_read(self.pool.resume_evaluation(events.step(self.read_timeout), work)) => done,
-        }
+        self.unless_stopping(events.step(&self.pool, self.read_timeout, work)).await
     }
 
     /// Sends some transactions after `after`, and returns the revision up to which everything was sent.
     async fn send_changes(&self, events: &Events, after: Revision) -> Result<Revision, StreamError> {
+        self.unless_stopping(events.await_backlog(MAX_BACKLOG_BYTES)).await?;
         let mut memory = events.no_memory();
         let mut batch = loop {
             match self.batch(self.read(events, after).await?, memory) {
                 Ok(batch) => break batch,
-                Err(bytes) => memory = self.await_memory(events, bytes).await?,
+                Err(bytes) => memory = self.unless_stopping(events.await_memory(bytes)).await?,
             }
         };
         for event in batch.events {
@@ -328,20 +329,21 @@ impl Watcher {
     }
 
     /// The events of as many of `changes` as `memory` can grow for. The error is the memory that the first transaction needs.
-    fn batch(&self, changes: Changes, memory: Claim) -> Result<Batch, usize> {
+    fn batch(&self, changes: Changes, memory: UnreadBytes) -> Result<Batch, usize> {
         let mut batch = Batch { events: Vec::new(), through: changes.through, memory };
         let (mut bytes, mut previous) = (0, None);
         for (at, record) in changes.records {
             let events = self.events_of(at, &record);
             let needed = bytes + events.iter().flatten().map(StreamItem::bytes).sum::<usize>();
             let lacking = needed.saturating_sub(batch.memory.amount());
-            if bytes >= BATCH_BYTES || (needed > FREE_BYTES && !batch.memory.try_grow(lacking)) {
+            if bytes >= BATCH_BYTES || !batch.memory.try_read_ahead(lacking) {
                 batch.through = previous.ok_or(needed)?;
                 break;
             }
             batch.events.extend(events);
             (bytes, previous) = (needed, Some(at));
         }
+        batch.memory.resize(bytes);
         Ok(batch)
     }
 
@@ -375,10 +377,11 @@ impl Watcher {
         for (position, filter) in filters.iter().enumerate() {
             let mut after = None;
             loop {
-                let _memory = self.await_memory(events, BATCH_BYTES).await?;
+                let permit = self.unless_stopping(events.reserve()).await?;
+                let max_bytes = if permit.is_memory_short { FREE_BYTES / 4 } else { BATCH_BYTES };
                 let view = Arc::clone(&view);
                 let filter = filter.clone();
-                let page = move |_: &CancelToken| page_of(view.as_ref(), &filter, after.as_ref());
+                let page = move |_: &CancelToken| page_of(view.as_ref(), &filter, after.as_ref(), max_bytes);
                 let (tuples, next) = self.step(events, page).await?;
                 let now = self.views.now();
                 // What an earlier filter matches was sent with it.
@@ -390,7 +393,7 @@ impl Watcher {
                 let touch = |tuple| TupleUpdate { kind: UpdateKind::Touch, tuple };
                 let updates: Vec<TupleUpdate> = tuples.into_iter().filter(is_new).map(touch).collect();
                 if !updates.is_empty() {
-                    self.send(events, WatchEvent::Snapshot { updates }).await?;
+                    permit.send(WatchEvent::Snapshot { updates });
                 }
                 after = next;
                 if after.is_none() {
@@ -420,15 +423,10 @@ impl Watcher {
         Zookie { lineage: self.lineage, shard: 0, revision, store: self.store }
     }
 
+    /// Sends an event that takes no memory, or whose batch has the memory.
     async fn send(&self, events: &Events, event: WatchEvent) -> Result<(), StreamError> {
-        tokio::select! {
-            biased;
-            () = self.stopping.cancelled() => Err(Some(stopping())),
-            permit = events.reserve() => {
-                permit?.send(event);
-                Ok(())
-            }
-        }
+        self.unless_stopping(events.reserve_slot()).await?.send(event);
+        Ok(())
     }
 }
 
@@ -442,13 +440,14 @@ fn page_of(
     view: &dyn ReadView,
     filter: &TupleFilter,
     after: Option<&TupleKey>,
+    max_bytes: usize,
 ) -> Result<(Vec<Tuple>, Option<TupleKey>), Error> {
     let mut page: Vec<Tuple> = Vec::new();
     let (mut bytes, mut is_full) = (0, false);
     let passed = view.tuples().scan_some(filter, after, ROWS_AT_ONCE, &mut |row| {
         bytes += row.tuple.text_bytes();
         page.push(row.tuple);
-        is_full = page.len() == TUPLES_AT_ONCE || bytes >= BATCH_BYTES;
+        is_full = page.len() == TUPLES_AT_ONCE || bytes >= max_bytes;
         if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     let full = page.last().filter(|_| is_full);

@@ -63,6 +63,10 @@ impl Recorder {
         Self(audit_log.map(|audit_log| Arc::new(Inner { audit_log, node })))
     }
 
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// The recorder of a node without an audit log.
     #[cfg(test)]
     pub(crate) fn off() -> Self {

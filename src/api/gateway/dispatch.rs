@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_runtime::security::ConnectionHandle;
+use quorate_runtime::sharing::UnreadAnswer;
 use quorate_runtime::telemetry::TRACEPARENT;
 use tonic::client::Grpc;
 use tonic::metadata::MetadataMap;
@@ -148,7 +149,8 @@ impl Gateway {
         services.ready().await.unwrap_or_else(never);
         let response = services.streaming(request, method.grpc_path.clone(), codec).await?;
         let headers = answer_headers(response.metadata());
-        Ok(ResponseMessages { headers, messages: response.into_inner() })
+        let unread = response.extensions().get().cloned().zip(parts.extensions.get().cloned());
+        Ok(ResponseMessages { headers, messages: response.into_inner(), unread })
     }
 }
 
@@ -214,7 +216,13 @@ pub(super) fn respond_in_lines(
         };
         std::future::ready(more.then_some(Ok::<_, Infallible>(line)))
     });
-    respond(StatusCode::OK, rest.headers, Body::from_stream(lines))
+    let body = match rest.unread {
+        Some((unread, connection)) => {
+            Body::from_stream(unread.closing_if_evicted(lines, move || connection.end_as_stalled()))
+        }
+        None => Body::from_stream(lines),
+    };
+    respond(StatusCode::OK, rest.headers, body)
 }
 
 fn error_line(status: &Status) -> Vec<u8> {
@@ -250,6 +258,8 @@ pub(super) fn last(mut response: Response<Body>) -> Response<Body> {
 pub(super) struct ResponseMessages {
     pub(super) headers: HeaderMap,
     pub(super) messages: Streaming<DynamicMessage>,
+    /// What the client has not read, and the connection to close if that is evicted.
+    unread: Option<(UnreadAnswer, ConnectionHandle)>,
 }
 
 /// The error in a body of several messages. The service only knows that the stream was interrupted.

@@ -12,6 +12,7 @@ use quorate_service::{Call, Services};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
+use crate::quotas::release_applied_change;
 use crate::{openfga, to_status};
 
 const AWAIT: &str = "quorate-await";
@@ -93,6 +94,7 @@ impl AwaitEnforcement {
         if self == Self::No {
             return Ok(response);
         }
+        release_applied_change();
         // Even if the wait fails, the write took effect.
         let enforcement = services.enforcement.enforced(call, zookie).await.unwrap_or_default();
         let fails = self == Self::Required && !enforcement.enforced;

@@ -1,14 +1,16 @@
 //! One call on a connection: reads its request, waits for the handler's answer until the client's deadline, and sends the answer
 //! as fast as the client reads it.
 //!
-//! A call that is dropped before its answer has ended resets its stream. That is also what a client sees of a panic.
+//! A call that is dropped before its answer has ended resets its stream. That is also what a client sees of a panic. An answer that is
+//! evicted from the memory for unread answers is reset with ENHANCE_YOUR_CALM, which gRPC's clients report as RESOURCE_EXHAUSTED: a
+//! status would have to wait behind the unread bytes.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -22,21 +24,26 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use quorate_core::model::limits;
 use quorate_runtime::log_debug;
+use quorate_runtime::sharing::{Client, UnreadAnswer};
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
 
-use super::Handler;
+use super::backlog::Backlog;
+use super::{Handler, Triage};
 
 /// A short call that is still open after at most this time moves to a task of its own.
 pub(super) const SHORT_TIME: Duration = Duration::from_millis(100);
 /// The largest body of a short call. The memory of a body this small is not counted against any limit.
 const SHORT_BYTES: usize = 4 << 10;
 const _: () = assert!(SHORT_BYTES <= limits::GRPC_FREE_BYTES);
+/// A large message is sent in pieces of this size, each of which shows that the client reads.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// What a connection shares with its calls.
 pub(super) struct Shared<H> {
     pub(super) handler: H,
+    backlog: Arc<Backlog<H>>,
     /// When the client last sent a part of a request, or answered a ping.
     pub(super) last_heard: Arc<Mutex<Instant>>,
     /// How often the connection has moved all its short calls to tasks.
@@ -46,9 +53,10 @@ pub(super) struct Shared<H> {
 }
 
 impl<H> Shared<H> {
-    pub(super) fn new(handler: H) -> Self {
+    pub(super) fn new(handler: H, backlog: Arc<Backlog<H>>) -> Self {
         Self {
             handler,
+            backlog,
             last_heard: Arc::new(Mutex::new(Instant::now())),
             moves: AtomicU64::new(0),
             tasks: Arc::new(()),
@@ -102,11 +110,31 @@ impl<H: Handler> Call<H> {
             Poll::Pending if self.shared.has_moved(self.inline_since) => Poll::Ready(false),
             polled => polled,
         });
-        if is_whole.await {
-            self.answer(Request::from_parts(head, Body::empty()), Some(received)).await;
-        } else {
-            self.spawn(Request::from_parts(head, stream), received);
+        if !is_whole.await {
+            return self.spawn(Request::from_parts(head, stream), received);
         }
+        let mut request = Request::from_parts(head, Body::empty());
+        match self.shared.handler.triage(&mut request, self.shared.backlog.has_calls()) {
+            Triage::Answer => self.answer(request, Some(received)).await,
+            Triage::Wait { client, patience } => {
+                let (backlog, shed_at) = (Arc::clone(&self.shared.backlog), self.arrived + patience);
+                backlog.push(self, request, received, &client, shed_at);
+            }
+            Triage::Shed(client) => self.shed(&mut request, &client),
+        }
+    }
+
+    /// Answers a short call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
+    pub(super) fn resume(mut self, request: Request<Body>, whole: Bytes) {
+        if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_pending() {
+            self.inline_since = None;
+            Arc::clone(&self.shared).spawn(self.answer(request, Some(whole)).boxed());
+        }
+    }
+
+    pub(super) fn shed(mut self, request: &mut Request<Body>, client: &Client) {
+        // An error means that the client has cancelled the call.
+        let _ = self.respond.send_response(H::shed(request, client).map(drop), true);
     }
 
     async fn answer(self, request: Request<Body>, whole: Option<Bytes>) {
@@ -141,41 +169,79 @@ async fn send<H: Handler>(
     response: Response<Body>,
     ending: Option<H::Ending>,
 ) -> Result<(), h2::Error> {
-    let (mut head, mut body) = response.into_parts();
+    let (mut head, body) = response.into_parts();
     head.headers.insert(DATE, date());
     if body.is_end_stream() {
         // So the call is counted before its client knows that it has ended.
         drop(ending);
         return respond.send_response(Response::from_parts(head, ()), true).map(drop);
     }
+    let unread = head.extensions.remove::<UnreadAnswer>();
     let mut stream = respond.send_response(Response::from_parts(head, ()), false)?;
-    loop {
-        let frame = match poll_fn(|context| poll_next_frame(&mut body, &mut stream, context)).await? {
+    let sent = send_body::<H>(&mut stream, body, ending, unread.as_ref()).await;
+    if let Err(error) = &sent {
+        // This also drops the bytes that wait for the client.
+        stream.send_reset(error.reason().unwrap_or(Reason::CANCEL));
+    }
+    sent
+}
+
+async fn send_body<H: Handler>(
+    stream: &mut SendStream<Bytes>,
+    mut body: Body,
+    ending: Option<H::Ending>,
+    unread: Option<&UnreadAnswer>,
+) -> Result<(), h2::Error> {
+    let mut trailers = loop {
+        let frame = match poll_fn(|context| poll_next_frame(&mut body, stream, context)).await? {
             Some(Ok(frame)) => frame,
-            Some(Err(_)) => {
-                stream.send_reset(Reason::INTERNAL_ERROR);
-                return Ok(());
-            }
+            Some(Err(_)) => return Err(Reason::INTERNAL_ERROR.into()),
             None => return stream.send_data(Bytes::new(), true),
         };
         match frame.into_data() {
-            Ok(data) => {
-                // One byte is enough to see that the client reads. More would be missing from the window of other calls.
-                stream.reserve_capacity(1);
-                while stream.capacity() == 0 {
-                    let capacity = poll_fn(|context| stream.poll_capacity(context)).await;
-                    capacity.ok_or_else(|| h2::Error::from(Reason::CANCEL))??;
-                }
-                stream.send_data(data, false)?;
-            }
-            Err(frame) => {
-                let mut trailers = frame.into_trailers().unwrap_or_default();
-                if let Some(ending) = ending {
-                    H::end(ending, &mut trailers);
-                }
-                return stream.send_trailers(trailers);
-            }
+            Ok(data) => send_data(stream, data, unread).await?,
+            Err(frame) => break frame.into_trailers().unwrap_or_default(),
         }
+    };
+    if let Some(ending) = ending {
+        H::end(ending, &mut trailers);
+    }
+    stream.send_trailers(trailers)?;
+    drop(body);
+    match unread {
+        Some(unread) if unread.bytes() > 0 => unless_evicted(Some(unread), unread.emptied()).await,
+        _ => Ok(()),
+    }
+}
+
+async fn send_data(
+    stream: &mut SendStream<Bytes>,
+    mut data: Bytes,
+    unread: Option<&UnreadAnswer>,
+) -> Result<(), h2::Error> {
+    while !data.is_empty() {
+        // One byte is enough to see that the client reads. More would be missing from the window of other calls.
+        stream.reserve_capacity(1);
+        while stream.capacity() == 0 {
+            let capacity = unless_evicted(unread, poll_fn(|context| stream.poll_capacity(context))).await?;
+            capacity.ok_or_else(|| h2::Error::from(Reason::CANCEL))??;
+        }
+        if let Some(unread) = unread {
+            unread.note_read();
+        }
+        stream.send_data(data.split_to(data.len().min(PIECE_BYTES)), false)?;
+    }
+    Ok(())
+}
+
+/// Waits for `read`, which depends on the client.
+async fn unless_evicted<R>(unread: Option<&UnreadAnswer>, read: impl Future<Output = R>) -> Result<R, h2::Error> {
+    let Some(unread) = unread else { return Ok(read.await) };
+    tokio::select! {
+        biased;
+        read = read => Ok(read),
+        // Boxed, so that the future of every call stays small.
+        () = unread.evicted().boxed() => Err(Reason::ENHANCE_YOUR_CALM.into()),
     }
 }
 

@@ -22,12 +22,13 @@ use parking_lot::Mutex;
 use quorate_core::model::limits;
 use quorate_io::http2_limits;
 use quorate_runtime::log_debug;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Handler;
+use super::backlog::Backlog;
 use super::call::{Call, SHORT_TIME, Shared};
 use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
@@ -36,6 +37,9 @@ use crate::deadline::{MAX_TIMEOUT, client_timeout};
 /// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a retired connection waits for its client to close, and how long for a silent client while the node stops.
+const LINGER_TIME: Duration = Duration::from_secs(120);
+const LAST_SILENCE: Duration = Duration::from_secs(2);
 /// After so many rounds without rest, a connection lets other tasks run.
 const MAX_ROUNDS: usize = 4;
 /// The most calls on the connection's task, which bounds the work of a round. Further short calls get tasks, and so other CPUs.
@@ -71,11 +75,13 @@ struct Connection<T, H> {
     inline: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
     expects_short_time: bool,
     has_large_window: bool,
+    is_retired: bool,
 }
 
 pub(super) async fn serve<T, H>(
     socket: T,
     handler: H,
+    backlog: Arc<Backlog<H>>,
     age: Option<Duration>,
     distrusted: CancellationToken,
     shutdown: CancellationToken,
@@ -105,11 +111,11 @@ pub(super) async fn serve<T, H>(
         Err(error) => return log_debug!(%error, "a connection did not begin with HTTP/2"),
     };
     socket.ignore_flushes();
-    let shared = Arc::new(Shared::new(handler));
+    let shared = Arc::new(Shared::new(handler, backlog));
     let pings = h2.ping_pong().expect("nobody else has taken the pings");
     let events = FuturesUnordered::new();
     events.push(keep_alive(pings, Arc::clone(&shared.last_heard)).boxed());
-    events.push(shutdown.cancelled_owned().map(|()| Event::Retired).boxed());
+    events.push(shutdown.clone().cancelled_owned().map(|()| Event::Retired).boxed());
     events.push(distrusted.cancelled_owned().map(|()| Event::Retired).boxed());
     if let Some(age) = age {
         events.push(sleep(age).map(|()| Event::Retired).boxed());
@@ -123,16 +129,35 @@ pub(super) async fn serve<T, H>(
         inline: FuturesUnordered::new(),
         expects_short_time: false,
         has_large_window: false,
+        is_retired: false,
     };
     let wakeups = Arc::new(Wakeups::default());
     let waker = Waker::from(Arc::clone(&wakeups));
     let served = poll_fn(|task| connection.poll(task, &wakeups, &mut Context::from_waker(&waker))).await;
-    if let Err(error) = served {
-        log_debug!(%error, "a connection was interrupted");
+    match served {
+        Err(error) => log_debug!(%error, "a connection was interrupted"),
+        Ok(()) if connection.is_retired => _ = timeout(LINGER_TIME, linger(connection.into_socket(), &shutdown)).await,
+        Ok(()) => {}
+    }
+}
+
+/// Reads until the client closes. The kernel may still have the end of an answer: if the socket were closed now, the client's next
+/// frame would cause a reset, which discards that end.
+async fn linger(mut socket: impl AsyncRead + Unpin, shutdown: &CancellationToken) {
+    let mut ignored = vec![0; 1 << 10];
+    loop {
+        tokio::select! {
+            read = socket.read(&mut ignored) => if !matches!(read, Ok(1..)) { return },
+            () = shutdown.cancelled().then(|()| sleep(LAST_SILENCE)) => return,
+        }
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
+    fn into_socket(self) -> BufferedSocket<T> {
+        self.socket
+    }
+
     /// Ready when the connection has ended. `context` wakes `task` through `wakeups`.
     fn poll(&mut self, task: &mut Context<'_>, wakeups: &Wakeups, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         for round in 1..=MAX_ROUNDS {
@@ -158,8 +183,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
     fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
             match event {
-                Event::Retired => self.h2.graceful_shutdown(),
-                Event::Unresponsive => self.h2.abrupt_shutdown(Reason::NO_ERROR),
+                Event::Retired => {
+                    self.is_retired = true;
+                    self.h2.graceful_shutdown();
+                }
+                Event::Unresponsive => {
+                    self.is_retired = false;
+                    self.h2.abrupt_shutdown(Reason::NO_ERROR);
+                }
                 Event::OthersRan => self.sending = Sending::Now,
                 Event::ShortTimeOver => self.move_calls_to_tasks(),
             }

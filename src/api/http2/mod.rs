@@ -2,10 +2,11 @@
 //! a connection writes to its socket, and both cost more than a check does.
 //!
 //! A short call runs on its connection's task, without a task or a timer of its own, unless it turns out to take long. Every other
-//! call gets a task at once.
+//! call gets a task at once. While the node is overloaded, short reads wait for their turn in the `backlog`.
 //!
 //! This module does not know which calls exist, or who may make them: the [`Handler`] decides that.
 
+mod backlog;
 mod call;
 mod connection;
 #[cfg(test)]
@@ -15,16 +16,30 @@ mod socket;
 mod tests;
 mod wakeups;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use backlog::Backlog;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Bytes;
 use quorate_runtime::security::{ConnectionHandle, Listener};
+use quorate_runtime::sharing::Client;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::authority::AuthorityRewriter;
+
+/// What becomes of a short call.
+pub(crate) enum Triage {
+    Answer,
+    /// It waits for its client's turn, and may be shed after `patience`.
+    Wait {
+        client: Client,
+        patience: Duration,
+    },
+    Shed(Client),
+}
 
 /// Answers the calls of one connection.
 pub(crate) trait Handler: Send + Sync + 'static {
@@ -36,6 +51,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
     /// Whether a call with a small request needs so little work that it may run on the connection's task.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool;
+
+    /// Decides about a short call whose body has arrived. `has_backlog` says whether other calls are waiting for their turn.
+    fn triage(&self, request: &mut Request<Body>, has_backlog: bool) -> Triage;
+
+    /// The answer to a call of `client` that is shed. It has no body.
+    fn shed(request: &mut Request<Body>, client: &Client) -> Response<Body>;
 
     /// A short call may come with its `whole` body, which `request` then lacks.
     fn answer(
@@ -55,7 +76,7 @@ pub(crate) async fn serve<H: Handler>(
     age: Option<Duration>,
     shutdown: CancellationToken,
 ) {
-    let mut connections = JoinSet::new();
+    let (mut connections, backlog) = (JoinSet::new(), Backlog::new());
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -67,6 +88,7 @@ pub(crate) async fn serve<H: Handler>(
         connections.spawn(connection::serve(
             AuthorityRewriter::new(accepted),
             handler,
+            Arc::clone(&backlog),
             age,
             distrusted,
             shutdown.clone(),

@@ -8,19 +8,33 @@ use http::HeaderValue;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use quorate_runtime::sharing::{UnreadBytes, UnreadMemory};
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectWriter;
 
+use super::backlog::TURN_CALLS;
 use super::call::SHORT_TIME;
 use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_INLINE_CALLS};
 use super::*;
 
 const TOGETHER: usize = 8;
 const HOUR: Duration = Duration::from_secs(3600);
+const LARGE: usize = 200 << 10;
+
+struct Charged {
+    bytes: Vec<u8>,
+    _memory: UnreadBytes,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 /// Answers with the request's body.
 struct Echo {
@@ -29,6 +43,9 @@ struct Echo {
     has_key: AtomicBool,
     /// Each open call has a receiver.
     open: watch::Sender<()>,
+    unread: UnreadMemory,
+    /// The paths of the calls, in the order in which they began.
+    begun: Arc<Mutex<Vec<String>>>,
 }
 
 impl Handler for Echo {
@@ -42,12 +59,33 @@ impl Handler for Echo {
         request.uri().path().starts_with("/short")
     }
 
+    /// `/short/wait/STORE/SECONDS` waits for the turn of that store, with that patience.
+    fn triage(&self, request: &mut Request<Body>, _: bool) -> Triage {
+        let waiting = request.uri().path().strip_prefix("/short/wait/").and_then(|rest| rest.split_once('/'));
+        waiting.map_or(Triage::Answer, |(store, seconds)| Triage::Wait {
+            client: Client::new(store, "app"),
+            patience: Duration::from_secs(seconds.parse().expect("a number")),
+        })
+    }
+
+    fn shed(_: &mut Request<Body>, _: &Client) -> Response<Body> {
+        Response::builder().header("shed", "true").body(Body::empty()).expect("valid")
+    }
+
     async fn answer(&self, request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, Self::Ending) {
         let open = self.open.subscribe();
         let (head, body) = request.into_parts();
+        self.begun.lock().push(head.uri.path().to_owned());
         self.has_key.fetch_or(head.headers.contains_key("authorization"), Ordering::Relaxed);
         match head.uri.path() {
             "/refused" => return (Response::new(Body::empty()), open),
+            "/large" => {
+                let unread = self.unread.open(Client::default());
+                let piece = Bytes::from_owner(Charged { _memory: unread.charge(LARGE), bytes: vec![0; LARGE] });
+                let body =
+                    Full::new(piece).with_trailers(std::future::ready(Some(Ok::<_, Infallible>(HeaderMap::new()))));
+                return (Response::builder().extension(unread).body(Body::new(body)).expect("valid"), open);
+            }
             "/paused" => std::future::pending::<()>().await,
             _ => {}
         }
@@ -75,6 +113,9 @@ pub(super) struct Served {
     /// What each write to the socket had.
     writes: Arc<Mutex<Vec<Vec<u8>>>>,
     pub(super) open: watch::Sender<()>,
+    unread: UnreadMemory,
+    begun: Arc<Mutex<Vec<String>>>,
+    retire: CancellationToken,
     task: tokio::task::Id,
     pub(super) connection: tokio::task::JoinHandle<()>,
 }
@@ -85,10 +126,17 @@ pub(super) fn start() -> (DuplexStream, Served) {
     let noted = Arc::clone(&writes);
     let socket = InspectWriter::new(far, move |bytes: &[u8]| noted.lock().push(bytes.to_vec()));
     let open = watch::Sender::new(());
-    let echo = Echo { together: Barrier::new(TOGETHER), has_key: AtomicBool::new(false), open: open.clone() };
+    let (unread, begun, retire) = (UnreadMemory::new(LARGE), Arc::default(), CancellationToken::new());
+    let echo = Echo {
+        together: Barrier::new(TOGETHER),
+        has_key: AtomicBool::new(false),
+        open: open.clone(),
+        unread: unread.clone(),
+        begun: Arc::clone(&begun),
+    };
     let connection =
-        tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new(), CancellationToken::new()));
-    (near, Served { writes, open, task: connection.id(), connection })
+        tokio::spawn(connection::serve(socket, echo, Backlog::new(), None, retire.clone(), CancellationToken::new()));
+    (near, Served { writes, open, unread, begun, retire, task: connection.id(), connection })
 }
 
 /// A client that gives each answer a window of so many bytes.
@@ -233,6 +281,74 @@ async fn a_call_stays_open_while_its_client_reads_nothing() {
         request.send_reset(Reason::CANCEL);
         timeout(HOUR, served.open.closed()).await.expect("the call is dropped");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_answer_is_evicted_only_while_memory_is_short() {
+    // With the second window, only the last piece and the trailers wait.
+    for window in [1 << 10, LARGE as u32 - 10] {
+        let (socket, served) = start();
+        let mut builder = h2::client::Builder::new();
+        let handshake = builder.initial_window_size(window).initial_connection_window_size(1 << 20).handshake(socket);
+        let (client, connection) = handshake.await.expect("the server speaks HTTP/2");
+        tokio::spawn(connection);
+        sleep(Duration::from_millis(1)).await;
+        let mut unread = ask(&client, "/large", None).await.0.await.expect("an answer").into_body();
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(served.unread.held(), LARGE);
+        let _pressure = served.unread.open(Client::default()).charge(1);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(served.unread.held(), 1, "{window}");
+        let error = loop {
+            if let Err(error) = unread.data().await.expect("the answer is incomplete") {
+                break error;
+            }
+        };
+        assert_eq!(error.reason(), Some(Reason::ENHANCE_YOUR_CALM));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_store_overtakes_a_flood_whose_calls_are_shed_only_when_they_are_stale() {
+    const FLOOD: usize = 30 * TURN_CALLS;
+    for patience in [60, 0] {
+        let (client, served) = connect(1 << 16).await;
+        let mut calls = Vec::new();
+        for store in std::iter::repeat_n("noisy", FLOOD).chain(["quiet"]) {
+            calls.push(begin(&client, &format!("/short/wait/{store}/{patience}"), None).await);
+        }
+        // The server has accepted all calls, and then gets their messages at once.
+        sleep(Duration::from_millis(1)).await;
+        calls.iter_mut().for_each(|(_, request)| request.send_data(Bytes::new(), true).expect("it is open"));
+        let mut shed = Vec::new();
+        for (answer, _) in calls {
+            shed.push(answer.await.expect("an answer").headers().contains_key("shed"));
+        }
+        assert!(!shed[FLOOD] && !shed[FLOOD - 1] && shed.contains(&true) == (patience == 0), "{shed:?}");
+        let last = served.begun.lock().pop().expect("calls have begun");
+        assert!(patience == 0 || last.contains("noisy"), "{last}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_connection_stays_open_until_its_client_closes() {
+    const PING: u8 = 6;
+    let (mut socket, served) = start();
+    socket.write_all(&[frames::PREFACE, &frames::frame(frames::SETTINGS, 0, 0, &[])].concat()).await.expect("room");
+    sleep(Duration::from_millis(1)).await;
+    served.retire.cancel();
+    let mut head = [0; 9];
+    while socket.read_exact(&mut head).await.is_ok() {
+        let mut payload = vec![0; usize::from(head[2])];
+        socket.read_exact(&mut payload).await.expect("a whole frame");
+        if head[3] == PING {
+            socket.write_all(&frames::frame(PING, 1, 0, &payload)).await.expect("room");
+        }
+    }
+    sleep(Duration::from_secs(60)).await;
+    socket.write_all(&frames::frame(PING, 0, 0, &[0; 8])).await.expect("a late frame causes no reset");
+    drop(socket);
+    timeout(Duration::from_secs(1), served.connection).await.expect("it ends").expect("without a panic");
 }
 
 #[tokio::test]

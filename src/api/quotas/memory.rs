@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_core::model::limits;
 use quorate_runtime::config::{MemorySize, buffer_size};
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
@@ -16,21 +15,17 @@ use super::refusals;
 const MEMORY_UNIT_BYTES: usize = 4 << 10;
 /// Decoded and converted, a message of many short names takes about this many times its size.
 const DECODED_FACTOR: usize = 12;
-/// The memory for decoded messages.
-pub(super) const DECODED_BUDGET: MemorySize = MemorySize::Percent(if cfg!(test) { 0 } else { 20 });
-/// How often a waiting message checks for room, and for how long.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The memory for the decoded messages of reads, and again for those of changes.
+pub(super) const DECODED_BUDGET: MemorySize = MemorySize::Percent(if cfg!(test) { 0 } else { 10 });
+/// How long a message may wait for room.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Waits until `claim` has what a message of `bytes` takes when the message is decoded. Requests have a limited number of
 /// items, so the largest consist of long texts, which do not grow.
-pub(super) async fn reserve_decoded(claim: &Mutex<Claim>, bytes: usize) -> Result<(), Status> {
-    let room = async {
-        while !claim.lock().try_grow(bytes.saturating_mul(DECODED_FACTOR).min(limits::MESSAGE_BYTES)) {
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    tokio::time::timeout(MAX_WAIT, room).await.map_err(|_| no_memory(claim.lock().client()))
+pub(super) async fn reserve_decoded(claim: &mut Claim, bytes: usize) -> Result<(), Status> {
+    let room = claim.grow(bytes.saturating_mul(DECODED_FACTOR).min(limits::MESSAGE_BYTES), "requests");
+    let waited = tokio::time::timeout(MAX_WAIT, room).await;
+    waited.map_err(|_| no_memory(claim.client()))
 }
 
 fn no_memory(client: &Client) -> Status {
@@ -99,6 +94,11 @@ impl MemoryShare {
         }
         self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
         Ok(())
+    }
+
+    pub(super) fn release(&mut self) {
+        self.reserved.resize(0);
+        self.left = 0;
     }
 }
 

@@ -7,18 +7,20 @@
 
 mod memory;
 mod node_rate;
+mod overload;
 mod refusals;
 mod store_rates;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub(crate) use memory::{MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
+pub(crate) use overload::{shed, triage};
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use quorate_core::model::{Error, limits};
 use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits};
-use quorate_runtime::sharing::{Claim, Client, FairLimit};
+use quorate_runtime::sharing::{Claim, Client, FairLimit, UnreadAnswer, UnreadBytes, UnreadMemory};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::AdmissionControl;
 use refusals::{QuotaOwner, refused, too_many_watches, too_much_unread};
@@ -51,7 +53,8 @@ pub(crate) struct Quotas {
     watches: FairLimit,
     max_watches: usize,
     memory: MemoryBudget,
-    decoded_memory: FairLimit,
+    /// For reads, and for changes: writes that wait for a quorum hold their memory for long, and must keep no read waiting.
+    decoded_memory: [FairLimit; 2],
     /// The admission to the evaluation threads.
     admission_control: Option<AdmissionControl>,
 }
@@ -67,17 +70,30 @@ struct ReservedPermits {
     _of_node: Option<Claim>,
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
-    decoded_share: Mutex<Claim>,
-    unread: Option<FairLimit>,
+    decoded_memory: FairLimit,
+    decoded_share: Mutex<Option<Claim>>,
+    unread_memory: Option<UnreadMemory>,
+    unread: OnceLock<UnreadAnswer>,
+}
+
+tokio::task_local! {
+    /// The permit of the change that this task serves.
+    static CHANGE: RequestPermit;
+}
+
+/// Releases the memory of the request that this task serves: the change is applied, and only waits to be enforced.
+pub(crate) fn release_applied_change() {
+    // An error means that no quotas apply.
+    let _ = CHANGE.try_with(RequestPermit::release_request);
 }
 
 /// A piece of an answer, which counts as unread until the transport drops it.
-struct UnreadBytes {
+struct AnswerPiece {
     bytes: Bytes,
-    _memory: Claim,
+    _memory: UnreadBytes,
 }
 
-impl AsRef<[u8]> for UnreadBytes {
+impl AsRef<[u8]> for AnswerPiece {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -88,10 +104,27 @@ impl RequestPermit {
         &self.0.client
     }
 
+    /// The account of what the client has not read of the answer, if that was opened.
+    pub(crate) fn opened_unread(&self) -> Option<&UnreadAnswer> {
+        self.0.unread.get()
+    }
+
+    pub(crate) fn open_unread(&self) -> Option<&UnreadAnswer> {
+        let memory = self.0.unread_memory.as_ref()?;
+        Some(self.0.unread.get_or_init(|| memory.open(self.0.client.clone())))
+    }
+
     /// Counts a piece of the answer as unread for as long as it exists, which may be longer than the call.
     pub(crate) fn count_until_sent(&self, bytes: Bytes) -> Bytes {
-        let Some(unread) = self.0.unread.as_ref().filter(|_| bytes.len() > FREE_ANSWER_BYTES) else { return bytes };
-        Bytes::from_owner(UnreadBytes { _memory: unread.force_claim(self.0.client.clone(), bytes.len()), bytes })
+        let Some(unread) = (bytes.len() > FREE_ANSWER_BYTES).then(|| self.open_unread()).flatten() else {
+            return bytes;
+        };
+        Bytes::from_owner(AnswerPiece { _memory: unread.charge(bytes.len()), bytes })
+    }
+
+    /// Lets `change` call [`release_applied_change`].
+    pub(crate) fn serve_change<F: Future>(self, change: F) -> impl Future<Output = F::Output> {
+        CHANGE.scope(self, change)
     }
 
     /// Reserves memory for this many more bytes of the request.
@@ -101,13 +134,23 @@ impl RequestPermit {
 
     /// Waits for the memory to decode a message of this many bytes.
     pub(crate) async fn reserve_decoded(self, bytes: usize) -> Result<(), Status> {
-        memory::reserve_decoded(&self.0.decoded_share, bytes).await
+        let mut claim = self.0.decoded_memory.claim_for(self.0.client.clone());
+        memory::reserve_decoded(&mut claim, bytes).await?;
+        *self.0.decoded_share.lock() = Some(claim);
+        Ok(())
     }
 
-    /// Releases that memory when the answer begins: no request must wait for a stream, which may never end.
-    pub(crate) fn release_decoded(&self) {
-        self.0.decoded_share.lock().resize(0);
+    /// Releases the memory of the request when the answer begins: no request must wait for a stream, which may never end.
+    pub(crate) fn release_request(&self) {
+        self.0.share.lock().release();
+        *self.0.decoded_share.lock() = None;
     }
+}
+
+/// Whom a call of `holder` in `store` counts for.
+pub(crate) fn client_of(holder: &KeyHolder, store: Arc<str>, method: Option<&Method>) -> Client {
+    let (is_token, is_change) = (holder.token.is_some(), method.is_some_and(Method::changes));
+    Client { store, key: Arc::clone(&holder.name), is_token, is_change }
 }
 
 #[derive(Debug)]
@@ -137,7 +180,8 @@ impl Quotas {
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
-            decoded_memory: FairLimit::new(memory::DECODED_BUDGET.bytes().max(2 * limits::MESSAGE_BYTES)),
+            decoded_memory: [(); 2]
+                .map(|()| FairLimit::new(memory::DECODED_BUDGET.bytes().max(2 * limits::MESSAGE_BYTES))),
             admission_control: None,
         }
     }
@@ -145,6 +189,10 @@ impl Quotas {
     /// Adds `admission_control`, which evaluated calls must pass before their body is read.
     pub(crate) fn with_admission_control(self, admission_control: AdmissionControl) -> Self {
         Self { admission_control: Some(admission_control), ..self }
+    }
+
+    pub(crate) fn admission_control(&self) -> Option<&AdmissionControl> {
+        self.admission_control.as_ref()
     }
 
     /// The request rates of stores, if they are limited.
@@ -160,9 +208,8 @@ impl Quotas {
         store: Arc<str>,
         method: Option<&Method>,
     ) -> Result<RequestPermit, Error> {
-        let is_token = holder.token.is_some();
-        let is_change = method.is_some_and(Method::changes);
-        let client = Client { store, key: Arc::clone(&holder.name), is_token, is_change };
+        let client = client_of(holder, store, method);
+        let Client { is_token, is_change, .. } = client;
         let key = if is_token { QuotaOwner::Token(&holder.name) } else { QuotaOwner::Key(&holder.name) };
         let kind = method.map_or(CallKind::Plain, |method| method.kind);
         // Operators must have access even to an overloaded node.
@@ -171,7 +218,7 @@ impl Quotas {
             && kind == CallKind::Evaluated
         {
             admission_control.enter(&client)?;
-            if !admission_control.unread_answers().admits(&client, 1) {
+            if admission_control.unread_answers().is_flooded_by(&client) {
                 return Err(too_much_unread(&client));
             }
         }
@@ -196,8 +243,10 @@ impl Quotas {
             _of_node: of_node,
             _watch: watch,
             share: Mutex::new(self.memory.share_of(client.clone())),
-            decoded_share: Mutex::new(self.decoded_memory.claim_for(client.clone())),
-            unread: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
+            decoded_memory: self.decoded_memory[usize::from(is_change)].clone(),
+            decoded_share: Mutex::default(),
+            unread_memory: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
+            unread: OnceLock::new(),
             client,
         })))
     }
@@ -324,10 +373,34 @@ mod tests {
         let answer = Bytes::from(vec![0; 1 << 20]);
         let answers = std::iter::from_fn(|| Some(begin(&quotas, &holder, BULK).ok()?.count_until_sent(answer.clone())));
         let unread: Vec<Bytes> = answers.take(1_000).collect();
-        assert!((32..=128).contains(&unread.len()), "{}", unread.len());
+        assert!((96..=384).contains(&unread.len()), "{}", unread.len());
         quotas.begin(&holder, "quiet".into(), Method::at(BULK)).expect("another store");
         drop(unread);
         begin(&quotas, &holder, BULK).expect("they were sent");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_that_wait_keep_no_large_read_of_their_key_waiting() {
+        let (quotas, holder) = (Quotas::default(), holder(RateLimits::default()));
+        let decode = async |path| {
+            let permit = begin(&quotas, &holder, path).expect("room");
+            permit.clone().reserve_decoded(limits::MESSAGE_BYTES).await.map(|()| permit)
+        };
+        let mut writes = Vec::new();
+        while let Ok(write) = decode("/authzed.api.v1.PermissionsService/WriteRelationships").await {
+            writes.push(write);
+        }
+        decode(BULK).await.expect("reads have memory of their own");
+    }
+
+    #[tokio::test]
+    async fn a_change_that_only_waits_for_enforcement_holds_no_memory() {
+        let (quotas, holder) = (Quotas::default(), holder(RateLimits::default()));
+        let write = begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/WriteRelationships").expect("room");
+        write.clone().reserve_decoded(100_000).await.expect("room");
+        assert!(quotas.decoded_memory[1].held() > 0);
+        write.clone().serve_change(async { release_applied_change() }).await;
+        assert_eq!(quotas.decoded_memory[1].held(), 0);
     }
 
     #[test]

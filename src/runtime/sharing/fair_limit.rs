@@ -13,13 +13,24 @@
 //! 4. A store that holds nothing gets one unit, as long as any of the reserve is left.
 //! 5. The reserve is as large as the limit. So granted claims never exceed 2¼ times the limit.
 //! 6. The state has an entry only for each client with a claim.
+//!
+//! A claim can also wait ([`Claim::grow`]). Room then goes to the oldest waiter, first among the small claims and then among the
+//! others. No claim that does not wait overtakes a waiter of its own client.
+//! Invariant 1 holds for reads only while nobody waits. The reserve serves clients below their share at any time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
 
 use super::Client;
+use crate::telemetry::{BudgetLabels, METRICS};
+
+/// A claim is small if this many of its size fit into the limit.
+const SMALL_CLAIMS: usize = 32;
+/// Puts the tickets of all other claims behind those of small ones.
+const LARGE_TICKETS: u64 = 1 << 63;
 
 /// A clone is the same limit.
 #[derive(Debug, Clone)]
@@ -32,6 +43,18 @@ struct Ledger {
     all: Holdings,
     /// A change's share is measured by these alone, so that reads do not use it up.
     changes: Holdings,
+    /// The waiters of each client, by their tickets. No client's queue is empty.
+    waiting: HashMap<Client, BTreeMap<u64, Waiter>>,
+    /// What all waiters ask for.
+    awaited: usize,
+    last_ticket: u64,
+    began_waiting: Arc<Notify>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    amount: usize,
+    granted: oneshot::Sender<Holding>,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +110,43 @@ impl Ledger {
         self.all.total.held.saturating_add(amount) <= self.limit
     }
 
+    /// The same for a claim that does not wait.
+    fn grant_now(&self, client: &Client, amount: usize) -> Option<Holding> {
+        if self.waiting.contains_key(client) {
+            return None;
+        }
+        self.grant(client, amount, self.waiting.is_empty() && self.has_room(amount))
+    }
+
+    /// Grants all that waiters can get now.
+    fn serve_waiters(&mut self) {
+        while let Some((ticket, client, holding)) = self.next_grant() {
+            let waiter = self.dequeue(&client, ticket).expect("it was just found");
+            self.add(&client, holding);
+            waiter.granted.send(holding).expect("a waiter leaves the queue before it drops its receiver");
+        }
+    }
+
+    fn next_grant(&self) -> Option<(u64, Client, Holding)> {
+        let firsts = || self.waiting.iter().filter_map(|(client, queue)| Some((client, queue.first_key_value()?)));
+        let oldest = firsts().map(|(_, (ticket, _))| *ticket).min()?;
+        let grants = firsts().filter_map(|(client, (&ticket, waiter))| {
+            let has_room = ticket == oldest && self.has_room(waiter.amount);
+            Some((ticket, client, self.grant(client, waiter.amount, has_room)?))
+        });
+        grants.min_by_key(|(ticket, ..)| *ticket).map(|(ticket, client, holding)| (ticket, client.clone(), holding))
+    }
+
+    fn dequeue(&mut self, client: &Client, ticket: u64) -> Option<Waiter> {
+        let queue = self.waiting.get_mut(client)?;
+        let waiter = queue.remove(&ticket)?;
+        if queue.is_empty() {
+            self.waiting.remove(client);
+        }
+        self.awaited -= waiter.amount;
+        Some(waiter)
+    }
+
     fn add(&mut self, client: &Client, more: Holding) {
         if more.held == 0 {
             return;
@@ -102,6 +162,7 @@ impl Ledger {
         if client.is_change {
             self.changes.remove(client, less);
         }
+        self.serve_waiters();
     }
 }
 
@@ -143,7 +204,7 @@ impl FairLimit {
 
     /// A claim of nothing, which can grow.
     pub fn claim_for(&self, client: Client) -> Claim {
-        Claim { limit: self.clone(), client, holding: Holding::default() }
+        Claim { limit: self.clone(), client, holding: Holding::default(), ticket: None }
     }
 
     /// Claims `amount`, unless the limit is reached and `client` is over its share.
@@ -157,7 +218,7 @@ impl FairLimit {
         let mut ledger = self.0.lock();
         let holding = ledger.grant(client, amount, false)?;
         ledger.add(client, holding);
-        Some(Claim { limit: self.clone(), client: client.clone(), holding })
+        Some(Claim { limit: self.clone(), client: client.clone(), holding, ticket: None })
     }
 
     /// Claims `amount` even beyond the limit, for what exists already.
@@ -169,8 +230,7 @@ impl FairLimit {
 
     /// Whether [`Self::try_claim`] would succeed.
     pub fn admits(&self, client: &Client, amount: usize) -> bool {
-        let ledger = self.0.lock();
-        ledger.grant(client, amount, ledger.has_room(amount)).is_some()
+        self.0.lock().grant_now(client, amount).is_some()
     }
 
     /// Whether `client` holds more than `amount`, and no less than the average of the clients that hold anything.
@@ -184,6 +244,24 @@ impl FairLimit {
     pub fn held(&self) -> usize {
         self.0.lock().all.total.held
     }
+
+    /// By how much all claims and all waiters together exceed the limit.
+    pub fn lacking(&self) -> usize {
+        let ledger = self.0.lock();
+        (ledger.all.total.held + ledger.awaited).saturating_sub(ledger.limit)
+    }
+
+    /// Returns while a claim is waiting.
+    pub async fn contended(&self) {
+        let began_waiting = Arc::clone(&self.0.lock().began_waiting);
+        loop {
+            let notified = began_waiting.notified();
+            if !self.0.lock().waiting.is_empty() {
+                return;
+            }
+            notified.await;
+        }
+    }
 }
 
 /// A client's part of a limit, released on drop.
@@ -192,6 +270,29 @@ pub struct Claim {
     limit: FairLimit,
     client: Client,
     holding: Holding,
+    /// Its place among waiters, which it keeps from its first wait on.
+    ticket: Option<u64>,
+}
+
+/// A claim in the queue. On drop, the claim leaves the queue, and keeps whatever it was granted.
+struct QueuedClaim<'a> {
+    claim: &'a mut Claim,
+    ticket: u64,
+    granted: oneshot::Receiver<Holding>,
+    labels: BudgetLabels,
+}
+
+impl Drop for QueuedClaim<'_> {
+    fn drop(&mut self) {
+        METRICS.memory_waiters.get_or_create(&self.labels).dec();
+        let mut ledger = self.claim.limit.0.lock();
+        if ledger.dequeue(&self.claim.client, self.ticket).is_some() {
+            ledger.serve_waiters();
+        }
+        if let Ok(more) = self.granted.try_recv() {
+            self.claim.holding.add(more);
+        }
+    }
 }
 
 impl Claim {
@@ -209,10 +310,33 @@ impl Claim {
             return true;
         }
         let mut ledger = self.limit.0.lock();
-        let Some(more) = ledger.grant(&self.client, amount, ledger.has_room(amount)) else { return false };
+        let Some(more) = ledger.grant_now(&self.client, amount) else { return false };
         ledger.add(&self.client, more);
         self.holding.add(more);
         true
+    }
+
+    /// Waits until this claim has `amount` more, which must fit into the limit. `budget` names the limit in the metric of waiters.
+    pub async fn grow(&mut self, amount: usize, budget: &'static str) {
+        if self.try_grow(amount) {
+            return;
+        }
+        let (sender, granted) = oneshot::channel();
+        let ticket = {
+            let mut ledger = self.limit.0.lock();
+            ledger.last_ticket += 1;
+            let is_small = self.holding.held + amount <= ledger.limit / SMALL_CLAIMS;
+            let ticket = *self.ticket.get_or_insert(ledger.last_ticket) | if is_small { 0 } else { LARGE_TICKETS };
+            ledger.waiting.entry(self.client.clone()).or_default().insert(ticket, Waiter { amount, granted: sender });
+            ledger.awaited += amount;
+            ledger.serve_waiters();
+            ledger.began_waiting.notify_waiters();
+            ticket
+        };
+        let mut queued = QueuedClaim { claim: self, ticket, granted, labels: BudgetLabels { budget } };
+        METRICS.memory_waiters.get_or_create(&queued.labels).inc();
+        let more = (&mut queued.granted).await.expect("the limit outlives its claims");
+        queued.claim.holding.add(more);
     }
 
     /// Makes this a claim of `amount`, even beyond the limit.
@@ -239,7 +363,55 @@ mod tests {
     use std::collections::BTreeSet;
     use std::hash::{DefaultHasher, Hasher as _};
 
+    use futures::FutureExt as _;
+    use futures::future::BoxFuture;
+
     use super::*;
+
+    /// A claim of `amount` that has begun to wait.
+    fn wait_for(limit: &FairLimit, store: &str, amount: usize) -> BoxFuture<'static, Claim> {
+        let mut claim = limit.claim_for(Client::new(store, "app"));
+        let mut waiting = async move {
+            claim.grow(amount, "test").await;
+            claim
+        }
+        .boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        waiting
+    }
+
+    #[test]
+    fn waiters_are_served_in_order_and_keep_no_other_store_waiting() {
+        let (limit, acme) = (FairLimit::new(100), Client::new("acme", "app"));
+        let mut held = limit.force_claim(acme.clone(), 100);
+        let [large, mut later] = [60, 5].map(|amount| wait_for(&limit, "acme", amount));
+        held.resize(50);
+        assert!((&mut later).now_or_never().is_none() && !limit.admits(&acme, 1), "the first claim comes first");
+        assert!(
+            limit.admits(&Client::new("quiet", "app"), 20) && limit.admits(&Client { is_change: true, ..acme }, 20)
+        );
+        assert!(limit.lacking() == 15 && limit.contended().now_or_never().is_some());
+        let mut tiny = limit.claim_for(Client::new("acme", "app"));
+        assert!(tiny.grow(3, "test").now_or_never().is_some(), "small claims come first");
+        drop(tiny);
+        held.resize(40);
+        let large = large.now_or_never().expect("it fits");
+        assert!((&mut later).now_or_never().is_none());
+        drop(large);
+        assert_eq!(later.now_or_never().map(|claim| claim.amount()), Some(5));
+        assert!(limit.held() == 40 && limit.contended().now_or_never().is_none());
+    }
+
+    #[test]
+    fn a_waiter_that_gives_up_holds_nothing_and_lets_the_next_in() {
+        let limit = FairLimit::new(100);
+        let held = limit.force_claim(Client::new("acme", "app"), 90);
+        let [first, second] = [60, 5].map(|amount| wait_for(&limit, "acme", amount));
+        drop(first);
+        assert_eq!(limit.held(), 95);
+        drop((second, held));
+        assert!(limit.held() == 0 && limit.lacking() == 0 && limit.0.lock().waiting.is_empty());
+    }
 
     /// Claims one after the other, until one is refused.
     fn take_all(limit: &FairLimit, client: &Client) -> Vec<Claim> {

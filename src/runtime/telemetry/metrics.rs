@@ -50,8 +50,11 @@ labels! {
     pub struct ConnectionLabels { listener: &'static str }
     /// `reason` is full, address_full, gave_way, silent, stalled or greedy.
     pub struct ConnectionEndLabels { listener: &'static str, reason: &'static str }
-    /// key_rate, store_rate, node_rate, key_concurrency, node_concurrency, watches, memory or unread_answers.
+    /// key_rate, store_rate, node_rate, key_concurrency, node_concurrency, watches, memory, unread_answers, waiting_calls or
+    /// waiting_writes.
     pub struct RefusalLabels { limit: &'static str }
+    /// requests, unread_answers or lookups.
+    pub struct BudgetLabels { budget: &'static str }
     /// same, different or dropped.
     pub struct ShadowLabels { outcome: &'static str }
     /// `listener` is client (the gateway too) or peer; `kind` is own or CA.
@@ -102,6 +105,14 @@ metrics! {
         pub evaluations_shed: Counter, "evaluations_shed";
         /// Evaluations that run or wait.
         pub evaluations: Gauge, "evaluations";
+        /// Short reads that wait for their turn, because the network threads are overloaded.
+        pub calls_waiting: Gauge, "calls_waiting";
+        /// Calls that wait for memory, by budget.
+        pub memory_waiters: Family<BudgetLabels, Gauge>, "memory_waiters";
+        /// Answers that were ended because their clients did not read them while memory was short.
+        pub answers_evicted: Counter, "answers_evicted";
+        /// Times that a waiting lookup gave up its memory, and later repeated its walk.
+        pub lookups_restarted: Counter, "lookups_restarted";
         /// Connections that are open, by listener.
         pub connections: Family<ConnectionLabels, Gauge>, "connections";
         /// Connections that the node refused or closed, by listener and reason.
@@ -494,6 +505,7 @@ mod tests {
         drop(METRICS.connections.get_or_create(&ConnectionLabels { listener: "client" }));
         drop(METRICS.connections_ended.get_or_create(&ConnectionEndLabels { listener: "client", reason: "full" }));
         drop(METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "watches" }));
+        drop(METRICS.memory_waiters.get_or_create(&BudgetLabels { budget: "lookups" }));
         crate::sharing::count_refusal(&crate::sharing::Client::new("default", "app"));
         let text = METRICS.render();
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));

@@ -19,9 +19,9 @@ pub use events::{Event, EventKind, note_election, recent_events};
 pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency, count_outcome};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use metrics::{
-    CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
-    IngestLabels, IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels,
-    PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
+    BudgetLabels, CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels,
+    HandoverLabels, IngestLabels, IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics,
+    PartLabels, PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
 pub use older_processes::{OlderProcess, note_process, older_processes};
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};

@@ -25,6 +25,7 @@ use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId};
 pub use quorate_raft::with_author;
 use quorate_raft::{EnforcementPoints, Propose};
+use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::METRICS;
 use quorate_state_machine::{Applied, CommandBody, FeatureLevel};
 pub(crate) use read_context::{ReadContext, SchemaChoice};
@@ -106,6 +107,11 @@ impl Backend {
     pub(crate) fn stream_limits(&self, call: Call, advice: &'static str) -> StreamLimits {
         let unread = self.pool.unread.clone();
         StreamLimits { deadline: call.stream_deadline, reader_timeout: self.reader_timeout, advice, unread }
+    }
+
+    /// See [`Propose::sheds_write`].
+    pub(crate) fn sheds_write(&self, client: &dyn Fn() -> Option<Client>) -> bool {
+        self.member.get().is_some_and(|member| member.log.sheds_write(client))
     }
 
     fn member(&self) -> Result<&Member, Error> {

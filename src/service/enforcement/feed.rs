@@ -298,8 +298,7 @@ impl PointFeed {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        let deadline = events.step(self.backend.limits.request_timeout);
-        events.while_read(self.backend.pool.resume_evaluation(deadline, work)).await
+        events.step(&self.backend.pool, self.backend.limits.request_timeout, work).await
     }
 
     /// Sends the part of `changes` that the point needs.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_consistency::ViewSource;
 use quorate_core::engine::{BatchContext, CancelToken, LookupBudget, LookupError};
 use quorate_core::model::{Error, TimestampMs};
-use quorate_runtime::clock::monotonic;
+use quorate_runtime::clock::{monotonic, thread_cpu_time};
 use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::{ReadView, StorageTier, TupleReader};
@@ -176,11 +176,10 @@ impl BatchRunner {
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
         let mut under_way = Some((lookup, next));
-        let mut memory = self.pool.walks.claim_for(Client::current());
-        while let Some((lookup, mut next)) = under_way.take() {
-            let objects = lookup.objects();
-            let until_seen = Some(batches.pause_until(memory.await_room(objects)).await?);
-            let permit = batches.reserve().await?;
+        let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
+        while let Some((mut lookup, mut next)) = under_way.take() {
+            let permit = memory.await_reader(&mut lookup, batches.reserve()).await?;
+            let until_seen = Some(batches.pause_until(memory.await_room(&mut lookup)).await?);
             let view = Arc::clone(&self.view);
             let ready = Arc::clone(&self.ready);
             let views = Arc::clone(&self.views);
@@ -188,11 +187,16 @@ impl BatchRunner {
             let work = move |cancel_token: &CancelToken| {
                 let now = at.map_or_else(|| views.time_bounds(), Into::into);
                 let turn = BatchContext { now, cancel_token: cancel_token.clone(), until_seen };
+                let cpu_before = thread_cpu_time();
                 let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
-                Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)))))
+                let cpu = thread_cpu_time().saturating_sub(cpu_before);
+                Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)), cpu)))
             };
-            let batch = batches.while_read(self.pool.resume_evaluation(batches.step(self.batch_timeout), work)).await?;
-            let Some((found, left)) = batch else { return Ok(()) };
+            let batch = batches.step(&self.pool, self.batch_timeout, work).await?;
+            let Some((found, left, cpu)) = batch else { return Ok(()) };
+            if let Some((lookup, _)) = &left {
+                memory.worked(lookup, cpu);
+            }
             if !found.is_empty() {
                 permit.send(found);
             }

@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_consistency::ViewSource;
 use quorate_core::engine::CancelToken;
@@ -12,7 +12,7 @@ use quorate_storage::store::ReadView;
 
 use crate::answer_bytes::StreamItem;
 use crate::evaluation_pool::EvaluationPool;
-use crate::stream_sender::{StreamError, StreamSender};
+use crate::stream_sender::{FREE_BYTES, StreamError, StreamSender};
 
 /// Pages that wait for the reader.
 pub(super) const PAGES_AHEAD: usize = 2;
@@ -20,6 +20,8 @@ pub(super) const PAGES_AHEAD: usize = 2;
 pub(super) const ADVICE: &str = "continue after the last cursor";
 /// A page ends once its names and contexts exceed this, so that it fits into a message that clients accept.
 const PAGE_BYTES: usize = 2 << 20;
+/// The tuples and the bytes of a page while the memory for unread answers is short. Each tuple may get a cursor, too.
+const SMALL_PAGE: (usize, usize) = (100, FREE_BYTES / 4);
 /// A page ends after this many rows, even without a tuple: so a filter that matches little holds no thread for long,
 /// and a reader that has gone is noticed.
 const PAGE_ROWS: usize = if cfg!(test) { 700 } else { 50_000 };
@@ -70,9 +72,10 @@ impl Pager {
     ) -> Result<(), StreamError> {
         while extent.limit > 0 {
             let permit = pages.reserve().await?;
-            let wanted = extent.limit.min(extent.page_tuples);
-            let page = self.page(pages.step(self.page_timeout), extent.after.take(), wanted);
-            let page = pages.while_read(page).await?;
+            let (max_tuples, max_bytes) = if permit.is_memory_short { SMALL_PAGE } else { (usize::MAX, PAGE_BYTES) };
+            let wanted = extent.limit.min(extent.page_tuples).min(max_tuples);
+            let read = self.page_reader(extent.after.take(), wanted, max_bytes);
+            let page = pages.step(&self.pool, self.page_timeout, read).await?;
             extent.limit -= page.tuples.len();
             if !page.tuples.is_empty() {
                 permit.send(shape(page.tuples));
@@ -85,12 +88,17 @@ impl Pager {
         Ok(())
     }
 
-    async fn page(&self, deadline: Instant, after: Option<TupleKey>, wanted: usize) -> Result<Page, Error> {
+    fn page_reader(
+        &self,
+        after: Option<TupleKey>,
+        wanted: usize,
+        max_bytes: usize,
+    ) -> impl FnOnce(&CancelToken) -> Result<Page, Error> + Send + use<> {
         let view = Arc::clone(&self.view);
         let filter = Arc::clone(&self.filter);
         let views = Arc::clone(&self.views);
         let at = self.at;
-        let read = move |_: &CancelToken| {
+        move |_: &CancelToken| {
             let now = at.unwrap_or_else(|| views.now());
             let mut tuples = Vec::<Tuple>::new();
             let mut bytes = 0;
@@ -100,13 +108,12 @@ impl Pager {
                 }
                 bytes += row.tuple.text_bytes();
                 tuples.push(row.tuple);
-                let full = tuples.len() >= wanted || bytes > PAGE_BYTES;
+                let full = tuples.len() >= wanted || bytes > max_bytes;
                 if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
-            let full = tuples.len() >= wanted || bytes > PAGE_BYTES;
+            let full = tuples.len() >= wanted || bytes > max_bytes;
             let next = if full { tuples.last().map(|last| last.key.clone()) } else { passed };
             Ok(Page { tuples, next })
-        };
-        self.pool.resume_evaluation(deadline, read).await
+        }
     }
 }

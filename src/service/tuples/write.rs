@@ -152,7 +152,7 @@ impl TupleService {
         let is_small = request.updates.len() + request.preconditions.len() <= INLINE_UPDATES;
         let is_small = if Mutant::ValidatedAtPropose.is_on() { false } else { is_small };
         if is_small
-            && self.backend.pool.has_time()
+            && self.backend.pool.has_threads()
             && let Some(ready) = read_context.sole_cached_schema()
             && let Some(schema_revision) = read_context.validation_revision(ready.revision)
             && !attributes::adds_to_sets(ready.schema(), &request.updates)

@@ -120,40 +120,60 @@ async fn a_watch_ends_when_its_reader_has_gone() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn resumed_watches_stay_within_their_memory_and_miss_nothing() {
-    const ROOM: usize = 1 << 20;
+/// Services with `room` left in the memory for unread answers, the start of transactions of these `sizes`, and the rest of the memory.
+async fn short_of_memory(room: usize, sizes: &[usize]) -> (Arc<Services>, Watch, UnreadBytes) {
     let inline = crate::ServiceLimits { concurrent_evaluations: 0, ..crate::testing::limits() };
     let (_, services) = TestNode::start_with(Services::new(inline));
     let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
-    let sizes = [1, 400, 2, 400, 400, 1];
-    for (part, size) in sizes.into_iter().enumerate() {
+    for (part, size) in sizes.iter().enumerate() {
         let updates =
-            (0..size).map(|n| update(UpdateKind::Touch, &format!("document:d{part}-{n}#viewer@user:b"))).collect();
+            (0..*size).map(|n| update(UpdateKind::Touch, &format!("document:d{part}-{n}#viewer@user:b"))).collect();
         services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
     }
-    let _unread_lists = services.backend.pool.unread.force_claim(Client::default(), 1 << 30);
-    let unread = &services.backend.pool.unread_changes;
-    let mut other_streams = unread.claim_for(Client::default());
-    while other_streams.try_grow(1 << 10) {}
-    let limit = unread.held();
-    let next_size = async |events: &mut WatchStream| match events.recv().await {
+    let mut others = services.backend.pool.unread.open(Client::default()).charge(0);
+    while others.try_read_ahead(1 << 10) {}
+    others.resize(others.amount() / 2 * 3 - room);
+    (services, from(WatchStart::After(start.encode())), others)
+}
+
+async fn next_size(events: &mut WatchStream) -> usize {
+    match events.recv().await {
         Some(Ok(WatchEvent::Tuples { updates, .. })) => updates.len(),
         other => panic!("not a transaction: {other:?}"),
-    };
-    let mut watches = Vec::new();
-    for _ in 0..40 {
-        let mut events = services.watches.watch(call(), from(WatchStart::After(start.encode()))).await.expect("begins");
-        assert_eq!(next_size(&mut events).await, 1, "a small transaction needs no memory");
-        watches.push(events);
     }
-    other_streams.resize(limit - ROOM);
-    let reading = watches.into_iter().map(async |mut events| {
-        for size in &sizes[1..] {
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_watches_stay_within_their_memory_and_miss_nothing() {
+    const ROOM: usize = 1 << 20;
+    let sizes = [1, 1_000, 2, 1_000, 1_000, 1];
+    let (services, watch, others) = short_of_memory(ROOM, &sizes).await;
+    let reading = (0..40).map(async |_| {
+        let mut events = services.watches.watch(call(), watch.clone()).await.expect("begins");
+        for size in sizes {
+            assert_eq!(next_size(&mut events).await, size);
+            let held = services.backend.pool.unread.held() - others.amount();
+            assert!(held <= ROOM + 40 * (8 << 10), "{held} bytes");
             tokio::time::sleep(Duration::from_millis(100)).await;
-            assert!(unread.held() <= limit + 40 * FREE_BYTES, "{} bytes beyond the limit", unread.held() - limit);
-            assert_eq!(next_size(&mut events).await, *size);
         }
     });
     futures::future::join_all(reading).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_watches_of_the_same_key_hold_back_no_change_for_long() {
+    let sizes = [1_000, 1_000, 1_000, 1];
+    let (services, watch, _others) = short_of_memory(1 << 20, &sizes).await;
+    let mut hung = Vec::new();
+    for _ in 0..20 {
+        hung.push(services.watches.watch(call(), watch.clone()).await.expect("begins"));
+        tokio::task::yield_now().await;
+    }
+    let began = tokio::time::Instant::now();
+    let mut healthy = services.watches.watch(call(), watch).await.expect("begins");
+    for size in sizes {
+        assert_eq!(next_size(&mut healthy).await, size);
+    }
+    assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
+    assert_eq!(hung[0].recv().await.expect("a last word").expect_err("evicted").code, ErrorCode::ResourceExhausted);
 }

@@ -90,7 +90,10 @@ async fn unread_streams_of_one_tenant_block_no_other_and_take_bounded_memory() {
     let before = node.resident_bytes();
     let mut leaked = Vec::new();
     let leak = async {
-        while metric(node, "quorate_requests_refused_total{limit=\"node_concurrency\"}").await == 0.0 {
+        // The node either reaches its limit of open requests, or ends the streams as fast as they come.
+        while metric(node, "quorate_requests_refused_total{limit=\"node_concurrency\"}").await == 0.0
+            && metric(node, "quorate_answers_evicted_total").await < 100.0
+        {
             for _ in 0..50 {
                 match noisy.permissions.clone().read_relationships(all_documents()).await {
                     Ok(stream) => leaked.push(stream),

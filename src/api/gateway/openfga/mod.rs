@@ -74,7 +74,7 @@ fn refused(status: &Status, is_stream: bool) -> Response<Body> {
 
 /// The one answer of a call.
 pub(super) async fn single(answer: ResponseMessages, success: StatusCode) -> Response<Body> {
-    let ResponseMessages { headers, mut messages } = answer;
+    let ResponseMessages { headers, mut messages, .. } = answer;
     let message = match messages.message().await {
         Ok(message) => message.ok_or_else(|| Status::internal("a call ended without an answer")),
         Err(status) => Err(status),
