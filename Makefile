@@ -141,11 +141,11 @@ test: packages-test
 
 ## test-slow: clusters under faults, edges and connectors, the simulation, the model test, filters, the console, dependencies,
 ## a migration from SpiceDB, the files of deploy/, the client packages, the site, distant nodes, the expensive unit tests, and
-## a short chaos run
+## short runs of bystanders and chaos
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
-		test-model beside test-regions then test-connectors test-move test-filters chaos
+		test-model beside test-regions then test-bystanders-sample test-connectors test-move test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
