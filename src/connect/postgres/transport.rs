@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_io::{client_config, libpq_client_config};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use super::address::Address;
 use super::error::PostgresError;
-use crate::tls::{CA_HINT, TlsMode};
+use crate::tls::{CA_HINT, TlsMode, certificate_remedy};
 
 const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection ends after three unanswered keepalives, or when sent data stays unacknowledged for as long.
@@ -59,18 +59,8 @@ async fn connect_tcp(socket: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn with_remedy(error: io::Error) -> io::Error {
-    let remedy = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
-            "if the CA signs only your own servers, sslmode=verify-ca&sslrootcert=FILE accepts any name"
-        }
-        Some(
-            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))
-            | rustls::Error::Other(_),
-        ) => {
-            "every sslmode verifies the certificate: name your provider's CA, or a self-signed certificate, with sslrootcert=FILE"
-        }
-        _ => return error,
-    };
+    let refused = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let Some(remedy) = refused.and_then(certificate_remedy) else { return error };
     io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 
