@@ -2,7 +2,7 @@
 //!
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|
-//! | under overload: a turn for a read, or an early refusal | short calls | | `quotas/overload.rs` |
+//! | under overload: the wait for a turn, or an early refusal | short calls | | `quotas/overload.rs` |
 //! | wait for a new key of a token's issuer | all calls | before the key | `auth.rs` |
 //! | state of the connection: is it in use, has its client a key | all calls | | `connection_auth.rs` |
 //! | headers and trailers of the answer | all calls | | `response.rs` |
@@ -41,7 +41,7 @@ use crate::connection_auth::note_request;
 use crate::decompression::Decompression;
 use crate::headers::{awaits, ensure_operation, has_own_names, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
-use crate::http2::{Handler, Triage};
+use crate::http2::{Handler, Queued};
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::RequestId;
@@ -82,12 +82,16 @@ impl Handler for ClientCalls {
         self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)
     }
 
-    fn triage(&self, request: &mut Request<Body>, has_backlog: bool) -> Triage {
-        quotas::triage(&self.server.key, request, has_backlog)
+    fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
+        quotas::queues(&self.server.key, request, has_backlog)
     }
 
-    fn shed(request: &mut Request<Body>, client: &Client) -> Response<Body> {
-        quotas::shed(request, client)
+    fn sheds(&self, request: &mut Request<Body>) -> Option<Client> {
+        quotas::sheds(&self.server.key, request)
+    }
+
+    fn refusal(request: &mut Request<Body>, client: &Client) -> Response<Body> {
+        quotas::refusal(request, client)
     }
 
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {

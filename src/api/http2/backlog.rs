@@ -1,9 +1,10 @@
-//! The queue of short reads that have arrived while the node is overloaded.
+//! The queue of short calls that have arrived while the node is overloaded.
 //!
 //! Without this queue, the excess would wait in the runtime's own queue, in the order of arrival, and a quiet store's check behind
-//! thousands of a flood. Here, stores take turns, within a store its keys, and within a key its connections. Changes never queue.
+//! thousands of a flood. Here, stores take turns, within a store its keys, and within a key its connections. A store's changes take
+//! their turns apart from its reads, and this queue sheds none of them.
 //!
-//! Waiting costs no CPU time, whereas a refusal costs a good part of an answer. So a call is shed only when half of its time limit
+//! Waiting costs no CPU time, whereas a refusal costs a good part of an answer. So a read is shed only when half of its time limit
 //! has passed and later calls of its connection can still be answered in time, or when the queue's memory is full.
 //!
 //! Invariant: while a call waits, at least one runner exists.
@@ -17,14 +18,14 @@ use http::Request;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use quorate_runtime::config::buffer_size;
-use quorate_runtime::sharing::{Claim, Client, FairLimit};
+use quorate_runtime::sharing::{Claim, FairLimit};
 use quorate_runtime::telemetry::METRICS;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 use tonic::body::Body;
 
-use super::Handler;
 use super::call::Call;
+use super::{Handler, Queued};
 
 /// The calls of one turn. Their answers share a write to the socket, and other clients wait for a millisecond or two.
 pub(super) const TURN_CALLS: usize = 32;
@@ -51,7 +52,7 @@ struct WaitingCall<H> {
     call: Call<H>,
     request: Request<Body>,
     message: Bytes,
-    shed_at: Instant,
+    shed_at: Option<Instant>,
     memory: Claim,
 }
 
@@ -70,19 +71,15 @@ impl<H: Handler> Backlog<H> {
         self.has_calls.load(Ordering::Relaxed)
     }
 
-    /// Queues a call of `client`, which may be shed from `shed_at` on.
-    pub(super) fn push(
-        self: &Arc<Self>,
-        call: Call<H>,
-        mut request: Request<Body>,
-        message: Bytes,
-        client: &Client,
-        shed_at: Instant,
-    ) {
+    pub(super) fn push(self: Arc<Self>, call: Call<H>, mut request: Request<Body>, message: Bytes, queued: Queued) {
+        let (client, shed_at) = (&queued.client, queued.patience.map(|patience| call.arrived + patience));
         let bytes = CALL_BYTES + message.len() + request.headers().values().map(|value| value.len()).sum::<usize>();
-        let Some(memory) = self.memory.try_claim(client, bytes) else { return call.shed(&mut request, client) };
+        let Some(memory) = self.memory.try_claim(client, bytes) else {
+            return if shed_at.is_some() { call.shed(&mut request, client) } else { call.resume(request, message) };
+        };
         let connection = Arc::as_ptr(&call.shared).addr() as u64;
-        let path = [self.hasher.hash_one(&client.store), self.hasher.hash_one(&client.key), connection];
+        let path =
+            [self.hasher.hash_one((&client.store, client.is_change)), self.hasher.hash_one(&client.key), connection];
         METRICS.calls_waiting.inc();
         let mut state = self.state.lock();
         state.calls.push(&path, WaitingCall { call, request, message, shed_at, memory });
@@ -90,7 +87,7 @@ impl<H: Handler> Backlog<H> {
         if state.runners < self.max_runners {
             state.runners += 1;
             drop(state);
-            tokio::spawn(Arc::clone(self).run());
+            tokio::spawn(self.run());
         }
     }
 
@@ -118,7 +115,10 @@ impl<H: Handler> Backlog<H> {
         }
         while begun.len() < TURN_CALLS && !state.calls.is_empty() {
             state.calls.take_turn(&mut |calls| {
-                while calls.len() > TURN_CALLS && shed.len() < MAX_SHED_CALLS && calls[0].shed_at <= now {
+                while calls.len() > TURN_CALLS
+                    && shed.len() < MAX_SHED_CALLS
+                    && calls[0].shed_at.is_some_and(|at| at <= now)
+                {
                     shed.extend(calls.pop_front());
                 }
                 begun.extend(calls.drain(..calls.len().min(TURN_CALLS)));

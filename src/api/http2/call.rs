@@ -29,8 +29,8 @@ use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
 
+use super::Handler;
 use super::backlog::Backlog;
-use super::{Handler, Triage};
 
 /// A short call that is still open after at most this time moves to a task of its own.
 pub(super) const SHORT_TIME: Duration = Duration::from_millis(100);
@@ -114,27 +114,30 @@ impl<H: Handler> Call<H> {
             return self.spawn(Request::from_parts(head, stream), received);
         }
         let mut request = Request::from_parts(head, Body::empty());
-        match self.shared.handler.triage(&mut request, self.shared.backlog.has_calls()) {
-            Triage::Answer => self.answer(request, Some(received)).await,
-            Triage::Wait { client, patience } => {
-                let (backlog, shed_at) = (Arc::clone(&self.shared.backlog), self.arrived + patience);
-                backlog.push(self, request, received, &client, shed_at);
-            }
-            Triage::Shed(client) => self.shed(&mut request, &client),
+        if let Some(queued) = self.shared.handler.queues(&mut request, self.shared.backlog.has_calls()) {
+            Arc::clone(&self.shared.backlog).push(self, request, received, queued);
+        } else if let Some(client) = self.shared.handler.sheds(&mut request) {
+            self.shed(&mut request, &client);
+        } else {
+            self.answer(request, Some(received)).await;
         }
     }
 
     /// Answers a short call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
-    pub(super) fn resume(mut self, request: Request<Body>, whole: Bytes) {
-        if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_pending() {
-            self.inline_since = None;
-            Arc::clone(&self.shared).spawn(self.answer(request, Some(whole)).boxed());
+    pub(super) fn resume(mut self, mut request: Request<Body>, whole: Bytes) {
+        if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return;
         }
+        if let Some(client) = self.shared.handler.sheds(&mut request) {
+            return self.shed(&mut request, &client);
+        }
+        self.inline_since = None;
+        Arc::clone(&self.shared).spawn(self.answer(request, Some(whole)).boxed());
     }
 
     pub(super) fn shed(mut self, request: &mut Request<Body>, client: &Client) {
         // An error means that the client has cancelled the call.
-        let _ = self.respond.send_response(H::shed(request, client).map(drop), true);
+        let _ = self.respond.send_response(H::refusal(request, client).map(drop), true);
     }
 
     async fn answer(self, request: Request<Body>, whole: Option<Bytes>) {

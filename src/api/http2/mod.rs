@@ -2,7 +2,7 @@
 //! a connection writes to its socket, and both cost more than a check does.
 //!
 //! A short call runs on its connection's task, without a task or a timer of its own, unless it turns out to take long. Every other
-//! call gets a task at once. While the node is overloaded, short reads wait for their turn in the `backlog`.
+//! call gets a task at once. While the node is overloaded, short calls wait for their turn in the `backlog`.
 //!
 //! This module does not know which calls exist, or who may make them: the [`Handler`] decides that.
 
@@ -30,15 +30,11 @@ use tonic::body::Body;
 
 use crate::authority::AuthorityRewriter;
 
-/// What becomes of a short call.
-pub(crate) enum Triage {
-    Answer,
-    /// It waits for its client's turn, and may be shed after `patience`.
-    Wait {
-        client: Client,
-        patience: Duration,
-    },
-    Shed(Client),
+/// The place of a call in the backlog.
+pub(crate) struct Queued {
+    pub(crate) client: Client,
+    /// After this time the call may be shed; `None` for never.
+    pub(crate) patience: Option<Duration>,
 }
 
 /// Answers the calls of one connection.
@@ -52,11 +48,14 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Whether a call with a small request needs so little work that it may run on the connection's task.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool;
 
-    /// Decides about a short call whose body has arrived. `has_backlog` says whether other calls are waiting for their turn.
-    fn triage(&self, request: &mut Request<Body>, has_backlog: bool) -> Triage;
+    /// Whether a short call must wait for its turn. `has_backlog` says whether other calls are waiting.
+    fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued>;
+
+    /// The client of a short call that is to be shed, now that its turn has come.
+    fn sheds(&self, request: &mut Request<Body>) -> Option<Client>;
 
     /// The answer to a call of `client` that is shed. It has no body.
-    fn shed(request: &mut Request<Body>, client: &Client) -> Response<Body>;
+    fn refusal(request: &mut Request<Body>, client: &Client) -> Response<Body>;
 
     /// A short call may come with its `whole` body, which `request` then lacks.
     fn answer(

@@ -59,16 +59,19 @@ impl Handler for Echo {
         request.uri().path().starts_with("/short")
     }
 
-    /// `/short/wait/STORE/SECONDS` waits for the turn of that store, with that patience.
-    fn triage(&self, request: &mut Request<Body>, _: bool) -> Triage {
-        let waiting = request.uri().path().strip_prefix("/short/wait/").and_then(|rest| rest.split_once('/'));
-        waiting.map_or(Triage::Answer, |(store, seconds)| Triage::Wait {
-            client: Client::new(store, "app"),
-            patience: Duration::from_secs(seconds.parse().expect("a number")),
-        })
+    /// `/short/wait/STORE/SECONDS` is a read that waits for the turn of that store, with that patience. `/short/wait/STORE/change`
+    /// is a change.
+    fn queues(&self, request: &mut Request<Body>, _: bool) -> Option<Queued> {
+        let (store, seconds) = request.uri().path().strip_prefix("/short/wait/")?.split_once('/')?;
+        let patience = seconds.parse().ok().map(Duration::from_secs);
+        Some(Queued { client: Client { is_change: patience.is_none(), ..Client::new(store, "app") }, patience })
     }
 
-    fn shed(_: &mut Request<Body>, _: &Client) -> Response<Body> {
+    fn sheds(&self, _: &mut Request<Body>) -> Option<Client> {
+        None
+    }
+
+    fn refusal(_: &mut Request<Body>, _: &Client) -> Response<Body> {
         Response::builder().header("shed", "true").body(Body::empty()).expect("valid")
     }
 
@@ -309,13 +312,14 @@ async fn an_unread_answer_is_evicted_only_while_memory_is_short() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_quiet_store_overtakes_a_flood_whose_calls_are_shed_only_when_they_are_stale() {
+async fn a_quiet_store_and_a_change_overtake_a_flood_whose_calls_are_shed_only_when_they_are_stale() {
     const FLOOD: usize = 30 * TURN_CALLS;
     for patience in [60, 0] {
         let (client, served) = connect(1 << 16).await;
         let mut calls = Vec::new();
-        for store in std::iter::repeat_n("noisy", FLOOD).chain(["quiet"]) {
-            calls.push(begin(&client, &format!("/short/wait/{store}/{patience}"), None).await);
+        let flood = std::iter::repeat_n(format!("noisy/{patience}"), FLOOD);
+        for call in flood.chain([format!("quiet/{patience}"), "noisy/change".to_owned()]) {
+            calls.push(begin(&client, &format!("/short/wait/{call}"), None).await);
         }
         // The server has accepted all calls, and then gets their messages at once.
         sleep(Duration::from_millis(1)).await;
@@ -324,9 +328,9 @@ async fn a_quiet_store_overtakes_a_flood_whose_calls_are_shed_only_when_they_are
         for (answer, _) in calls {
             shed.push(answer.await.expect("an answer").headers().contains_key("shed"));
         }
-        assert!(!shed[FLOOD] && !shed[FLOOD - 1] && shed.contains(&true) == (patience == 0), "{shed:?}");
+        assert!(!shed[FLOOD - 1..].contains(&true) && shed.contains(&true) == (patience == 0), "{shed:?}");
         let last = served.begun.lock().pop().expect("calls have begun");
-        assert!(patience == 0 || last.contains("noisy"), "{last}");
+        assert!(patience == 0 || last.ends_with("noisy/60"), "{last}");
     }
 }
 

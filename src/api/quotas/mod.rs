@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use memory::{MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
-pub(crate) use overload::{shed, triage};
+pub(crate) use overload::{queues, refusal, sheds};
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use quorate_core::model::{Error, limits};

@@ -1,5 +1,5 @@
-//! What becomes of a short call at an overloaded node, before any middleware has seen the call: a read waits for its turn, and a write
-//! that the log would shed is refused at once.
+//! What becomes of a short call at an overloaded node, before any middleware has seen the call: the call waits for its turn, and a
+//! write that the log would shed is then refused without being decoded.
 //!
 //! The usual refusal costs half as much as a check, so that a flood would leave no CPU time for answers. These are prepared.
 
@@ -17,7 +17,7 @@ use super::refusals;
 use crate::auth::RequireKey;
 use crate::call_metrics::count_call;
 use crate::deadline::client_timeout;
-use crate::http2::Triage;
+use crate::http2::Queued;
 use crate::methods::Method;
 use crate::{request_id, to_status};
 
@@ -32,26 +32,24 @@ fn headers_of(error: Error) -> HeaderMap {
     to_status(error).into_http::<()>().into_parts().0.headers
 }
 
-/// A call without a valid key is answered, since the middleware refuses it.
-pub(crate) fn triage(key: &RequireKey, request: &mut Request<Body>, has_backlog: bool) -> Triage {
-    let (Some(method), Some(node)) = (Method::from_request(request), key.admission_control()) else {
-        return Triage::Answer;
-    };
+/// A call without a valid key does not wait, since the middleware refuses it.
+pub(crate) fn queues(key: &RequireKey, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
+    let node = key.admission_control().filter(|node| has_backlog || !node.has_time())?;
+    let method = Method::from_request(request)?;
+    let client = key.client_of(request.headers(), method)?;
+    let time_limit = client_timeout(request.headers()).unwrap_or_else(|| node.request_timeout());
+    Some(Queued { patience: (!client.is_change).then_some(time_limit / 2), client })
+}
+
+/// An audit log has a line for each failed change. So with one, a write is decoded before it is shed.
+pub(crate) fn sheds(key: &RequireKey, request: &mut Request<Body>) -> Option<Client> {
+    let method = Method::from_request(request).filter(|method| method.changes() && !key.recorder().is_on())?;
     let client = || key.client_of(request.headers(), method);
-    if method.changes() {
-        // An audit log has a line for each failed change, so there the log sheds the write after it was read.
-        let shed = (!key.recorder().is_on() && node.sheds_write(&client)).then(client).flatten();
-        return shed.map_or(Triage::Answer, Triage::Shed);
-    }
-    let waiting = (has_backlog || !node.has_time()).then(client).flatten();
-    waiting.map_or(Triage::Answer, |client| {
-        let time_limit = client_timeout(request.headers()).unwrap_or_else(|| node.request_timeout());
-        Triage::Wait { client, patience: time_limit / 2 }
-    })
+    key.admission_control()?.sheds_write(&client).then(client)?
 }
 
 /// Counts a call that is shed, and returns its answer.
-pub(crate) fn shed(request: &mut Request<Body>, client: &Client) -> Response<Body> {
+pub(crate) fn refusal(request: &mut Request<Body>, client: &Client) -> Response<Body> {
     count_call(Method::from_request(request), Code::ResourceExhausted);
     let headers = if client.is_change {
         refusals::count("waiting_writes", client);
