@@ -23,18 +23,17 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/*
 # The id is fixed, so that volumes and manifests can name it. A new volume gets the owner of the directory that it is mounted on,
-# hence /backup. Group 0 may write to the working directory too: OpenShift runs containers in that group, under any user id.
+# hence /backup. Group 0 may write to the other two directories too: OpenShift runs containers in that group, under any user id.
 RUN groupadd --gid 65532 quorate \
     && useradd --uid 65532 --gid 65532 --no-create-home --home-dir /var/lib/quorate --shell /usr/sbin/nologin quorate \
     && install -d -o 65532 -g 65532 -m 0700 /var/lib/quorate /backup \
-    && install -d -o 65532 -g 0 -m 0775 /home/quorate
+    && install -d -o 65532 -g 0 -m 0775 /home/quorate /quorate-data
 COPY --from=build /quorate /usr/local/bin/quorate
 COPY deploy/form-cluster /usr/local/bin/form-cluster
 # Of the system's allocator, which RocksDB uses. By default each thread fills a heap of its own, and gives little of it back.
 ENV MALLOC_ARENA_MAX=2
 USER 65532:65532
-# For commands that write to the current directory, such as `dev` and `migrate`.
-WORKDIR /home/quorate
+# The working directory stays /, since relative paths in commands depend on it. So /quorate-data is the default of `quorate dev`.
 VOLUME /var/lib/quorate
 # Clients, the JSON gateway, other nodes, metrics.
 EXPOSE 50051 8443 50151 9464

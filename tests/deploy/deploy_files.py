@@ -282,8 +282,8 @@ def check_image(_):
     assert "ca-certificates" in last, "without authorities, the client of a bucket does not even start"
     user = re.search(r"^USER (\d+):(\d+)$", last, re.M)
     assert user and int(user[1]) > 0, "the image runs as root"
-    directory = re.search(r"^WORKDIR (\S+)$", last, re.M)
-    assert directory and re.search(rf"install -d -o {user[1]} .* {directory[1]}\s", last), "the working directory is read-only"
+    assert not re.search(r"^WORKDIR ", last, re.M), "relative paths of released set-ups begin at /"
+    assert re.search(rf"install -d -o {user[1]} .* /quorate-data\s", last), "`quorate dev` cannot write"
     security = pod()["securityContext"]
     ids = {security[key] for key in ("runAsUser", "runAsGroup", "fsGroup")}
     assert ids == {int(user[1])} == {int(user[2])}, f"the pod runs as {ids}, the image as {user[0]}"
