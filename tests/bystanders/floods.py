@@ -53,31 +53,43 @@ class Flood:
 
     def run(self, port: int, metadata: list[tuple[str, str]], patience: float, parent: Connection) -> None:
         """Floods until the parent sends or closes, and the last change has ended. Then sends a note and the tallies."""
-        connections = [
-            RawConnection(port, metadata, reads_errors=number == 0 and bool(self.changes)) for number in range(CONNECTIONS)
-        ]
-        shared, serials, changes = connections[0], itertools.count(), self.changes.values()
-        answered, refused, begun, is_over = 0, 0, time.monotonic(), False
+
+        def connect(number: int) -> RawConnection:
+            return RawConnection(port, metadata, reads_errors=number == 0 and bool(self.changes))
+
+        connections = [connect(number) for number in range(CONNECTIONS)]
+        serials, changes = itertools.count(), self.changes.values()
+        answered, refused, lost, begun, is_over = 0, 0, 0, time.monotonic(), False
         parent.send("flooding")
         while not is_over or any(change.stream is not None for change in changes):
             for change in changes:
-                change.step(shared, next(serials), patience, may_begin=not is_over)
+                change.step(connections[0], next(serials), patience, may_begin=not is_over)
             for connection in connections:
                 for _ in range(min(OPEN_CALLS, connection.max_streams) - len(connection.open)):
                     connection.call(self.path, messages.numbered(self.template, next(serials)))
-                connection.flush()
-            for connection in select.select(connections, [], [], 0.05)[0]:
-                awaited = {change.stream: change for change in changes if connection is shared}
-                for stream, error in connection.receive():
-                    if stream in awaited:
-                        awaited[stream].end(error)
-                    elif error is None:
-                        answered += 1
-                    else:
-                        refused += 1
+            readable = select.select(connections, [], [], 0.01)[0]
+            for number, connection in enumerate(connections):
+                awaited = {change.stream: change for change in changes if number == 0}
+                try:
+                    connection.flush()
+                    for stream, error in connection.receive() if connection in readable else ():
+                        if stream in awaited:
+                            awaited[stream].end(error)
+                        elif error is None:
+                            answered += 1
+                        else:
+                            refused += 1
+                except ConnectionError as end:
+                    # The node may end a connection of the flood, but not under a change.
+                    for change in awaited.values():
+                        change.end(str(end))
+                    connection.socket.close()
+                    connections[number], lost = connect(number), lost + 1
             is_over = parent.poll()
         seconds = time.monotonic() - begun
-        note = f"the flood got {answered / seconds:.0f} answers and {refused / seconds:.0f} refusals a second"
+        note = (
+            f"{answered / seconds:.0f} answers and {refused / seconds:.0f} refusals a second; the flood lost {lost} connections"
+        )
         parent.send((note, {name: change.tally for name, change in self.changes.items()}))
 
 

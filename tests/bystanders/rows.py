@@ -39,6 +39,8 @@ class Row:
     nodes: int = 1
     flags: tuple[str, ...] = ()
     has_mtls: bool = False
+    # A connection that has long been idle yields its place, and rightly takes that of a running watch when it comes back.
+    needs_busy_bystanders: bool = False
 
 
 FEW_CONNECTIONS = (f"--connections={listeners.CONNECTIONS}",)
@@ -57,8 +59,8 @@ ROWS = {
     "writes-that-await-an-edge": Row(writers.writes_that_await_an_edge),
     "flood-of-checks": Row(floods.flood_of_checks, own_reads_may_be_refused),
     "flood-of-writes": Row(floods.flood_of_writes, own_calls_may_be_refused),
-    "full-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS),
-    "full-mtls-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS, has_mtls=True),
+    "full-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS, needs_busy_bystanders=True),
+    "full-mtls-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS, has_mtls=True, needs_busy_bystanders=True),
     "costly-schemas": Row(tenants.costly_schemas),
 }
 

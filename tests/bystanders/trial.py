@@ -15,7 +15,7 @@ from deployment import OTHER, OWN, Deployment
 from disturbance import Disturbance
 from harness import scratch_folder
 from rows import Row
-from tally import Demands, Tally, Violation, describe
+from tally import LATE, Demands, Tally, Violation, describe
 
 # The pause between two calls of a bystander.
 PAUSE = 1
@@ -71,6 +71,7 @@ def settle(everybody: list[Bystander]) -> dict[Bystander, str]:
 
 def run(row: Row, binary: str, demands: Demands) -> Result:
     result, flags = Result(), [*row.flags, *demands.node_flags]
+    is_concurrent = demands.is_concurrent or row.needs_busy_bystanders
     with scratch_folder(binary) as folder, Deployment(folder, binary, row.nodes, flags, row.has_mtls) as deployment:
         deployment.set_up(row.documents)
         everybody = [each for store in (OWN, OTHER) for each in bystanders.connect(deployment, store, demands.patience)]
@@ -83,12 +84,14 @@ def run(row: Row, binary: str, demands: Demands) -> Result:
             result.peak_mib = max(result.peak_mib, deployment.used_mib())
 
         with repeating([measure], 0.05), closing(Disturbance(deployment, demands)) as disturbance:
-            with repeating(calls, PAUSE) if demands.is_concurrent else nullcontext():
+            with repeating(calls, PAUSE) if is_concurrent else nullcontext():
                 row.disturb(disturbance)
                 time.sleep(demands.window)
-            if not demands.is_concurrent:
-                for call in calls:
-                    call()
+            if not is_concurrent:
+                for each, tally in tallies.items():
+                    # A call that may wait until its deadline would only hold up the others.
+                    if not tally.excused_codes & LATE:
+                        tally.attempt(each.call, demands)
         for bystander, error in settle(everybody).items():
             tallies[bystander].failures[f"after the disturbance: {error}"] += 1
         result.tallies = {(each.name, each.store): tally for each, tally in tallies.items()}
