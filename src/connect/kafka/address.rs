@@ -79,7 +79,8 @@ impl Address {
         let mut mechanism = None;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let value = decode(value)?;
+            // Unlike for PostgreSQL, `require` has always verified a broker's name, and released set-ups rely on that.
+            let value = if (name, value) == ("sslmode", "require") { "verify-full".to_owned() } else { decode(value)? };
             if name == "mechanism" {
                 let found = MECHANISMS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&value));
                 let known = MECHANISMS.map(|(known, _)| known).join(", ");
@@ -158,6 +159,15 @@ mod tests {
             let found = address.login.as_ref().map(|login| login.mechanism);
             assert_eq!((&*address.to_string(), found, address.tls != TlsMode::Off), (shown, mechanism, tls), "{text}");
             assert!(!format!("{:?}", address.with_password(Reloading::fixed("secret".to_owned()))).contains("secret"));
+        }
+    }
+
+    #[test]
+    fn only_verify_ca_accepts_any_host_name() {
+        for (mode, expected) in [("require", true), ("verify-full", true), ("verify-ca", false)] {
+            let address =
+                Address::parse(&format!("kafka://broker:9093/crm?sslrootcert=ca.pem&sslmode={mode}")).unwrap();
+            assert!(matches!(address.tls, TlsMode::Verified { checks_name, .. } if checks_name == expected), "{mode}");
         }
     }
 
