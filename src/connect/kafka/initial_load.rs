@@ -179,11 +179,11 @@ pub(super) async fn read<C: ConnectorApi>(
 ) -> Result<bool, ConnectorError> {
     let BrokerState { broker, topics, first, .. } = found;
     let time = found.time;
-    let mut names = builder.tables.topics();
+    let effects = &ingester.source.effects;
+    // Bans before grants, and tables that have both in between.
+    let names = builder.tables.topics_by(|table| (!effects.can_restrict(table), effects.can_grant(table)));
     let mut restricting = topics.clone();
-    restricting
-        .retain(|name, _| builder.tables.name(name).is_some_and(|table| ingester.source.effects.can_restrict(table)));
-    names.sort_by_key(|name| !restricting.contains_key(name));
+    restricting.retain(|name, _| builder.tables.name(name).is_some_and(|table| effects.can_restrict(table)));
     // These ends are read later than the others, so they include the ban that precedes any grant that is read.
     let (mut ends, mut leaders) = (found.last.clone(), found.leaders.clone());
     let (later_ends, later_leaders) = broker.ends(&restricting).await?;

@@ -53,6 +53,11 @@ impl RelationEffects {
         self.restrictions(table).next().is_some()
     }
 
+    /// Whether the rows of `table` write a relation that can give access.
+    pub(super) fn can_grant(&self, table: &TableName) -> bool {
+        self.written.get(&table.to_string()).into_iter().flatten().any(|relation| self.of(relation).grants)
+    }
+
     /// Whether a relation that can take access away looks values up in `table`.
     pub(super) fn is_looked_up_by_restriction(&self, table: &str) -> bool {
         self.looked_up.get(table).is_some_and(|relations| relations.iter().any(|relation| self.of(relation).restricts))

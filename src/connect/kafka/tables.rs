@@ -107,8 +107,13 @@ impl Tables {
 
     /// The topics. Tables that are looked up come first, so that the rows of the others need not wait.
     pub(super) fn topics(&self) -> Vec<String> {
+        self.topics_by(|_| ())
+    }
+
+    /// The same, and apart from that in the order of `rank`.
+    pub(super) fn topics_by<R: Ord>(&self, rank: impl Fn(&TableName) -> R) -> Vec<String> {
         let mut topics: Vec<(&String, &Table)> = self.tables.iter().collect();
-        topics.sort_by_key(|(_, table)| !self.mapping.tables()[table.at].is_looked_up());
+        topics.sort_by_key(|(_, table)| (!self.mapping.tables()[table.at].is_looked_up(), rank(&table.name)));
         topics.into_iter().map(|(topic, _)| topic.clone()).collect()
     }
 
