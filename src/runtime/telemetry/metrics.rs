@@ -105,7 +105,7 @@ metrics! {
         pub evaluations_shed: Counter, "evaluations_shed";
         /// Evaluations that run or wait.
         pub evaluations: Gauge, "evaluations";
-        /// Short reads that wait for their turn, because the network threads are overloaded.
+        /// Short calls that wait for their turn, because the network threads are overloaded.
         pub calls_waiting: Gauge, "calls_waiting";
         /// Calls that wait for memory, by budget.
         pub memory_waiters: Family<BudgetLabels, Gauge>, "memory_waiters";
