@@ -188,6 +188,13 @@ groups:
         annotations:
           summary: "Writes to {{ $labels.instance }} are answered before every enforcement point uses them."
           runbook_url: docs/runbook.md#writes-wait-for-enforcement-points
+      - alert: QuoratePointSlotsUsedUp
+        expr: max by (cluster, namespace) (quorate_problems{warning="POINT_SLOTS_USED_UP"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: New edges are refused, because the slots for enforcement points are used up.
+          runbook_url: docs/runbook.md#new-edges-are-refused
       - alert: QuoratePointsSlow
         expr: histogram_quantile(0.9, sum by (cluster, namespace, instance, le) (rate(quorate_enforcement_wait_seconds_bucket[5m]))) > 1
         for: 5m
