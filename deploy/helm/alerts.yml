@@ -70,6 +70,14 @@ groups:
         annotations:
           summary: "Nodes that should form one cluster belong to several, so a revocation does not reach all of them."
           runbook_url: docs/runbook.md#two-clusters-share-addresses
+      - alert: QuorateStorePaused
+        # The problem appears after a minute.
+        expr: max by (cluster, namespace) (quorate_problems{code="STORE_PAUSED"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: A move has stopped with the writes of a store paused, so revocations in that store fail.
+          runbook_url: docs/runbook.md#a-store-is-paused
       - alert: QuorateProblem
         # Whatever `quorate cluster status` reports, also if no other rule knows it.
         expr: max by (cluster, namespace, code, warning, runbook) (quorate_problems) > 0

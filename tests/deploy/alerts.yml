@@ -399,6 +399,18 @@ tests:
             exp_annotations:
               summary: Nodes that should form one cluster belong to several, so a revocation does not reach all of them.
               runbook_url: docs/runbook.md#two-clusters-share-addresses
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_problems{cluster="production",instance="a",code="STORE_PAUSED"}', values: "1x20" }
+    alert_rule_test:
+      - { eval_time: 30s, alertname: QuorateStorePaused, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: QuorateStorePaused
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: production }
+            exp_annotations:
+              summary: A move has stopped with the writes of a store paused, so revocations in that store fail.
+              runbook_url: docs/runbook.md#a-store-is-paused
   # New certificates of an hour and of three days; one of a year with 20 days left; one with ten days left on a node of 1.0.
   - interval: 1m
     input_series:
