@@ -369,6 +369,12 @@ test-peers: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/third-party/run $(PROGRAM)
 
+## test-services: random filters in MySQL and OpenSearch, and a continuous backup with restores on Azurite. It installs these;
+## ARGS=opensearch selects one. Not in CI: it needs micromamba
+test-services: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/services/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
 ## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
 test-h2spec: packages-test
 	$(BINARIES)
@@ -507,7 +513,7 @@ doc: packages
 unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
-test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
+test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka test-services: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
