@@ -1,6 +1,8 @@
 """Compares a node that has far more data than memory with a node that holds the same data in memory: checks, lists, a
-joining node, backup and restore. Each process of the limited node has its own cgroup, and its files are evicted from
-the page cache before each measurement.
+joining node, backup and restore. Each process of the limited node has its own cgroup.
+
+In the *cold* rows, the node's files are evicted from the page cache ten times a second, so a miss of the block cache reads the
+disk. In the *warm* rows, the page cache has as much of the files as the limit allows. Backup, restore and joining begin cold.
 
 The data is loaded once, into a node with that limit, and kept beside the program for later runs. The program exits with 1 if a
 process is killed for memory.
@@ -19,7 +21,7 @@ import textwrap
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -29,14 +31,20 @@ import tables
 import upkeep
 from expiring import say
 from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
-from memory_limit import MemoryLimit, uncache
+from memory_limit import MemoryLimit, cold_files, uncache
 from size import bench
 from tables import write_into
 
-ROWS = [
+# Only these ask about more data than the block cache holds.
+SCATTERED = [
     ("direct viewer", "--workload flat"),
     ("direct viewer, Zipf", "--workload flat --zipf"),
     ("denied, direct or through 4 groups", "--workload negative"),
+]
+COLD, WARM = ([(f"{title}, {kind}", words) for title, words in SCATTERED] for kind in ("cold", "warm"))
+ROWS = [
+    *COLD,
+    *WARM,
     ("through 3 groups", "--workload nested-groups --depth 3"),
     ("intersection and exclusion", "--workload set-algebra"),
     ("lookup of 10 resources", "--workload lookup-resources --hits 10"),
@@ -44,6 +52,8 @@ ROWS = [
     ("lookup of 1,000 subjects", "--workload lookup-subjects --hits 1000 --clients 8"),
 ]
 PATIENCE_S = 7200
+# The time in which the generator sends each of its checks once, so that the node has read their blocks.
+WARM_UP_S = 20
 # The numbers of the processes.
 FIRST, JOINER, COMMAND = range(3)
 
@@ -138,8 +148,11 @@ def measure(nodes: Nodes, kept: Path, size: int, seconds: int) -> Costs:
     costs.seconds["until it has filled its memory"] = time.monotonic() - began
     costs.share_in_memory = nodes.figures(FIRST)["quorate_graph_relationships"] / size
     for title, words in ROWS:
-        nodes.cool()
-        costs.levels.append(bench(nodes, size, f"--no-load --warm-up 1s --seconds {seconds} {words}", PATIENCE_S)["levels"][-1])
+        upkeep.calm([nodes], patience_s=PATIENCE_S, pause_s=1)
+        warm_up_s = WARM_UP_S if nodes.limits and (title, words) in WARM else 1
+        with cold_files(nodes.folder) if nodes.limits and (title, words) in COLD else nullcontext():
+            report = bench(nodes, size, f"--no-load --warm-up {warm_up_s}s --seconds {seconds} {words}", PATIENCE_S)
+        costs.levels.append(report["levels"][-1])
         say(f"{title}: {tables.cells(costs.levels[-1])}")
     backup, restored = str(nodes.folder / "backup"), str(nodes.folder / "restored")
     costs.seconds["backup"] = nodes.timed(FIRST, "backup", "create", "--to", backup)

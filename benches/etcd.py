@@ -15,9 +15,11 @@ import os
 import platform
 import subprocess
 import textwrap
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+import rounds
 import tables
 import upkeep
 from harness import KEY, Cluster, end_on_signals, scratch_folder
@@ -85,10 +87,8 @@ def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace)
         for title, words in ROWS:
             if arguments.only and not any(word in title for word in arguments.only):
                 continue
-            rounds = [[level(system, size, title, words) for system, size in sized] for _ in range(arguments.rounds)]
-            rounds.sort(key=lambda both: both[0]["server_cpu_us_per_operation"] / both[1]["server_cpu_us_per_operation"])
-            own, other = rounds[len(rounds) // 2]
-            rows.append((title, words, own, other))
+            own, other = (partial(level, system, size, title, words) for system, size in sized)
+            rows.append((title, words, *rounds.alternate(own, other, arguments.rounds)))
     return rows
 
 
@@ -110,8 +110,8 @@ def main() -> None:
     version = etcd_version(peer)
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, with an fsync of {fsync:.2f} ms, "
-        f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. Of {arguments.rounds} rounds of {arguments.seconds} "
-        "s, a row is the one with the median ratio. *At a follower*: all connections go to a node that does not lead."
+        f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. A round takes {arguments.seconds} s. "
+        f"{rounds.describe(arguments.rounds)} *At a follower*: all connections go to a node that does not lead."
     )
     loading = f"Three nodes load {LOADED:,} relationships at {rate:,.0f} a second."
     found = "\n\n".join([textwrap.fill(setting, tables.WIDTH), tables.levels("Quorate", "etcd", rows), loading])

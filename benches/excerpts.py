@@ -11,9 +11,11 @@ OMITTED_TABLES = re.compile(r"Quorate (items/s|first)|well-behaved client.*")
 ROWS = {
     "measured": re.compile(
         r"direct viewer($|, fully)|through 3 groups|one of 81|50 in a bulk|lookup of (10|1,000) resources"
-        r"|write of 100|mix with|loading|memory of each process after|on the disk.*loaded"
+        r"|who can view|write of 100|mix with|loading|memory of each process after|on the disk.*loaded"
     ),
-    "beyond-memory": re.compile(r"direct viewer$|through 3 groups|lookup of 10 resources|restore|a node joins|relationships in memory"),
+    "beyond-memory": re.compile(
+        r"direct viewer, (cold|warm)|through 3 groups|lookup of 10 resources|restore|a node joins|relationships in memory"
+    ),
 }
 
 

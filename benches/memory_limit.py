@@ -1,9 +1,13 @@
 """Limits the memory of benchmarked processes with a cgroup (v1 or v2) that has no swap. Needs root."""
 
 import os
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path("/sys/fs/cgroup")
+EVICTION_PAUSE_S = 0.1
 
 
 class MemoryLimit:
@@ -47,3 +51,22 @@ def uncache(folder: Path) -> None:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         except (FileNotFoundError, IsADirectoryError):
             continue
+
+
+@contextmanager
+def cold_files(folder: Path) -> Iterator[None]:
+    """Keeps removing the files below `folder` from the system's cache. Removed only once, they would warm up within seconds."""
+    done = threading.Event()
+
+    def evict() -> None:
+        while not done.wait(EVICTION_PAUSE_S):
+            uncache(folder)
+
+    uncache(folder)
+    thread = threading.Thread(target=evict)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()

@@ -1,16 +1,17 @@
 """Compares Quorate with SpiceDB and OpenFGA in one run: three nodes of Quorate, one SpiceDB and one OpenFGA with their
 caches on and a Postgres each, all on the same disk. The same load generator (`quorate bench`) drives each in turn, one
-level of load after the other.
+level of load after the other. Beside a peer, the time of a row is split into alternating rounds (see rounds.py).
 
 The main figure is the servers' processor time per operation. Throughput says less, because the servers share this
 machine with each other and with the generator. The report also has the machine's floors (baselines): an fsync, a round
 trip on the loopback interface, and an empty call. Before each level, the program waits until all servers are idle.
 
-Usage: benches/run side_by_side QUORATE [--tuples 100000] [--seconds 5] [--minutes MOST] [--spicedb postgres|memory|none]
-[--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Wants a Postgres (see
-spicedb.py). SPICEDB=/path/to/spicedb names a SpiceDB, and OPENFGA an OpenFGA; without, one is built, where there is a Go
-toolchain; without that, there is no column for it. Exits with 1 where something could not be measured. SpiceDB forgets what it
-answered every five seconds, so these, or ten, are a fair time for a row: in three it may forget, or not.
+Usage: benches/run side_by_side QUORATE [--tuples 100000] [--seconds 5] [--rounds 5] [--minutes MOST]
+[--spicedb postgres|memory|none] [--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only.
+Wants a Postgres (see spicedb.py). SPICEDB=/path/to/spicedb names a SpiceDB, and OPENFGA an OpenFGA; without, one is built, where
+there is a Go toolchain; without that, there is no column for it. Exits with 1 where something could not be measured.
+
+SpiceDB empties its cache every five seconds. Only some rounds include that, which widens the range; `--rounds 1` averages over it.
 """
 
 import argparse
@@ -21,9 +22,12 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
+import company
 import openfga
+import rounds
 import spicedb
 import tables
 import upkeep
@@ -34,8 +38,8 @@ from tables import write_into
 MARK = "measured"
 # Words that go with no smaller data: see `quorate bench`.
 LEAST = {"--shape": 100_000, "--hits 1000 ": 100_000, "--hits 10000 ": 1_000_000}
-# Seconds at least, where an operation may take one.
-LONG = {"--items 1000 --clients 2": 10, "--hits 10000": 10}
+# Seconds of a round at least, where an operation may take one.
+LONG = {"--items 1000 --clients 2": 5, "--hits 10000": 5}
 # What is measured besides, after the data is loaded, takes about this long.
 REST_S = 20
 # Nothing takes so long, loading included.
@@ -98,21 +102,21 @@ class Pace:
     def __init__(self, wanted, minutes, levels):
         self.wanted, self.levels, self.used = wanted, levels, []
         self.until = time.monotonic() + 60 * minutes - REST_S if minutes else None
-        self.began, self.overhead = None, [2.0]
+        self.began, self.last, self.overhead = None, 0, [2.0]
 
-    def next(self, words):
-        seconds = self.wanted
+    def next(self, words, rounds_of_row):
+        seconds = max(1, self.wanted // rounds_of_row)
         if self.until is not None:
             share = (self.until - time.monotonic()) / max(self.levels, 1)
             seconds = max(1, min(seconds, int(share - sum(self.overhead) / len(self.overhead))))
         self.levels -= 1
-        self.used.append(seconds)
-        self.began = time.monotonic()
+        self.used.append(seconds * rounds_of_row)
+        self.began, self.last = time.monotonic(), seconds
         return max([seconds, *(least for word, least in LONG.items() if word in words)])
 
     def done(self):
         """A level is at its end: what it took besides, the next one will take as well."""
-        self.overhead.append(max(0.0, time.monotonic() - self.began - self.used[-1]))
+        self.overhead.append(max(0.0, time.monotonic() - self.began - self.last))
 
 
 class Bench:
@@ -149,14 +153,20 @@ class Bench:
             raise SystemExit(f"{system.name} could not be loaded: {loaded['failed']}")
         return loaded["loaded"]
 
-    def run(self, name, words, by_openfga=False):
-        """One level of load; None where there is no such system, or it has not enough data."""
-        if name not in self.systems or name == "spicedb" and not fits(words, self.tuples(self.systems[name])):
-            return None
+    def beside(self, peer, words):
+        """The levels of Quorate and of the peer; None where there is no such peer, or it has not enough data."""
+        if peer not in self.systems or not fits(words, self.tuples(self.systems[peer])):
+            return self.run("quorate", words), None
+        count = self.arguments.rounds
+        own, other = (partial(self.run, name, words, count, peer == "openfga") for name in ("quorate", peer))
+        return rounds.alternate(own, other, count)
+
+    def run(self, name, words, rounds_of_row=1, by_openfga=False):
+        """One level of load."""
         upkeep.calm(self.systems.values())
         system = self.systems[name]
         command = self.command(system) + ["--no-load", "--warm-up", f"{self.arguments.warm_up}ms"]
-        command += ["--seconds", str(self.pace.next(words))]
+        command += ["--seconds", str(self.pace.next(words, rounds_of_row))]
         command += ["--openfga-only"] if by_openfga else []
         for _ in range(TIMES):
             pids = [word for pid in system.pids() for word in ("--pid", str(pid))]
@@ -203,7 +213,26 @@ def beside_openfga(bench, rows):
     if "failed" in made:
         raise SystemExit(f"there is no store for OpenFGA's protocol: {made['failed']}")
     peer.copy_from(bench.binary, cluster.clients[0], cluster.folder)
-    return [(title, words, *(bench.run(name, words, by_openfga=True) for name in ("quorate", "openfga"))) for title, words in rows]
+    return [(title, words, *bench.beside("openfga", words)) for title, words in rows]
+
+
+def company_rows(bench):
+    """The row of company.py, if it is wanted. It changes the schema, so it is measured last."""
+    arguments = bench.arguments
+    people = min(company.PEOPLE, arguments.tuples // 2)
+    if not is_wanted(company.title(people), arguments):
+        return []
+    systems = [system for system in map(bench.systems.get, ("quorate", "spicedb")) if system and bench.tuples(system) >= people]
+    for system in systems:
+        company.load(bench.binary, system, system.clients[0], people)
+    for peer in systems[1:]:
+        peer.settle()
+    upkeep.calm(systems, patience_s=60)
+    seconds = arguments.seconds / arguments.rounds
+    own, *others = (partial(company.measure, system, system.clients[0], people, "view", seconds) for system in systems)
+    levels = rounds.alternate(own, *others, arguments.rounds) if others else (own(), None)
+    bench.failures += [f"who can view: {level['failed']}" for level in levels if level and "failed" in level]
+    return [(company.title(people), "", *levels)]
 
 
 def load(bench, systems):
@@ -232,10 +261,10 @@ def load(bench, systems):
 
 def measure(arguments, systems, bench):
     checks, own, other = (wanted(rows, arguments) for rows in (CHECKS, OWN, OPENFGA))
-    bench.pace.levels = len(checks) * (2 if "spicedb" in systems else 1) + len(own)
-    bench.pace.levels += len(other) * 2 if "openfga" in systems else 0
+    bench.pace.levels = len(checks) * (2 * arguments.rounds if "spicedb" in systems else 1) + len(own)
+    bench.pace.levels += len(other) * 2 * arguments.rounds if "openfga" in systems else 0
     results = {"upkeep": load(bench, systems)}
-    results["checks"] = [(title, words, bench.run("quorate", words), bench.run("spicedb", words)) for title, words in checks]
+    results["checks"] = [(title, words, *bench.beside("spicedb", words)) for title, words in checks]
     listings = [hits for hits in LISTINGS if fits(f"--hits {hits}", arguments.tuples) and is_wanted("lookup", arguments)]
     results["lookups"] = [(hits, first(bench, "quorate", hits), first(bench, "spicedb", hits)) for hits in listings]
     for hits, *found in results["lookups"]:
@@ -254,6 +283,10 @@ def measure(arguments, systems, bench):
         # The last rows: everything before them is measured, and stays.
         results["openfga"] = []
         bench.failures.append(f"openfga: {error}")
+    try:
+        results["checks"] += company_rows(bench)
+    except SystemExit as error:
+        bench.failures.append(f"who can view: {error}")
     return results
 
 
@@ -267,6 +300,7 @@ def arguments_of_the_command_line():
     parser.add_argument("quorate")
     parser.add_argument("--tuples", type=int, default=100_000)
     parser.add_argument("--seconds", type=int, default=5, help="for each row and system")
+    parser.add_argument("--rounds", type=int, default=5, help="into which those seconds are split, beside a peer")
     parser.add_argument("--minutes", type=float, help="for all of it: rows get fewer seconds, down to one, where it is short")
     parser.add_argument("--warm-up", type=int, default=1000, help="milliseconds")
     parser.add_argument("--spicedb", choices=("postgres", "memory", "none"), default="postgres", help="where SpiceDB has its data")
@@ -305,7 +339,7 @@ def main():
             "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "peers": peers(systems),
             "tuples": arguments.tuples,
             "spicedb_tuples": bench.tuples(systems["spicedb"]) if program else None,
-            "seconds": pace.used, "warm_up": arguments.warm_up,
+            "seconds": pace.used, "warm_up": arguments.warm_up, "rounds": arguments.rounds if program or other else 1,
         },
     }
     found = tables.text(results)

@@ -44,10 +44,10 @@ PATIENCE_S = 120
 COMPACTION_S = 900
 
 
-def bench(node: Cluster, size: int, words: str, patience_s: float) -> dict[str, Any]:
-    """What the load generator reports."""
+def bench(node: Cluster, size: int, words: str, patience_s: float, generator: str = "") -> dict[str, Any]:
+    """What the load generator reports: that of the binary `generator`, or of the node's."""
     pids = [word for pid in node.pids() for word in ("--pid", str(pid))]
-    command = [node.binary, "bench", "--json", "--tuples", str(size), "--timeout", "60s", "--key", KEY, *pids]
+    command = [generator or node.binary, "bench", "--json", "--tuples", str(size), "--timeout", "60s", "--key", KEY, *pids]
     command += ["--endpoint", f"127.0.0.1:{node.clients[0]}", *words.split()]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=patience_s)
     if ran.returncode:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from excerpts import excerpt
+from rounds import describe
 
 # What fewer operations cost is not known well: those under way at both ends of the time are as many.
 FEW = 20
@@ -63,8 +64,10 @@ def ratio(level, peer):
     if not was_measured(level) or not was_measured(peer):
         return "–"
     cost, other = (each["server_cpu_us_per_operation"] for each in (level, peer))
-    is_known = min(level["operations"], peer["operations"]) >= FEW
-    return f"{'' if is_known else '≈ '}{cost / other:.2f}" if other else "–"
+    ratios = level.get("ratios", [])
+    is_known = level.get("is_whole") or min(level["operations"], peer["operations"]) >= FEW * max(1, len(ratios))
+    spread = f" ({ratios[0]:.2f} to {ratios[-1]:.2f})" if len(ratios) > 1 else ""
+    return f"{'' if is_known else '≈ '}{cost / other:.2f}{spread}" if other else "–"
 
 
 def clients(title, words):
@@ -178,6 +181,8 @@ def text(results):
         f"{setting['tuples']} relationships{pace(setting)}. All servers and the generator share the machine. CPU/op adds "
         "up all processes of a system, its database and background work included."
     )
+    if setting["rounds"] > 1:
+        machine += f" Beside a peer, a row's time is split into rounds. {describe(setting['rounds'])}"
     limits = (
         f"The machine alone: an fsync {fsync['p50']:.2f} ms (p99 {fsync['p99']:.2f} ms); "
         f"a round trip {round_trip['p50'] * 1e3:.0f} µs (p99 {round_trip['p99'] * 1e3:.0f} µs)."

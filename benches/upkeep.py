@@ -181,6 +181,13 @@ class Listener:
         self.incoming = self.connection.makefile("rb", buffering=1 << 16)
         self.stream = 1
 
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.incoming.close()
+        self.connection.close()
+
     def frames(self):
         """What comes in, without what is about the connection as a whole."""
         while True:
@@ -194,30 +201,30 @@ class Listener:
             elif kind in (DATA, HEADERS, RST):
                 yield kind, flags, payload
 
-    def lookup(self, user):
-        """Milliseconds until the first of the resources that `user` may view, and until the last; and how many there are."""
+    def call(self, path, request):
+        """Milliseconds until the first answer, and until the last; and the bytes of all."""
         began = time.perf_counter()
-        self.connection.sendall(call_of(LOOKUP, lookup_request(user), self.stream))
+        self.connection.sendall(call_of(path, request, self.stream))
         self.stream += 2
-        first, data = None, b""
+        first, data = None, bytearray()
         for kind, flags, payload in self.frames():
             if kind == DATA and payload:
                 first = first or (time.perf_counter() - began) * 1e3
                 data += payload
             if kind == RST or flags & END_STREAM:
-                return first, (time.perf_counter() - began) * 1e3, messages_in(data)
+                return first, (time.perf_counter() - began) * 1e3, bytes(data)
 
 
 def lookups(port, hits, times=12):
     """The median times of lookups of so many resources, by one client, which asks for each of the lists several times."""
     taken = []
     try:
-        listener = Listener(port)
-        for at in range(LISTS + times):
-            first, whole, count = listener.lookup(f"lr{hits}-{at % LISTS}")
-            if count != hits:
-                return {"failed": f"{count} of {hits} resources"}
-            taken.append((first, whole))
+        with Listener(port) as listener:
+            for at in range(LISTS + times):
+                first, whole, answers = listener.call(LOOKUP, lookup_request(f"lr{hits}-{at % LISTS}"))
+                if (count := messages_in(answers)) != hits:
+                    return {"failed": f"{count} of {hits} resources"}
+                taken.append((first, whole))
     except OSError as error:
         return {"failed": str(error)}
     firsts, wholes = zip(*taken[LISTS:])
