@@ -14,6 +14,9 @@ pub const DEFAULT_MAX_STEPS: u64 = 1_000_000;
 /// Default of [`Budget::max_caveat_steps`]: under a second of work, and twenty times what one evaluation may take.
 pub const DEFAULT_MAX_CAVEAT_STEPS: u64 = 20_000_000;
 
+/// Steps of a caveat that cost about as much as one tuple.
+pub(super) const CAVEAT_STEPS_PER_READ: u64 = 100;
+
 /// Tuples that are looked up or visited before the next check whether anyone still waits for the answer.
 const READS_PER_CANCEL_CHECK: u64 = 1024;
 
@@ -94,6 +97,11 @@ impl Meter {
     /// Steps that evaluations of caveats took.
     pub(super) fn caveat_steps(&self) -> u64 {
         self.budget.max_caveat_steps - self.caveat_steps_left
+    }
+
+    /// The total cost, in tuples.
+    pub(super) fn work(&self) -> u64 {
+        self.reads + self.caveat_steps() / CAVEAT_STEPS_PER_READ
     }
 
     /// Goes one level down. An error ends the whole check, so only success is paired with [`Meter::ascend`].

@@ -6,7 +6,7 @@ use super::calls::OperandValue;
 use super::evaluation::Evaluation;
 use super::name_resolution::kind;
 use super::node::{Node, TruthBound};
-use super::outcome::{CAVEAT_STEPS_PER_READ, CheckOutcome};
+use super::outcome::CheckOutcome;
 use super::qualifiers::QualifierEvaluator;
 use super::residual::Residual;
 use crate::caveat::EvaluationError;
@@ -200,8 +200,7 @@ impl<'a> SubjectChecks<'a> {
         evaluation.reader.meter = Meter::new(budget.clone());
         let at = Node { member, object: evaluation.reader.objects.intern(object), mode: TruthBound::Certain };
         let answer = ask(&mut evaluation, at)?;
-        let meter = &evaluation.reader.meter;
-        let work = meter.reads + meter.caveat_steps() / CAVEAT_STEPS_PER_READ;
+        let work = evaluation.reader.meter.work();
         self.evaluation = Some(evaluation);
         Ok((answer, work))
     }

@@ -1,5 +1,6 @@
 //! The outcome of a check: its decision and its cost.
 
+use crate::engine::budget::CAVEAT_STEPS_PER_READ;
 use crate::model::{Decision, TimestampMs};
 
 /// The answer, and what it cost.
@@ -16,9 +17,6 @@ pub struct CheckOutcome {
     /// nothing expires.
     pub holds_until: Option<TimestampMs>,
 }
-
-/// Steps of a caveat that cost about as much as one tuple.
-pub(super) const CAVEAT_STEPS_PER_READ: u64 = 100;
 
 impl CheckOutcome {
     /// The total cost, in tuples.

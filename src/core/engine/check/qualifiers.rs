@@ -43,7 +43,7 @@ pub(in crate::engine) fn earlier(one: Option<TimestampMs>, other: Option<Timesta
 
 /// Evaluates the qualifiers of tuples, and keeps the verdicts.
 #[derive(Debug)]
-pub(super) struct QualifierEvaluator<'a> {
+pub(in crate::engine) struct QualifierEvaluator<'a> {
     plan: &'a Plan,
     check_context: &'a CheckContext,
     /// By caveat, then by stored context.
@@ -56,7 +56,7 @@ pub(super) struct QualifierEvaluator<'a> {
 }
 
 impl<'a> QualifierEvaluator<'a> {
-    pub(super) fn new(plan: &'a Plan, check_context: &'a CheckContext) -> Self {
+    pub(in crate::engine) fn new(plan: &'a Plan, check_context: &'a CheckContext) -> Self {
         Self { plan, check_context, verdicts: HashMap::new(), remembered_bytes: 0, met_open: false, next_expiry: None }
     }
 
@@ -89,7 +89,7 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     /// Whether a tuple counts; `None` if it has expired, and so is ignored.
-    pub(super) fn evaluate(
+    pub(in crate::engine) fn evaluate(
         &mut self,
         qualifiers: &Qualifiers,
         meter: &mut Meter,
@@ -132,7 +132,11 @@ impl<'a> QualifierEvaluator<'a> {
     }
 
     /// Why the verdict on a tuple is open: the missing parameters, or the failure as an error.
-    pub(super) fn missing(&self, qualifiers: &Qualifiers, meter: &mut Meter) -> Result<BTreeSet<String>, CheckError> {
+    pub(in crate::engine) fn missing(
+        &self,
+        qualifiers: &Qualifiers,
+        meter: &mut Meter,
+    ) -> Result<BTreeSet<String>, CheckError> {
         let Some(caveat) = &qualifiers.caveat else { return Ok(BTreeSet::new()) };
         match self.run_caveat(caveat, meter)?? {
             CaveatOutcome::True | CaveatOutcome::False => Ok(BTreeSet::new()),

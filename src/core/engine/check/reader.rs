@@ -268,15 +268,10 @@ impl<'a> Reader<'a> {
         let plan = self.plan;
         let Body::Relation(relation) = &plan.member(arrow.tupleset).body else { return Ok(()) };
         let read_row: &mut ReadRow<'_> = &mut |objects, conditions, meter, row| {
-            let hop = arrow.hop(row.subject_type, row.subject_relation);
             let names = (row.subject_type, row.subject_id, row.subject_relation);
-            let accepted = hop.filter(|_| relation.accepts(names, row.qualifiers));
-            // A stored tuple that does not count is still visited: it makes an arrow false that needs all of its targets.
-            let is_there = hop.is_some() || relation.is_exact();
-            if row.subject_id == "*" || !is_there || (accepted.is_none() && plan.ignores_strangers()) {
+            let Some(target) = arrow.target(plan, relation, names, row.qualifiers) else {
                 return Ok(ControlFlow::Continue(()));
-            }
-            let target = accepted.and_then(|hop| hop.target);
+            };
             let Some(verdict) = conditions.evaluate(row.qualifiers, meter)? else {
                 return Ok(ControlFlow::Continue(()));
             };
@@ -341,7 +336,7 @@ type ReadRow<'v> =
     dyn FnMut(&mut ObjectInterner, &mut QualifierEvaluator<'_>, &mut Meter, SubjectRow<'_>) -> RowResult + 'v;
 
 /// The names of a subject, as a row has them.
-pub(super) fn names_of(subject: &SubjectRef) -> (&str, &str, Option<&str>) {
+pub(in crate::engine) fn names_of(subject: &SubjectRef) -> (&str, &str, Option<&str>) {
     let ObjectRef { object_type, object_id } = &subject.object;
     (object_type.as_str(), object_id.as_str(), subject.relation.as_ref().map(RelationName::as_str))
 }

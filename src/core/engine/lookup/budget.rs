@@ -27,6 +27,9 @@ pub struct LookupBudget {
     /// If given, the first batch is brief: it ends by then, or after a few reads, and its checks may spend little. After
     /// an error of a brief batch, the lookup must begin again without this.
     pub brief_until: Option<Instant>,
+    /// The work that the lookup may do on a circuit before expensive checks have paid for any. Below zero, checks must first pay
+    /// that much.
+    pub circuit_credit: i64,
 }
 
 impl Default for LookupBudget {
@@ -38,6 +41,7 @@ impl Default for LookupBudget {
             batch_reads: 50_000,
             batch_results: 500,
             brief_until: None,
+            circuit_credit: -500,
         }
     }
 }
@@ -131,6 +135,16 @@ impl LookupMeter {
             return Err(CheckError::Abandoned.into());
         }
         Ok(())
+    }
+
+    /// Counts work towards the batch's share, but not towards the limit of the lookup.
+    pub(super) fn prolong_batch(&mut self, work: u64) {
+        self.batch_reads = self.batch_reads.saturating_add(work);
+    }
+
+    #[cfg(test)]
+    pub(super) fn reads(&self) -> u64 {
+        self.reads
     }
 
     /// Fails if `count` is more than may be remembered.

@@ -4,11 +4,13 @@
 //! *candidates*; a check of each removes those that ban him.
 //!
 //! Both kinds of lookup walk the tuples for candidates ([`resource_walk`] from the subject, [`subject_walk`] from the resource)
-//! and check those that the walk itself does not decide. A lookup returns its results in batches, so that the caller
-//! decides when to continue; between batches it keeps nothing but what it has seen, and it can forget that too.
+//! and check those that the walk itself does not decide. Once those checks have become expensive, a [`circuit`] replaces them. A
+//! lookup returns its results in batches, so that the caller decides when to continue; between batches it keeps nothing but what
+//! it has seen, and it can forget that too.
 
 mod attribute_scans;
 mod budget;
+mod circuit;
 mod exceptions;
 mod memory;
 mod resource_walk;

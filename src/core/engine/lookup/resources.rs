@@ -5,6 +5,7 @@
 //! after a position repeats the walk, but none of the checks.
 
 use super::budget::LookupMeter;
+use super::circuit::{Batch, LookupCircuit, Source};
 use super::resource_walk::{Candidate, ResourceWalk};
 use super::{BatchContext, LookupBudget, LookupError};
 use crate::engine::check::{SubjectChecks, member, subject_kind};
@@ -37,6 +38,7 @@ pub struct ResourceLookup {
     kind: SubjectKind,
     check_context: CheckContext,
     walk: ResourceWalk,
+    circuit: LookupCircuit,
     spent: LookupMeter,
     /// Candidates that an earlier lookup has handled.
     skip: u64,
@@ -69,12 +71,20 @@ impl ResourceLookup {
             kind,
             check_context,
             walk,
+            circuit: LookupCircuit::new(&bounds),
             spent: LookupMeter::new(bounds),
             skip: position,
             position: 0,
             failed: None,
             is_suspended,
         })
+    }
+
+    /// Takes over the walk of the lookup that returned the previous page, instead of repeating it.
+    pub fn continuing(self, previous: Self) -> Self {
+        let now = self.check_context.now.at_least(previous.check_context.now);
+        let check_context = CheckContext { now, ..self.check_context };
+        Self { check_context, is_suspended: self.is_suspended, spent: self.spent, ..previous }
     }
 
     /// The next results, at most `limit`; an empty list may be followed by more. `None` at the end. After an error there
@@ -113,18 +123,25 @@ impl ResourceLookup {
 
     /// The number of objects that the lookup remembers between batches.
     pub fn seen_objects(&self) -> usize {
-        self.walk.seen_objects()
+        self.walk.seen_objects() + self.circuit.seen_objects()
     }
 
     /// The memory of those objects.
     pub fn memory_bytes(&self) -> usize {
-        self.walk.memory_bytes()
+        self.walk.memory_bytes() + self.circuit.memory_bytes()
+    }
+
+    /// The work so far, in tuples.
+    #[cfg(test)]
+    pub(super) fn work(&self) -> u64 {
+        self.spent.reads() + self.circuit.work()
     }
 
     /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk, but none of the checks.
     pub fn forget(&mut self, plan: &Plan) {
         self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, self.walk.walked_at());
         self.skip = self.skip.max(std::mem::take(&mut self.position));
+        self.circuit = LookupCircuit::new(self.spent.bounds());
         self.spent = LookupMeter::new(*self.spent.bounds());
     }
 
@@ -141,10 +158,11 @@ impl ResourceLookup {
         limit: usize,
         found: &mut Vec<FoundResource>,
     ) -> Result<bool, LookupError> {
-        let Self { wanted, subject, kind, check_context, walk, spent, skip, position, .. } = self;
+        let Self { wanted, subject, kind, check_context, walk, circuit, spent, skip, position, .. } = self;
         let mut checks = SubjectChecks::new(plan, view, subject, check_context)?;
         walk.examine_calls(plan, (subject, *kind), &mut checks, spent)?;
-        while !spent.batch_is_spent(walk.seen_objects()) && found.len() < limit {
+        let source = Source { plan, view, check_context, subject, kind: *kind };
+        while !spent.batch_is_spent(walk.seen_objects() + circuit.seen_objects()) && found.len() < limit {
             let Some(Candidate { object, certain }) = walk.take() else {
                 if walk.step(plan, view, spent)? {
                     continue;
@@ -157,8 +175,14 @@ impl ResourceLookup {
             }
             let decision = if certain.at(check_context.now.latest) {
                 Decision::Allowed
+            } else if circuit.has_credit()
+                && let batch = (Batch { spent, seen_objects: walk.seen_objects() })
+                && let Some(decision) = circuit.decide_resource(&source, (*wanted, &object), batch)
+            {
+                decision
             } else {
                 let outcome = checks.decide(*wanted, &object, spent.budget())?;
+                circuit.checked(outcome.work());
                 spent.checked(outcome.work())?;
                 outcome.decision
             };

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 
 use super::budget::LookupMeter;
+use super::circuit::{Batch, LookupCircuit, Source};
 use super::memory::table_bytes;
 use super::scan::CertainUntil;
 use super::subject_walk::{Candidate, SubjectWalk};
@@ -74,6 +75,7 @@ pub struct SubjectLookup {
     last: Option<ObjectId>,
     /// The most results of this batch.
     limit: usize,
+    circuit: LookupCircuit,
     spent: LookupMeter,
     met: HashMap<ObjectId, SubjectEvidence>,
     stage: Stage,
@@ -110,6 +112,13 @@ enum Stage {
     Done,
 }
 
+/// What decides the candidates of one batch.
+struct Deciders<'a> {
+    checks: ResourceChecks<'a>,
+    /// For the circuit.
+    source: Source<'a>,
+}
+
 impl SubjectLookup {
     pub fn new(
         plan: &Plan,
@@ -137,6 +146,7 @@ impl SubjectLookup {
             after: None,
             last: None,
             limit: 0,
+            circuit: LookupCircuit::new(&bounds),
             spent,
             met,
             stage: Stage::New,
@@ -154,6 +164,12 @@ impl SubjectLookup {
     pub fn after_id(self, id: ObjectId) -> Self {
         let stage = if id.is_wildcard() { Stage::Done } else { Stage::New };
         Self { after: Some(id), stage, ..self }
+    }
+
+    /// Takes over the walk of the lookup that returned the previous page, instead of repeating it.
+    pub fn continuing(self, previous: Self) -> Self {
+        let now = self.check_context.now.at_least(previous.check_context.now);
+        Self { check_context: CheckContext { now, ..self.check_context }, spent: self.spent, ..previous }
     }
 
     /// The next results; an empty list may be followed by more. `None` at the end. After an error there is no more.
@@ -178,12 +194,15 @@ impl SubjectLookup {
         self.spent.begin_batch(turn);
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let check_context = self.check_context.clone();
-        let mut checks = ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context);
         let everyone = self.query.subject(ObjectId::wildcard());
+        let mut deciders = Deciders {
+            checks: ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context),
+            source: Source { plan, view, check_context: &check_context, subject: &everyone, kind: self.kind },
+        };
         let of_walk = CheckContext { now: self.walked_at.into(), ..check_context.clone() };
         let mut unnamed = SubjectChecks::new(plan, view, &everyone, &of_walk)?;
-        let batch = self.batch(plan, view, &mut checks, &mut unnamed)?;
-        self.holds_until = earlier(self.holds_until, checks.holds_until());
+        let batch = self.batch(plan, view, &mut deciders, &mut unnamed)?;
+        self.holds_until = earlier(self.holds_until, deciders.checks.holds_until());
         Ok(batch
             .map(|found| suspension::exclude_from_list(&check_context.suspended, &self.query, found))
             .transpose()?)
@@ -191,7 +210,7 @@ impl SubjectLookup {
 
     /// The number of objects that the lookup remembers between batches.
     pub fn seen_objects(&self) -> usize {
-        self.walk.seen_objects() + self.met.len()
+        self.walk.seen_objects() + self.met.len() + self.circuit.seen_objects()
     }
 
     /// The memory of those objects.
@@ -203,7 +222,13 @@ impl SubjectLookup {
             }
             Stage::New | Stage::ByName | Stage::Gathering(_) | Stage::Done => 0,
         };
-        self.walk.memory_bytes() + met + sorted
+        self.walk.memory_bytes() + self.circuit.memory_bytes() + met + sorted
+    }
+
+    /// The work so far, in tuples.
+    #[cfg(test)]
+    pub(super) fn work(&self) -> u64 {
+        self.spent.reads() + self.circuit.work()
     }
 
     /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk.
@@ -218,6 +243,7 @@ impl SubjectLookup {
         }
         self.walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, self.walked_at);
         self.met = HashMap::new();
+        self.circuit = LookupCircuit::new(self.spent.bounds());
         self.spent = LookupMeter::new(*self.spent.bounds());
     }
 
@@ -235,30 +261,30 @@ impl SubjectLookup {
         &mut self,
         plan: &'a Plan,
         view: &dyn TupleReader,
-        checks: &mut ResourceChecks<'_>,
+        deciders: &mut Deciders<'_>,
         unnamed: &mut SubjectChecks<'a>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         match mem::replace(&mut self.stage, Stage::Done) {
             Stage::New => {
-                self.stage = self.begin(checks)?;
+                self.stage = self.begin(deciders)?;
                 // Without a wildcard, `begin` read nothing, so the batch goes on.
                 let is_spent = self.spent.batch_is_spent(self.seen_objects());
-                if is_spent { Ok(Some(Vec::new())) } else { self.batch(plan, view, checks, unnamed) }
+                if is_spent { Ok(Some(Vec::new())) } else { self.batch(plan, view, deciders, unnamed) }
             }
-            Stage::ByName => self.by_name(plan, view, checks, unnamed),
+            Stage::ByName => self.by_name(plan, view, deciders, unnamed),
             Stage::Gathering(everyone) => self.gather(plan, view, unnamed, everyone),
-            Stage::Deciding { everyone, left, excluded } => self.decide_candidates(checks, everyone, left, excluded),
+            Stage::Deciding { everyone, left, excluded } => self.decide_candidates(deciders, everyone, left, excluded),
             Stage::Done => Ok(None),
         }
     }
 
-    fn begin(&mut self, checks: &mut ResourceChecks<'_>) -> Result<Stage, LookupError> {
+    fn begin(&mut self, deciders: &mut Deciders<'_>) -> Result<Stage, LookupError> {
         // A wildcard stands for objects; usersets are returned by name only, as in SpiceDB.
         let asks_for_objects = matches!(self.kind, SubjectKind::Object(_));
         if !(asks_for_objects && self.walk.wildcards_take_part()) {
             return Ok(Stage::ByName);
         }
-        match self.decide(checks, ObjectId::wildcard(), None)? {
+        match self.decide(deciders, ObjectId::wildcard(), None)? {
             // A list that began with a wildcard keeps its order, even if the wildcard has expired since.
             Decision::Denied if self.after.is_none() => Ok(Stage::ByName),
             everyone @ (Decision::Denied | Decision::Allowed | Decision::Conditional { .. }) => {
@@ -272,7 +298,7 @@ impl SubjectLookup {
         &mut self,
         plan: &'a Plan,
         view: &dyn TupleReader,
-        checks: &mut ResourceChecks<'_>,
+        deciders: &mut Deciders<'_>,
         unnamed: &mut SubjectChecks<'a>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
@@ -298,7 +324,7 @@ impl SubjectLookup {
             let is_certain = status.certain.at(self.check_context.now.latest);
             let decision = match status.rest.filter(|_| is_certain) {
                 None if is_certain => Decision::Allowed,
-                rest => self.decide(checks, object.clone(), rest.as_deref())?,
+                rest => self.decide(deciders, object.clone(), rest.as_deref())?,
             };
             if decision != Decision::Denied {
                 found.push(FoundSubject { id: object, decision, excluded: Vec::new(), position: Some(position) });
@@ -351,7 +377,7 @@ impl SubjectLookup {
 
     fn decide_candidates(
         &mut self,
-        checks: &mut ResourceChecks<'_>,
+        deciders: &mut Deciders<'_>,
         everyone: Decision,
         mut left: Vec<ObjectId>,
         mut excluded: Vec<ExcludedSubject>,
@@ -365,7 +391,7 @@ impl SubjectLookup {
                 if self.holds_until.is_some_and(|expires_at| expires_at <= self.check_context.now.latest) {
                     // The subjects that the wildcard stands for may have changed since the first of them was checked.
                     self.holds_until = None;
-                    self.stage = match self.decide(checks, ObjectId::wildcard(), None)? {
+                    self.stage = match self.decide(deciders, ObjectId::wildcard(), None)? {
                         Decision::Denied => Stage::Done,
                         everyone @ (Decision::Allowed | Decision::Conditional { .. }) => self.deciding_stage(everyone),
                     };
@@ -376,7 +402,7 @@ impl SubjectLookup {
                 return Ok(Some(found));
             };
             let SubjectEvidence { given, taken_away, sure, rest, .. } = self.met.get(&id).cloned().unwrap_or_default();
-            let decision = if sure { Decision::Allowed } else { self.decide(checks, id.clone(), rest.as_deref())? };
+            let decision = if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref())? };
             if let Some(missing) = exclusion(&everyone, &decision, taken_away) {
                 let max_excluded = self.spent.bounds().max_excluded;
                 if excluded.len() >= max_excluded {
@@ -397,11 +423,22 @@ impl SubjectLookup {
     /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices.
     fn decide(
         &mut self,
-        checks: &mut ResourceChecks<'_>,
+        deciders: &mut Deciders<'_>,
         id: ObjectId,
         rest: Option<&Residual>,
     ) -> Result<Decision, LookupError> {
-        let outcome = checks.decide(&self.query.subject(id), rest, self.spent.budget())?;
+        let subject = self.query.subject(id);
+        let batch = Batch { seen_objects: self.walk.seen_objects() + self.met.len(), spent: &mut self.spent };
+        if self.circuit.has_credit()
+            && let Some(decision) =
+                self.circuit.decide_subject(&deciders.source, (self.wanted, &self.object), &subject, batch)
+        {
+            self.holds_until = earlier(self.holds_until, self.circuit.holds_until());
+            self.spent.read(1)?;
+            return Ok(decision);
+        }
+        let outcome = deciders.checks.decide(&subject, rest, self.spent.budget())?;
+        self.circuit.checked(outcome.work());
         // A check that reads nothing is still work.
         self.spent.read(outcome.work().max(1))?;
         Ok(outcome.decision)

@@ -1,6 +1,9 @@
 //! Example tests of lookups of resources and subjects: results, paging, exclusions from wildcards, and limits.
 
 pub(super) mod agreement;
+mod circuit;
+mod company;
+mod growth_property;
 mod scale;
 
 use std::time::{Duration, Instant};
@@ -63,11 +66,7 @@ fn resources(bench: &Fixture, query: &str) -> String {
 }
 
 /// `type:id#permission@type` or `…@type#relation`.
-pub(super) fn all_subjects(
-    bench: &Fixture,
-    query: &str,
-    bounds: LookupBudget,
-) -> Result<Vec<FoundSubject>, LookupError> {
+fn subject_lookup(bench: &Fixture, query: &str, bounds: LookupBudget) -> Result<SubjectLookup, LookupError> {
     let (left, asked) = query.split_once('@').unwrap();
     let (resource, permission) = left.split_once('#').unwrap();
     let (subject_type, relation) = asked.split_once('#').unwrap_or((asked, ""));
@@ -77,7 +76,15 @@ pub(super) fn all_subjects(
         subject_type: type_name(subject_type),
         subject_relation: (!relation.is_empty()).then(|| relation_name(relation)),
     };
-    let mut lookup = SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), bounds)?;
+    SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), bounds)
+}
+
+pub(super) fn all_subjects(
+    bench: &Fixture,
+    query: &str,
+    bounds: LookupBudget,
+) -> Result<Vec<FoundSubject>, LookupError> {
+    let mut lookup = subject_lookup(bench, query, bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default())? {
         all.extend(batch);

@@ -318,6 +318,23 @@ impl Arrow {
             hop.object_type.as_str() == object_type && hop.relation.as_ref().map(|r| r.as_str()) == relation
         })
     }
+
+    /// The member that a tuple of `relation`, the arrow's tupleset, leads to; `None` if the tuple is ignored. A tuple that leads
+    /// nowhere still makes an arrow false that needs all of its targets.
+    #[inline]
+    pub(in crate::engine) fn target(
+        &self,
+        plan: &Plan,
+        relation: &RelationPlan,
+        names @ (subject_type, subject_id, subject_relation): (&str, &str, Option<&str>),
+        qualifiers: &Qualifiers,
+    ) -> Option<Option<MemberId>> {
+        let hop = self.hop(subject_type, subject_relation);
+        let accepted = hop.filter(|_| relation.accepts(names, qualifiers));
+        let is_there = hop.is_some() || relation.is_exact();
+        let is_ignored = subject_id == "*" || !is_there || (accepted.is_none() && plan.ignores_strangers());
+        (!is_ignored).then(|| accepted.and_then(|hop| hop.target))
+    }
 }
 
 pub(super) fn each_reference(member: &Member, visit: &mut impl FnMut(MemberId)) {

@@ -95,14 +95,14 @@ impl World<'_> {
             subject: subject.clone(),
         };
         let text = format!("resources {resource_type}#{permission}@{subject}");
-        let (whole, is_of_known_objects) = match self.resources(&query, 0, usize::MAX) {
+        let (whole, is_of_known_objects) = match self.resources(&query, 0, usize::MAX, BY_CHECKS) {
             // A graph alone cannot name all objects of a type, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             whole => whole.map_err(|error| format!("{text}: {error}"))?,
         };
         let mut paged = Vec::new();
         while let page @ [_, ..] = self
-            .resources(&query, paged.last().map_or(0, |last: &FoundResource| last.position), 2)
+            .resources(&query, paged.last().map_or(0, |last: &FoundResource| last.position), 2, BY_CHECKS)
             .map_err(|error| format!("{text}: {error}"))?
             .0
             .as_slice()
@@ -111,6 +111,10 @@ impl World<'_> {
         }
         if paged != whole {
             return Err(format!("{text}: {whole:?} in one, {paged:?} in pages of 2"));
+        }
+        let by_circuit = self.resources(&query, 0, usize::MAX, BY_CIRCUIT).map(|(found, _)| found);
+        if by_circuit.as_ref().ok() != Some(&whole) {
+            return Err(format!("{text}: {whole:?} by checks, {by_circuit:?} by a circuit"));
         }
         let found: Decisions = whole.iter().map(|found| (found.id.clone(), found.decision.clone())).collect();
         if is_of_known_objects {
@@ -143,14 +147,15 @@ impl World<'_> {
         query: &ResourceQuery,
         position: u64,
         limit: usize,
+        method: Method,
     ) -> Result<(Vec<FoundResource>, bool), LookupError> {
         let now = self.check_context.now.earliest;
-        let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
+        let bounds = method.bounds();
         let mut lookup =
             ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.subject.object, &query.permission));
         while let Some(batch) =
-            lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()), usize::MAX)?
+            lookup.next_batch(self.plan, self.view, &method.batch(lookup.seen_objects()), usize::MAX)?
         {
             all.extend(batch);
             if forgets() {
@@ -176,11 +181,15 @@ impl World<'_> {
         }
         let kind = subject_relation.as_ref().map(|name| format!("#{name}")).unwrap_or_default();
         let text = format!("subjects {resource}#{permission}@{subject_type}{kind}");
-        let found = match self.subjects(&query) {
+        let found = match self.subjects(&query, BY_CHECKS) {
             // A graph alone cannot name all holders of an attribute, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             found => found.map_err(|error| format!("{text}: {error}"))?,
         };
+        let by_circuit = self.subjects(&query, BY_CIRCUIT);
+        if by_circuit.as_ref().ok() != Some(&found) {
+            return Err(format!("{text}: {found:?} by checks, {by_circuit:?} by a circuit"));
+        }
         let listed: BTreeMap<&ObjectId, &FoundSubject> = found.iter().map(|found| (&found.id, found)).collect();
         if listed.len() != found.len() || listed.keys().any(|id| !id.is_wildcard() && !expected.contains_key(*id)) {
             return Err(format!("{text}: strange or repeated subjects in {found:?}"));
@@ -204,11 +213,11 @@ impl World<'_> {
         Ok(())
     }
 
-    fn subjects(&self, query: &SubjectQuery) -> Result<Vec<FoundSubject>, LookupError> {
-        let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
+    fn subjects(&self, query: &SubjectQuery, method: Method) -> Result<Vec<FoundSubject>, LookupError> {
+        let bounds = method.bounds();
         let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.resource, &query.permission));
-        while let Some(batch) = lookup.next_batch(self.plan, self.view, &small_batch(lookup.seen_objects()))? {
+        while let Some(batch) = lookup.next_batch(self.plan, self.view, &method.batch(lookup.seen_objects()))? {
             all.extend(batch);
             if forgets() {
                 lookup.forget(self.plan);
@@ -232,7 +241,25 @@ fn forgets_once(object: &ObjectRef, permission: &RelationName) -> impl FnMut() -
     move || batches.next() == Some(chosen)
 }
 
-/// A batch that also ends for lack of memory.
-fn small_batch(seen_objects: usize) -> BatchContext {
-    BatchContext { until_seen: Some(seen_objects + 2), ..BatchContext::default() }
+/// How a lookup decides its candidates.
+#[derive(Clone, Copy)]
+struct Method {
+    circuit_credit: i64,
+    /// The reads and the objects that end a batch.
+    batch_size: u64,
+}
+
+const BY_CHECKS: Method = Method { circuit_credit: i64::MIN, batch_size: 3 };
+/// Most circuits of these few objects are read within one batch.
+const BY_CIRCUIT: Method = Method { circuit_credit: i64::MAX, batch_size: 200 };
+
+impl Method {
+    fn bounds(self) -> LookupBudget {
+        LookupBudget { batch_reads: self.batch_size, circuit_credit: self.circuit_credit, ..LookupBudget::default() }
+    }
+
+    /// A batch that also ends for lack of memory.
+    fn batch(self, seen_objects: usize) -> BatchContext {
+        BatchContext { until_seen: Some(seen_objects + self.batch_size as usize - 1), ..BatchContext::default() }
+    }
 }
