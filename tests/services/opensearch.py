@@ -170,7 +170,7 @@ def main(binary: str, prefix: str) -> None:
             counts += compare(engine, node, table)
         assert min(counts["allowed"], counts["denied"]) > (counts["allowed"] + counts["denied"]) / 5, counts
         assert counts["refused"] < counts["agree"] / 5, counts
-        print(f"opensearch: {counts['agree']} filters agree with checks; {counts['refused']} fail for too large ids", flush=True)
+        print(f"opensearch: {counts['agree']} filters agree with checks; {counts['refused']} fail for large ids", flush=True)
         a_ban_holds_or_the_search_fails(engine, node)
         mutant = Node(stack, binary, all_tables, "filter-reads-any-number")
         with suppress(WrongRows):
