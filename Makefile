@@ -101,7 +101,7 @@ CLOCKLESS_TESTS = $(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TE
 # Parts of the names of their expensive tests. `make test` tries FEW_CASES of the random ones, and skips the exhaustive ones.
 # `make test-slow` tries MORE_CASES, and runs the exhaustive ones. `make test-seeds` tries all cases.
 RANDOM_TESTS = engine::tests::property:: attribute_property:: dependency_property:: filter_property:: views_agree_with_the_store \
-	both_stores_agree collection_changes_no_answer
+	work_grows_with_the_data both_stores_agree collection_changes_no_answer
 EXHAUSTIVE_TESTS = model_check::nothing_revoked_is_allowed_below_a_relay_that_moves_ model_check::no_read_is_stale_ \
 	the_comparison_catches_each_deliberate_bug leaves_an_earlier_whole_state a_crash_at_any_step_of_an_install
 FEW_CASES = 4
