@@ -288,6 +288,11 @@ test-move: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
+## test-move-all: the same, and stores that PostgreSQL and SCIM feed, and a pause of a minute
+test-move-all: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
+
 ## test-bystanders-sample: a few rows of `make test-bystanders`, without demands on speed; SEED or ONLY selects others
 test-bystanders-sample: packages-test
 	$(BINARIES)
