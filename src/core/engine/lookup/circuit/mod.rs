@@ -10,8 +10,8 @@
 //! Invariants:
 //! - A circuit gives the decision that a check would give, or none. A check decides what depends on a failing caveat, on an
 //!   exclusion in a cycle with itself, or on a time that is too near an expiration.
-//! - Checks pay for the circuit: it does at most half of the work that expensive checks have done. So a short list or a first
-//!   page builds no circuit, or a small part of one.
+//! - Checks pay for the circuit: it does at most half of the work that expensive checks have done, or would have done. So a short
+//!   list or a first page builds no circuit, or a small part of one.
 //! - A circuit never fails a lookup. If it cannot be read, or becomes too large, the checks go on alone.
 
 mod draft;
@@ -41,6 +41,9 @@ pub(super) struct LookupCircuit {
     credit: i64,
     /// The work that it has done.
     work: u64,
+    /// The number of checks, and the credit that they gave.
+    checks: u64,
+    paid: u64,
     is_abandoned: bool,
     /// Most lookups never have one.
     state: Option<Box<State>>,
@@ -62,12 +65,14 @@ pub(super) struct Batch<'b> {
 
 impl LookupCircuit {
     pub(super) fn new(bounds: &LookupBudget) -> Self {
-        Self { credit: bounds.circuit_credit, work: 0, is_abandoned: false, state: None }
+        Self { credit: bounds.circuit_credit, work: 0, checks: 0, paid: 0, is_abandoned: false, state: None }
     }
 
     /// Notes the work of a check that the circuit did not save.
     pub(super) fn checked(&mut self, work: u64) {
-        self.credit = self.credit.saturating_add_unsigned(work.saturating_sub(CHEAP_CHECK) / 2);
+        let payment = work.saturating_sub(CHEAP_CHECK) / 2;
+        self.credit = self.credit.saturating_add_unsigned(payment);
+        (self.checks, self.paid) = (self.checks + 1, self.paid + payment);
     }
 
     /// Whether the checks have paid for more work. If not, there is no decision.
@@ -115,6 +120,10 @@ impl LookupCircuit {
         let State { findings, subjects, .. } = &mut **self.state.as_mut()?;
         let (value, steps) = subjects.as_mut()?.value(&Source { subject, ..*source }, &mut findings.missing);
         let decision = findings.missing.decision(value);
+        if decision.is_some() {
+            // The check that was saved pays as the others did.
+            self.credit = self.credit.saturating_add_unsigned(self.paid / self.checks.max(1));
+        }
         self.charge(steps / STEPS_PER_READ, &mut batch);
         decision
     }

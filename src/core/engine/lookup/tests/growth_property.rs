@@ -12,7 +12,7 @@ use crate::model::{Decision, ObjectId};
 const TEAMS: usize = 24;
 const GROWTH: usize = 4;
 /// So much work for each relationship and result always counts as linear.
-const LINEAR_WORK: f64 = 3.0;
+const LINEAR_WORK: f64 = 6.0;
 /// The results on a page that continues the walk of the previous page, as on one node.
 const PAGE: usize = 5;
 /// The pages of a list whose every page repeats the walk, as on different nodes.
