@@ -156,8 +156,8 @@ impl GraphWriter {
         Some(self.next.scope.without(&largest.resource_type, &largest.relation))
     }
 
-    /// Narrows the scope to `scope`, a part of the present one, from `at` on. Relationships outside of it stay in
-    /// memory, but no view from `at` on shows them.
+    /// Sets the scope from `at` on. Relationships outside of it stay in memory, but no view from `at` on shows them. They
+    /// miss all changes, so a caller that widens the scope again must delete them.
     pub fn narrow(&mut self, at: Revision, scope: RelationSet) {
         self.next.scope = Arc::new(scope);
         self.changed(at, 1);

@@ -243,6 +243,8 @@ mutants! {
         EdgeProvesNoHistory,
         /// An edge whose store or key is gone takes that for an outage.
         RejectionIsOutage,
+        /// An edge that is sent a relation again keeps the relationships that it had when the relation was dropped.
+        EdgeKeepsDroppedRelation,
         /// An awaited write waits for no node.
         AwaitSkipsNodes,
         /// An awaited write does not wait for a node that was removed a moment ago.
