@@ -2,13 +2,13 @@
 //!
 //! The iterator is bounded only by a *group* of keys (those with the same bloom filter prefix), so many deletions
 //! behind the requested tuples could delay it. It stops after a few deletions, and a second iterator with tight bounds
-//! does the rest of the read.
+//! does the rest of the read. A reader of memory only has no second iterator: see [`may_retry`].
 
 use quorate_core::model::{Revision, StoreId, TupleKey};
 
 use super::super::{ScanOrder, StorageTier, StoreError};
 use super::byte_list::ByteList;
-use super::database::Database;
+use super::database::{Database, engine};
 use super::keys::{self, Prefix};
 use super::mvcc::{self, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
 
@@ -126,14 +126,25 @@ impl<'a> SharedIterator<'a> {
                 (of, at) if of == tuple => mvcc::live(self.order, at, value),
                 (..) => Ok(None),
             },
-            None if iterator.status().is_ok() => Ok(None),
-            // The shared iterator gave up. A bounded iterator gets further, or reports the same error.
-            None => {
-                let (key, revision) = keys::decode_tuple_key(self.order, newest)?;
-                mvcc::newest(self.db, keys::store_of(newest)?, &key, revision, self.reach)
-            }
+            None => match iterator.status() {
+                Ok(()) => Ok(None),
+                Err(_) if may_retry(self.reach) => {
+                    let (key, revision) = keys::decode_tuple_key(self.order, newest)?;
+                    mvcc::newest(self.db, keys::store_of(newest)?, &key, revision, self.reach)
+                }
+                Err(error) => Err(engine(error)),
+            },
         }
     }
+}
+
+/// Whether a bounded iterator continues where the shared one has stopped. It gets past deletions, or reports the same error.
+///
+/// RocksDB reports `Incomplete` for too many deletions, and for a block that is not cached. A reader that may use the disk gets
+/// only the first kind. A reader of memory only nearly always gets the second, at which another iterator would stop too; and it
+/// runs on a network thread, which must not skip any number of deletions either.
+pub(super) fn may_retry(reach: StorageTier) -> bool {
+    reach == StorageTier::Disk
 }
 
 /// Whether `iterator`, after a search for an earlier key, is at the first key from `disk_key` on, or has no more keys.

@@ -35,7 +35,7 @@ use super::keys::{Prefix, TupleNames};
 use super::mvcc::{ScanEnd, SeekRange, StoredVersion, Visit};
 use super::options::Family;
 use super::pins::Pin;
-use super::shared_iterator::SharedIterator;
+use super::shared_iterator::{SharedIterator, may_retry};
 use super::{idempotency, keys, mvcc, schema_releases, values, write_times};
 
 /// The state of one store at one revision.
@@ -270,6 +270,7 @@ impl<'a> RocksReader<'a> {
         match passed {
             ScanEnd::All | ScanEnd::Enough => Ok(None),
             ScanEnd::Rows(last) => Ok(Some(last)),
+            ScanEnd::Stuck { error, .. } if !may_retry(self.reach) => Err(error),
             ScanEnd::Stuck { behind, .. } => {
                 let resume = behind.map(|tuple| keys::versioned(&tuple, Revision::ZERO));
                 let from = resume.as_deref().unwrap_or(from);

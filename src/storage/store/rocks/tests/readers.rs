@@ -216,3 +216,28 @@ fn a_memory_only_reader_does_not_report_uncached_tuples_as_absent() {
     assert!(in_memory.lookup(&key(text)).unwrap().is_some());
     assert_eq!(all(&*in_memory).unwrap(), 1);
 }
+
+#[test]
+fn a_miss_of_the_cache_costs_one_seek() {
+    let (store, dir) = fresh();
+    write(&store, 1, &[&tuple("a")]);
+    flush(&store);
+    drop(store);
+    let store = open(dir.path());
+    let view = store.view(STORE, rev(1)).unwrap();
+    let in_memory = view.reader(StorageTier::Memory);
+    let viewer = RelationName::new("viewer").unwrap();
+    let look_up = || in_memory.lookup(&key(&tuple("a"))).map(drop);
+    let list = || in_memory.subjects(&object("doc:a"), &viewer, &mut |_| ControlFlow::Continue(()));
+    for read in [&look_up as &dyn Fn() -> Result<(), StoreError>, &list] {
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counted = PerfContext::default();
+        counted.reset();
+        assert!(matches!(read(), Err(StoreError::NotInMemory)));
+        // Each seek asks the bloom filter of the one table file.
+        let seeks = counted.metric(PerfMetric::BloomSstHitCount);
+        let blocks = counted.metric(PerfMetric::BlockReadCount);
+        set_perf_stats(PerfStatsLevel::Disable);
+        assert_eq!((seeks, blocks), (1, 0));
+    }
+}
