@@ -160,7 +160,7 @@ impl LookupService {
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let (walked_at, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
-            let LookupResources { query, context, limit, .. } = request;
+            let LookupResources { query, context, limit, cursor, .. } = request;
             let version = read_context.version_of_list(&query.subject.object);
             self.backend.refuse_silent(call, &read_context, version, &query.resource_type, &query.permission).await?;
             let check_context = read_context.check_context(context);
@@ -170,6 +170,7 @@ impl LookupService {
             // Results beyond the limit must not be evaluated.
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let cursors = LookupCursors::new(zookie, digest, walked_at);
+            let page_end = self.page_end(cursor.is_none());
             let (scope, is_of_known_objects) = watch::channel(None);
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
@@ -184,11 +185,14 @@ impl LookupService {
                     decision,
                     cursor: cursors.after(position),
                 };
-                let batch = found.into_iter().map(with_cursor).collect();
-                Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
+                let batch: Vec<ResourceWithCursor> = found.into_iter().map(with_cursor).collect();
+                if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
+                    page_end(last.cursor.clone(), lookup);
+                    return Ok(Some((batch, None)));
+                }
+                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-            let advice = "continue after the last cursor";
-            let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
+            let batches = self.stream_lookup(call, read_context, version, cursor.as_deref(), begin, next).await?;
             Ok(ResourceStream { zookie, raised, batches, is_of_known_objects })
         })
     }
@@ -310,6 +314,24 @@ mod tests {
         assert_eq!(ids(&paged), ids(&whole));
         assert_eq!(whole.len(), 5);
         assert!(zookies.iter().all(|zookie| zookie.revision == zookies[0].revision));
+    }
+
+    #[tokio::test]
+    async fn a_later_page_takes_over_the_walk_and_can_be_repeated_without_it() {
+        let (_, services) = with_tuples((0..9).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let page = async |after: Option<&ResourceWithCursor>| {
+            let request = documents_of("b", 2, after.map(|found| found.cursor.clone()));
+            collect(services.lookups.lookup_resources(call(), request).await.expect("valid")).await
+        };
+        let is_kept = |after: &ResourceWithCursor| {
+            services.lookups.backend.pool.walks.resume::<ResourceLookup>(&after.cursor).is_some()
+        };
+        let first = page(None).await;
+        assert!(!is_kept(&first[1]));
+        let second = page(first.last()).await;
+        let third = page(second.last()).await;
+        assert_eq!((is_kept(&second[1]), is_kept(&third[1])), (false, true));
+        assert_eq!(page(second.last()).await, third);
     }
 
     #[tokio::test]

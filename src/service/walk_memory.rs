@@ -7,9 +7,13 @@
 //! Invariants: no lookups wait for each other for ever, since each of them soon holds nothing. A lookup's repeated walks take no
 //! longer than the lookup has waited. At most two lookups grow beyond the limit, and one more from the reserve.
 
+mod paused;
+
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use paused::PausedWalks;
 use quorate_core::engine::{Plan, ResourceLookup, SubjectLookup};
 use quorate_runtime::config::MemorySize;
 use quorate_runtime::sharing::{Claim, Client, FairLimit};
@@ -33,6 +37,8 @@ pub(crate) trait Walk: Send + 'static {
     fn bytes(&self) -> usize;
     /// Frees the memory; later batches repeat the walk.
     fn forget(&mut self, plan: &Plan);
+    /// Takes over the walk of the previous page.
+    fn continuing(self, previous: Self) -> Self;
 }
 
 impl Walk for ResourceLookup {
@@ -46,6 +52,10 @@ impl Walk for ResourceLookup {
 
     fn forget(&mut self, plan: &Plan) {
         Self::forget(self, plan);
+    }
+
+    fn continuing(self, previous: Self) -> Self {
+        Self::continuing(self, previous)
     }
 }
 
@@ -61,6 +71,10 @@ impl Walk for SubjectLookup {
     fn forget(&mut self, plan: &Plan) {
         Self::forget(self, plan);
     }
+
+    fn continuing(self, previous: Self) -> Self {
+        Self::continuing(self, previous)
+    }
 }
 
 /// A clone is the same limit.
@@ -68,6 +82,7 @@ impl Walk for SubjectLookup {
 pub(crate) struct WalkMemory {
     limit: FairLimit,
     bytes: usize,
+    paused: Arc<PausedWalks>,
 }
 
 /// The memory of one lookup, released on drop.
@@ -89,7 +104,20 @@ impl Default for WalkMemory {
 
 impl WalkMemory {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { limit: FairLimit::new(bytes), bytes }
+        Self { limit: FairLimit::new(bytes), bytes, paused: Arc::default() }
+    }
+
+    /// Keeps the walk of a long list for the page after `cursor`, unless a lookup is waiting for memory.
+    pub(crate) fn pause(&self, client: &Client, cursor: String, walk: impl Walk) {
+        if walk.objects() >= FREE_OBJECTS && self.limit.lacking() == 0 && walk.bytes() <= self.bytes / 2 {
+            let claim = self.limit.force_claim(client.clone(), walk.bytes());
+            self.paused.keep(cursor, Box::new(walk), claim, self.bytes / 2);
+        }
+    }
+
+    /// The walk that was kept for the page after `cursor`.
+    pub(crate) fn resume<W: Walk>(&self, cursor: &str) -> Option<W> {
+        self.paused.take(cursor)?.downcast().ok().map(|walk| *walk)
     }
 
     pub(crate) fn claim_for<'a>(&'a self, client: Client, plan: &'a Plan) -> WalkClaim<'a> {
@@ -158,6 +186,8 @@ impl WalkClaim<'_> {
     /// A walk that has half of the limit grows freely, or the largest lookups could never end.
     async fn grow_to(&mut self, bytes: usize) {
         let lacking = bytes.min(self.memory.bytes / 2).saturating_sub(self.claim.amount());
+        let WalkMemory { limit, bytes, paused } = self.memory;
+        while limit.held() + lacking > *bytes && paused.drop_oldest() {}
         self.claim.grow(lacking, BUDGET_NAME).await;
     }
 
@@ -171,7 +201,6 @@ impl WalkClaim<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures::future::join_all;
@@ -200,6 +229,10 @@ mod tests {
 
         fn forget(&mut self, _: &Plan) {
             self.all.fetch_sub(std::mem::take(&mut self.objects), Ordering::Relaxed);
+        }
+
+        fn continuing(self, previous: Self) -> Self {
+            previous
         }
     }
 
@@ -264,6 +297,22 @@ mod tests {
             _ = join_all(unread) => panic!("nobody reads these"),
             () = pages => {}
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_walk_is_charged_and_yields_to_a_running_lookup() {
+        let (node, client) = (Node::new(), Client::new("acme", "app"));
+        let pause = |cursor: &str| {
+            node.memory.pause(&client, cursor.to_owned(), CountedWalk { objects: LIMIT / 4, all: Arc::default() });
+        };
+        let is_kept = |cursor| node.memory.resume::<CountedWalk>(cursor).is_some();
+        ["oldest", "second", "third"].into_iter().for_each(pause);
+        assert_eq!(node.memory.limit.held(), LIMIT / 2 * OBJECT_BYTES);
+        assert_eq!(["oldest", "second", "second"].map(is_kept), [false, true, false]);
+        pause("fourth");
+        let lookups = ["acme", "other"].map(|store| node.look_up(store, LIMIT / 2, 1, Duration::ZERO));
+        timeout(Duration::from_secs(1), join_all(lookups)).await.expect("none waits");
+        assert!(!is_kept("third"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -36,13 +36,24 @@ struct InlineLookup<T, L, N> {
 }
 
 impl LookupService {
-    /// Streams the results of a lookup. `begin` can be called twice.
+    /// What follows a page: keeps the walk for the page after a cursor. Most clients want only the first page of a list, so that
+    /// keeps none.
+    pub(super) fn page_end<L: Walk>(&self, is_first: bool) -> impl Fn(String, L) + Clone + Send + use<L> {
+        let kept = (!is_first).then(|| (self.backend.pool.walks.clone(), Client::current()));
+        move |cursor, lookup| {
+            if let Some((walks, client)) = &kept {
+                walks.pause(client, cursor, lookup);
+            }
+        }
+    }
+
+    /// Streams the results of a lookup, which continues after `cursor` if there is one. `begin` can be called twice.
     pub(super) async fn stream_lookup<T, L, B, N>(
         &self,
         call: Call,
         read_context: ReadContext,
         version: SchemaChoice,
-        advice: &'static str,
+        cursor: Option<&str>,
         begin: B,
         next: N,
     ) -> Result<StreamReceiver<Vec<T>>, Error>
@@ -56,8 +67,11 @@ impl LookupService {
             + Send
             + 'static,
     {
+        let advice = "continue after the last cursor";
         let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, advice));
-        let begun = self.begin_inline(call, &read_context, version, &begin, next.clone());
+        let previous: Option<L> = cursor.and_then(|cursor| self.backend.pool.walks.resume(cursor));
+        let begun =
+            previous.is_none().then(|| self.begin_inline(call, &read_context, version, &begin, next.clone())).flatten();
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
                 if !found.is_empty() {
@@ -74,7 +88,7 @@ impl LookupService {
             None => {
                 let begin = move |ready: &ReadySchema| begin(ready, LookupBudget::default());
                 let (progress, lookup) = self.begin_lookup(call, read_context, version, begin).await?;
-                (progress, lookup, next)
+                (progress, previous.into_iter().fold(lookup, L::continuing), next)
             }
         };
         tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));

@@ -99,6 +99,7 @@ impl LookupService {
                 })
             };
             let mut left = if limit == 0 { usize::MAX } else { limit };
+            let (page_end, of_page) = (self.page_end(cursor.is_none()), cursors.clone());
             let next =
                 move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
                     let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, turn, left)? else {
@@ -106,10 +107,13 @@ impl LookupService {
                     };
                     batch.retain(|found| wildcards || !found.id.is_wildcard());
                     left -= batch.len();
-                    Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
+                    if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
+                        page_end(of_page.after(last), lookup);
+                        return Ok(Some((batch, None)));
+                    }
+                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };
-            let advice = "continue after the last cursor";
-            let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
+            let batches = self.stream_lookup(call, read_context, version, cursor.as_deref(), begin, next).await?;
             Ok(SubjectStream { zookie, raised, batches, cursors })
         })
     }

@@ -1,0 +1,59 @@
+//! Keeps the walk of a long list from one page to the next. Otherwise each page would repeat the walk of all earlier pages.
+//!
+//! A cursor needs no kept walk: on another node, or later, the page repeats the walk. So kept walks use only memory that no running
+//! lookup needs.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_runtime::sharing::Claim;
+use tokio::time::Instant;
+
+const MAX_WALKS: usize = 256;
+/// An older walk is dropped when the next one is kept.
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+struct PausedWalk {
+    /// Names the cluster, the state, the request and the position.
+    cursor: String,
+    walk: Box<dyn Any + Send>,
+    claim: Claim,
+    since: Instant,
+}
+
+/// The oldest comes first.
+#[derive(Debug, Default)]
+pub(super) struct PausedWalks(Mutex<VecDeque<PausedWalk>>);
+
+impl PausedWalks {
+    /// Keeps `walk` for the page after `cursor`. All kept walks have at most `max_bytes`.
+    pub(super) fn keep(&self, cursor: String, walk: Box<dyn Any + Send>, claim: Claim, max_bytes: usize) {
+        let mut walks = self.0.lock();
+        walks.push_back(PausedWalk { cursor, walk, claim, since: Instant::now() });
+        let mut bytes: usize = walks.iter().map(|walk| walk.claim.amount()).sum();
+        let mut dropped = Vec::new();
+        while let Some(oldest) = walks.front()
+            && (bytes > max_bytes || walks.len() > MAX_WALKS || oldest.since.elapsed() > MAX_AGE)
+        {
+            bytes -= oldest.claim.amount();
+            dropped.push(walks.pop_front());
+        }
+        // Freeing a walk takes time, which others must not wait for.
+        drop(walks);
+    }
+
+    pub(super) fn take(&self, cursor: &str) -> Option<Box<dyn Any + Send>> {
+        let mut walks = self.0.lock();
+        let at = walks.iter().position(|walk| walk.cursor == cursor)?;
+        walks.remove(at).map(|paused| paused.walk)
+    }
+
+    /// False if there is none.
+    pub(super) fn drop_oldest(&self) -> bool {
+        let oldest = self.0.lock().pop_front();
+        oldest.is_some()
+    }
+}
