@@ -7,8 +7,9 @@
 pub use connection_auth::proving_nodes;
 pub use key_binding::{ServedCall, served_calls};
 pub use per_key::{KeyServices, PerKey, serve_per_key};
-pub use problems::{Observer, ProblemKind, divergence, find_problems, mixed_clusters, warnings_of};
+pub use problems::{Observer, ProblemKind, divergence, find_problems, is_outage, mixed_clusters, warnings_of};
 pub use quorate_convert::{from_json_text, to_json_text, to_status};
+pub use quorum::{confirmed_leader, is_current};
 pub use quotas::RequestLimits;
 pub use server::{ApiServices, Listeners, ServeError, serve};
 
@@ -38,6 +39,7 @@ mod openfga;
 mod per_key;
 mod problems;
 mod process_versions;
+mod quorum;
 mod quotas;
 mod request_body;
 mod request_id;

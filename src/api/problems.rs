@@ -43,6 +43,8 @@ pub enum ProblemKind {
     /// The leader reaches no majority.
     LeaderUnheard,
     NoAnswer,
+    /// A member answers the other nodes, but not the client that asks.
+    NotReached,
     /// A member has lost its data.
     NodeEmpty,
     /// A member has stopped after a fault.
@@ -61,6 +63,8 @@ pub enum ProblemKind {
     SourceIncomplete,
     /// A source has exceeded its maximum silence, so queries fail.
     SourceUnavailable,
+    /// A move has paused the writes of a store for longer than a move takes.
+    StorePaused,
     /// The connector of a source has ended in order. This and the following are only notices.
     SourceStopped,
     /// Rows of a source cannot be applied.
@@ -87,6 +91,7 @@ impl ProblemKind {
             Self::NoLeader => ("NO_LEADER", "no-leader", true),
             Self::LeaderUnheard => ("LEADER_UNHEARD", "no-leader", true),
             Self::NoAnswer => ("NO_ANSWER", "a-node-is-down", false),
+            Self::NotReached => ("NOT_REACHED", "this-machine-cannot-reach-a-node", false),
             Self::NodeEmpty => ("NODE_EMPTY", "a-disk-is-corrupt", false),
             Self::NodeFaulted => ("NODE_FAULTED", "a-node-is-down", false),
             Self::NodeLate => ("NODE_LATE", "a-follower-lags", false),
@@ -96,13 +101,14 @@ impl ProblemKind {
             Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
             Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
             Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
+            Self::StorePaused => ("STORE_PAUSED", "a-store-is-paused", true),
             Self::SourceStopped => ("SOURCE_STOPPED", "a-source-has-stalled", false),
             Self::RowsFailed => ("ROWS_FAILED", "a-source-has-stalled", false),
             Self::BackupIdle => ("BACKUP_IDLE", "a-backup-is-behind", false),
         }
     }
 
-    fn about_cluster(self, message: impl Into<String>) -> Problem {
+    pub(crate) fn about_cluster(self, message: impl Into<String>) -> Problem {
         let (code, section, critical) = self.facts();
         let code = code.to_owned();
         let message = message.into();
@@ -110,7 +116,8 @@ impl ProblemKind {
         Problem { code, node_id: None, message, runbook, critical, warning: String::new() }
     }
 
-    fn about_node(self, node_id: u64, message: impl Display) -> Problem {
+    /// A problem of one node. `message` is a sentence without its subject.
+    pub fn about_node(self, node_id: u64, message: impl Display) -> Problem {
         Problem { node_id: Some(node_id), ..self.about_cluster(format!("node {node_id} {message}")) }
     }
 }
@@ -151,8 +158,19 @@ impl<'a> Row<'a> {
     }
 }
 
+/// Whether a problem says that the whole cluster is down, which [`confirmed_leader`](crate::confirmed_leader) can refute.
+pub fn is_outage(problem: &Problem) -> bool {
+    [ProblemKind::NoMajority, ProblemKind::NoLeader].iter().any(|kind| kind.code() == problem.code)
+}
+
 /// The problems of the members of `asked`, those of the whole cluster first. `reports` need not have one of `asked` itself.
-pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer: Observer) -> Vec<Problem> {
+/// With a `confirmed_leader`, the cluster is known to work, however few voters have answered.
+pub fn find_problems(
+    asked: &StatusResponse,
+    reports: &[MemberReport],
+    observer: Observer,
+    confirmed_leader: Option<u64>,
+) -> Vec<Problem> {
     match asked.state() {
         State::Waiting => {
             return vec![ProblemKind::NoCluster.about_cluster("this node is not a member of any cluster")];
@@ -177,9 +195,13 @@ pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer:
         };
         found.push(ProblemKind::NoLeader.about_cluster(format!("the cluster has no leader: {why}")));
     }
+    if confirmed_leader.is_some() {
+        found.retain(|problem| !is_outage(problem));
+    }
+    let commits = confirmed_leader.is_some() || (has_leader && answering > voters / 2);
     for row in &rows {
         found.extend(row.node_status.into_iter().flat_map(warnings_of));
-        found.extend(member_problem(row, observer, has_leader && answering > voters / 2));
+        found.extend(member_problem(row, observer, commits));
     }
     found
 }
@@ -364,11 +386,21 @@ mod tests {
     }
 
     /// The problems of a cluster whose voters give these answers.
-    fn found(each: Vec<Option<StatusResponse>>) -> Vec<Problem> {
+    fn found(each: Vec<Option<StatusResponse>>, confirmed_leader: Option<u64>) -> Vec<Problem> {
         let members = (1..).zip(&each).map(|(node_id, _)| Member { node_id, voter: true, ..Member::default() });
         let asked = StatusResponse { members: members.collect(), ..node_status(1, State::Follower) };
         let reports = (1..).zip(each).map(|(node_id, status)| MemberReport { node_id, status, failure: String::new() });
-        find_problems(&asked, &reports.collect::<Vec<_>>(), Observer::Client)
+        find_problems(&asked, &reports.collect::<Vec<_>>(), Observer::Client, confirmed_leader)
+    }
+
+    #[test]
+    fn a_cluster_that_is_known_to_work_has_no_outage() {
+        let codes = |confirmed_leader| {
+            let found = found(vec![None, None, Some(node_status(3, State::Follower))], confirmed_leader);
+            Vec::from_iter(found.into_iter().map(|problem| problem.code))
+        };
+        assert_eq!(codes(None), ["NO_MAJORITY", "NO_LEADER", "NO_ANSWER", "NO_ANSWER"]);
+        assert_eq!(codes(Some(1)), ["NO_ANSWER", "NO_ANSWER"]);
     }
 
     #[test]
@@ -409,7 +441,7 @@ mod tests {
             (vec![None, follower(2), late()], vec![tight, (NoLeader, None), (NoAnswer, Some(1))]),
             (vec![leader(), empty()], vec![(NoMajority, None), (NodeEmpty, Some(2))]),
         ] {
-            let codes: Vec<_> = found(each).into_iter().map(|problem| (problem.code, problem.node_id)).collect();
+            let codes: Vec<_> = found(each, None).into_iter().map(|problem| (problem.code, problem.node_id)).collect();
             let expected: Vec<_> = expected.into_iter().map(|(kind, id)| (kind.code().to_owned(), id)).collect();
             assert_eq!(codes, expected);
         }
@@ -425,7 +457,8 @@ mod tests {
             (Observer::Node, "a:2 refuses", "node 2 does not answer at its peer address: a:2 refuses"),
         ] {
             let reports = [MemberReport { node_id: 2, status: None, failure: failure.to_owned() }];
-            let of_nodes = find_problems(&asked, &reports, observer).into_iter().filter(|it| it.node_id.is_some());
+            let of_nodes =
+                find_problems(&asked, &reports, observer, None).into_iter().filter(|it| it.node_id.is_some());
             assert_eq!(of_nodes.map(|problem| problem.message).collect::<Vec<_>>(), [expected]);
         }
     }
@@ -433,7 +466,7 @@ mod tests {
     #[test]
     fn a_node_without_a_cluster_is_no_healthy_one() {
         for (state, kind) in [(State::Waiting, NoCluster), (State::Removed, Removed)] {
-            assert_eq!(find_problems(&node_status(0, state), &[], Observer::Node)[0].code, kind.code());
+            assert_eq!(find_problems(&node_status(0, state), &[], Observer::Node, None)[0].code, kind.code());
         }
     }
 
@@ -441,7 +474,7 @@ mod tests {
     fn a_fenced_node_reports_its_fence_and_nothing_about_the_cluster() {
         let (warnings, warning_codes) = (vec!["it is a copy".to_owned()], vec!["FENCED".to_owned()]);
         let asked = StatusResponse { warnings, warning_codes, ..node_status(3, State::Fenced) };
-        let found: Vec<_> = find_problems(&asked, &[], Observer::Node).into_iter().map(|it| it.warning).collect();
+        let found: Vec<_> = find_problems(&asked, &[], Observer::Node, None).into_iter().map(|it| it.warning).collect();
         assert_eq!(found, ["FENCED"]);
     }
 
@@ -478,7 +511,8 @@ mod tests {
             NoReserve => NoLeader,
             NoLeader => LeaderUnheard,
             LeaderUnheard => NoAnswer,
-            NoAnswer => NodeEmpty,
+            NoAnswer => NotReached,
+            NotReached => NodeEmpty,
             NodeEmpty => NodeFaulted,
             NodeFaulted => NodeLate,
             NodeLate => NoReadLease,
@@ -487,7 +521,8 @@ mod tests {
             SourceStalled => SourceUnconfirmed,
             SourceUnconfirmed => SourceIncomplete,
             SourceIncomplete => SourceUnavailable,
-            SourceUnavailable => SourceStopped,
+            SourceUnavailable => StorePaused,
+            StorePaused => SourceStopped,
             SourceStopped => RowsFailed,
             RowsFailed => BackupIdle,
             BackupIdle => return None,

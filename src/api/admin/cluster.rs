@@ -24,7 +24,8 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::deadline::deadline;
 use crate::monitoring::observe;
-use crate::problems::{Observer, find_problems, notices, source_problems};
+use crate::problems::{Observer, find_problems, is_outage, notices, source_problems};
+use crate::quorum::confirmed_leader;
 use crate::to_status;
 
 /// The maximum number of peers in a join request.
@@ -251,13 +252,25 @@ fn to_regions(names: &[String]) -> Result<BTreeSet<LocalityName>, Error> {
 
 /// The members and the problems of the cluster, as a node sees them.
 pub(crate) async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewResponse, Error> {
-    let asked = admin.status().await?;
+    let (began, asked) = (tokio::time::Instant::now(), admin.status().await?);
     let members: Vec<_> = admin.ask_members(MEMBER_TIMEOUT).await.into_iter().map(from_report).collect();
-    let mut problems = find_problems(&asked, &members, Observer::Node);
+    let mut problems = find_problems(&asked, &members, Observer::Node, None);
+    if problems.iter().any(is_outage) {
+        let first = Vec::from_iter(members.iter().filter_map(|report| report.status.as_ref()).chain([&asked]));
+        let leader = confirmed_leader(began, &first, statuses(admin)).await;
+        problems = find_problems(&asked, &members, Observer::Node, leader);
+    }
     let sources = admin.source_summary();
     problems.extend(source_problems(&sources));
     let notices = notices(&asked, &sources);
     Ok(wire::OverviewResponse { asked: Some(asked), members, problems, notices })
+}
+
+/// The status of this node, and of the members that answer quickly: callers wait two seconds for a whole overview.
+async fn statuses(admin: &dyn ClusterAdmin) -> Vec<wire::StatusResponse> {
+    let own = admin.status().await.ok();
+    let others = admin.ask_members(MEMBER_TIMEOUT / 2).await;
+    others.into_iter().filter_map(|report| from_report(report).status).chain(own).collect()
 }
 
 /// Decodes the report of another member. The member may have another version; an invalid report counts as a failure.

@@ -76,13 +76,15 @@ function digest(overview, taken) {
       version: own?.version ?? "",
     };
   });
+  // A leader that does not answer this node may lead all the same.
+  const isLeaderless = asked.leaderId === "0" || (overview.problems ?? []).some((one) => one.code === "NO_LEADER");
   return {
     taken,
     asked: asked.nodeId,
     isMember: asked.state !== "STATE_WAITING",
     lineage: asked.lineage,
     term: Math.max(...all.map((one) => number(one.term))),
-    leader: leader?.nodeId ?? (asked.leaderId !== "0" && !failures.has(asked.leaderId) ? asked.leaderId : undefined),
+    leader: leader?.nodeId ?? (isLeaderless ? undefined : asked.leaderId),
     committed,
     localRegions: (leader ?? asked).localReads?.regions ?? [],
     backups: (leader ?? asked).backups ?? [],

@@ -21,6 +21,7 @@ pub(super) fn to_json(view: &ClusterOverview) -> Value {
                 "round_trip_ms": member.round_trip_ms,
                 "lag": status.and_then(|status| view.lag(status)),
                 "waiting_to_join": view.is_empty(member.node_id),
+                "reached": view.is_reached(member.node_id),
                 "status": status.map(status_json),
             })
         })

@@ -12,6 +12,7 @@ mod overview;
 mod pods;
 mod problems;
 mod report;
+mod second_opinion;
 mod status;
 mod time;
 mod unfence;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::{divergence, warnings_of};
+use quorate_api::{divergence, is_current, warnings_of};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, table};
 use quorate_wire::quorate::v1::status_response::State;
@@ -10,9 +10,6 @@ use quorate_wire::quorate::v1::{Member, MemberReport, OlderProcess, Problem, Sta
 
 /// Enough of a hash for a person to compare two.
 const HASH_SHOWN: usize = 12;
-
-/// A node that last heard of the log longer ago does not know what is committed now. Nodes ask several times a second.
-const HEARD_MS: u64 = 2_000;
 
 /// The answer of the asked node, and the answers of its members, in the order of its member list.
 pub(super) struct ClusterOverview {
@@ -24,6 +21,10 @@ pub(super) struct ClusterOverview {
     unreached: BTreeMap<u64, String>,
     /// The problems that the asked node sees.
     reported: Vec<Problem>,
+    /// Members that have not answered this machine, and whose status a node has passed on.
+    relayed: BTreeSet<u64>,
+    /// The leader, if the answers show an outage, but the cluster is known to work.
+    confirmed_leader: Option<u64>,
 }
 
 impl ClusterOverview {
@@ -45,12 +46,48 @@ impl ClusterOverview {
             empty,
             unreached: BTreeMap::new(),
             reported: Vec::new(),
+            relayed: BTreeSet::new(),
+            confirmed_leader: None,
         }
     }
 
     /// Adds why there is no connection to some members.
     pub(super) fn with_unreached(self, unreached: BTreeMap<u64, String>) -> Self {
         Self { unreached, ..self }
+    }
+
+    /// Fills in the members that have not answered, from the statuses that a node has collected.
+    pub(super) fn with_relayed(mut self, statuses: &[StatusResponse]) -> Self {
+        for (member, answer) in self.asked.members.iter().zip(&mut self.members).filter(|(_, answer)| answer.is_none())
+        {
+            let is_own = |it: &&StatusResponse| it.node_id == member.node_id && it.lineage == self.asked.lineage;
+            if let Some(status) = statuses.iter().find(is_own) {
+                *answer = Some(status.clone());
+                self.empty.retain(|node_id| *node_id != member.node_id);
+                self.relayed.insert(member.node_id);
+            }
+        }
+        self
+    }
+
+    /// The members that answer only other nodes, each with the reason, as far as that is known.
+    pub(super) fn relayed(&self) -> impl Iterator<Item = (&Member, Option<&String>)> {
+        let members = self.asked.members.iter().filter(|member| self.relayed.contains(&member.node_id));
+        members.map(|member| (member, self.unreached.get(&member.node_id)))
+    }
+
+    /// Whether a member has answered this machine.
+    pub(super) fn is_reached(&self, node_id: u64) -> bool {
+        !self.relayed.contains(&node_id) && self.rows().any(|(member, it)| member.node_id == node_id && it.is_some())
+    }
+
+    pub(super) fn with_confirmed_leader(self, confirmed_leader: Option<u64>) -> Self {
+        Self { confirmed_leader, ..self }
+    }
+
+    /// The leader, if the answers show an outage, but the cluster is known to work.
+    pub(super) fn confirmed_leader(&self) -> Option<u64> {
+        self.confirmed_leader
     }
 
     /// Adds the problems that the asked node sees.
@@ -104,19 +141,14 @@ impl ClusterOverview {
         known.chain([self.asked.committed_index]).max().unwrap_or(0)
     }
 
-    /// Whether any answering node knows what is committed now: a leader from a majority, the others from the leader. A
-    /// node that is cut off knows only what was committed before.
-    fn is_current(&self) -> bool {
-        let heard = |ms: Option<u64>| ms.is_some_and(|ms| ms < HEARD_MS);
-        let mut answers = self.members.iter().flatten().chain([&self.asked]);
-        answers.any(|node_status| {
-            heard(node_status.state_age_ms) || (node_status.state() == State::Leader && heard(node_status.confirmed_ms))
-        })
-    }
-
     /// The number of committed entries after `index`; `None` if nobody knows.
     fn missing_after(&self, index: u64) -> Option<u64> {
-        self.is_current().then(|| self.committed().saturating_sub(index))
+        self.members
+            .iter()
+            .flatten()
+            .chain([&self.asked])
+            .any(is_current)
+            .then(|| self.committed().saturating_sub(index))
     }
 
     /// The number of committed entries that a member has not applied yet; `None` if nobody knows.
@@ -141,12 +173,12 @@ impl ClusterOverview {
 
     /// The leader, as the asked node knows it: it may not have noticed yet that the leader is gone.
     pub(super) fn leader(&self) -> String {
-        let id = self.asked.leader_id;
+        let id = self.confirmed_leader.unwrap_or(self.asked.leader_id);
         let answers = self.rows().any(|(member, node_status)| member.node_id == id && node_status.is_some());
         match id {
             0 if self.asked.state() == State::Fenced => "the asked node is fenced, and follows no leader".to_owned(),
             0 => "no leader is known".to_owned(),
-            _ if answers => format!("node {id} leads"),
+            _ if answers || self.confirmed_leader.is_some() => format!("node {id} leads"),
             _ => format!("node {id} was the last known leader, and does not answer"),
         }
     }
@@ -287,6 +319,9 @@ mod tests {
 
     use super::super::json::to_json;
     use super::*;
+
+    /// The age from which a node's state is not current.
+    const HEARD_MS: u64 = 2_000;
 
     fn node_status(node_id: u64, applied_index: u64, state_hash: &str) -> StatusResponse {
         StatusResponse {

@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use quorate_api::{ProblemKind, mixed_clusters};
+use quorate_api::{ProblemKind, is_outage, mixed_clusters};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_wire::quorate::v1::status_response::State;
-use quorate_wire::quorate::v1::{Member, OverviewRequest, Problem, StatusRequest, StatusResponse};
+use quorate_wire::quorate::v1::{Member, Problem, StatusRequest, StatusResponse};
+use tokio::time::Instant;
 
 use super::json::to_json;
 use super::lease_holders::LeaseHolders;
 use super::overview::{ClusterOverview, problem_text};
 use super::problems::problems;
+use super::second_opinion::{ask_overview, confirm_quorum, statuses};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,14 +26,15 @@ Examples:
   quorate cluster status --watch    refreshed every two seconds, with rates; q quits
   quorate cluster status --watch --interval 10s --json > status.jsonl
 
-The first endpoint that is a member lists the members; the command then asks each of them. OLDEST is the oldest log index that \
-exact reads and watches can use. LAG is the number of committed log entries that a member has not applied yet, or - if no \
-reachable node knows what is committed. HASH covers everything that a member has applied: members at the same index must have \
-the same hash. The exit code is 1 if hashes differ. With --check, it is also 1 if there is no leader or no quorum, if losing \
-one more voter would lose the quorum, if the endpoints belong to two clusters, if a member is unresponsive, has lost its data, \
-or is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a confirmation, and for \
-everything that a node warns of. Problems are reported on standard error, each with its runbook, and with --json in \
-`problems`. `quorate cluster local-reads --help` explains the table of read leases.";
+The first endpoint that is a member lists the members; the command then asks each of them, also through that endpoint. \
+OLDEST is the oldest log index that exact reads and watches can use. LAG is the number of committed log entries that a member \
+has not applied yet, or - if no reachable node knows what is committed. HASH covers everything that a member has applied: \
+members at the same index must have the same hash. The exit code is 1 if hashes differ. \
+With --check, it is also 1 if there is no leader or no quorum, if losing \
+one more voter would lose the quorum, if the endpoints belong to two clusters, if a member is unresponsive, cannot be reached \
+from here, has lost its data, or is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a \
+confirmation, and for everything that a node warns of. Problems are reported on standard error, each with its runbook, and \
+with --json in `problems`. `quorate cluster local-reads --help` explains the table of read leases.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -64,14 +67,16 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Short, so that a member that does not answer does not delay the result.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a member for the members, and then each of them.
 pub(super) async fn survey(connection: &ConnectionArgs) -> Result<ClusterOverview, Failure> {
     let (node, asked) = ask_a_member(connection).await?;
+    let began = Instant::now();
     let answers = join_all(asked.members.iter().map(|member| ask_member(connection, &asked, member)));
-    let (answers, mut reported, endpoints) =
-        join3(answers, ask_problems(&node, &asked), ask_endpoints(connection)).await;
+    let (answers, mut overview, endpoints) =
+        join3(answers, ask_overview(&node, &asked.lineage), ask_endpoints(connection)).await;
+    let mut reported = std::mem::take(&mut overview.problems);
     reported.extend(mixed_clusters(&endpoints?));
     let unreached = asked.members.iter().zip(&answers).filter_map(|(member, answer)| match answer {
         Err(Some(why)) => Some((member.node_id, why.clone())),
@@ -79,7 +84,8 @@ pub(super) async fn survey(connection: &ConnectionArgs) -> Result<ClusterOvervie
     });
     let unreached = unreached.collect();
     let view = ClusterOverview::new(asked, answers.into_iter().map(Result::ok).collect());
-    Ok(view.with_unreached(unreached).with_reported_problems(reported))
+    let view = view.with_unreached(unreached).with_relayed(&statuses(overview)).with_reported_problems(reported);
+    Ok(if problems(&view).iter().any(is_outage) { confirm_quorum(view, connection, &node, began).await } else { view })
 }
 
 /// Shows the state once.
@@ -129,18 +135,9 @@ async fn ask_endpoints(connection: &ConnectionArgs) -> Result<Vec<StatusResponse
     Ok(answers.into_iter().flatten().flatten().collect())
 }
 
-/// The problems that `node` sees. None if it does not answer, or if its connection has moved on to another cluster.
-async fn ask_problems(node: &Connection, asked: &StatusResponse) -> Vec<Problem> {
-    let answer = node.read(async |node| node.cluster().overview(OverviewRequest::default()).await);
-    match tokio::time::timeout(MEMBER_TIMEOUT, answer).await {
-        Ok(Ok(overview)) if overview.asked.as_ref().is_some_and(|it| it.lineage == asked.lineage) => overview.problems,
-        _ => Vec::new(),
-    }
-}
-
 /// The answer of a member, or of the node that waits at its address. The error is why there is no connection, if that is
 /// known.
-async fn ask_member(
+pub(super) async fn ask_member(
     connection: &ConnectionArgs,
     asked: &StatusResponse,
     member: &Member,
