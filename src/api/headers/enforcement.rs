@@ -24,10 +24,10 @@ const MISSING: &str = "quorate-missing-points";
 const UNAWAITED: &str = "quorate-unawaited-points";
 /// The ids of the missing nodes, separated by commas.
 const MISSING_NODES: &str = "quorate-missing-nodes";
-/// The maximum number of names in a successful answer.
-const MAX_POINT_NAMES: usize = 100;
-/// The same in an error, which repeats them in its message and details. Clients accept about 8 KiB of metadata.
-const MAX_POINT_NAMES_IN_ERROR: usize = 10;
+/// The most bytes of each list of points in a successful answer. By default, nginx accepts 4 KiB for all headers of a response.
+const MAX_LIST_BYTES: usize = 1024;
+/// The same in an error, which repeats a list in its message, and twice more in its details.
+const MAX_LIST_BYTES_IN_ERROR: usize = 256;
 
 /// Whether an answer waits for the enforcement points and nodes. Later variants are stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,9 +98,9 @@ impl AwaitEnforcement {
         // Even if the wait fails, the write took effect.
         let enforcement = services.enforcement.enforced(call, zookie).await.unwrap_or_default();
         let fails = self == Self::Required && !enforcement.enforced;
-        let max_names = if fails { MAX_POINT_NAMES_IN_ERROR } else { MAX_POINT_NAMES };
-        let points = named(&enforcement.missing, max_names);
-        let unawaited = named(&enforcement.unawaited, max_names);
+        let max_bytes = if fails { MAX_LIST_BYTES_IN_ERROR } else { MAX_LIST_BYTES };
+        let points = named(&enforcement.missing, max_bytes);
+        let unawaited = named(&enforcement.unawaited, max_bytes);
         let nodes: Vec<String> = enforcement.missing_nodes.iter().map(ToString::to_string).collect();
         let nodes = Some(nodes.join(",")).filter(|nodes| !nodes.is_empty());
         let metadata = response.metadata_mut();
@@ -141,10 +141,18 @@ fn not_enforced(zookie: Zookie, nodes: Option<String>, points: Option<String>) -
     error
 }
 
-/// The number of points, and the names of some; `None` if there are none.
-fn named(points: &[PointName], max_names: usize) -> Option<String> {
-    let names: Vec<&str> = points.iter().take(max_names).map(|name| name.as_str()).collect();
-    (!points.is_empty()).then(|| format!("{}: {}", points.len(), names.join(",")))
+/// The number of points, and as many whole names as fit into `max_bytes`; `None` if there are no points.
+fn named(points: &[PointName], max_bytes: usize) -> Option<String> {
+    let (first, others) = points.split_first()?;
+    let mut list = format!("{}: {first}", points.len());
+    for name in others {
+        if list.len() + 1 + name.as_str().len() > max_bytes {
+            break;
+        }
+        list.push(',');
+        list.push_str(name.as_str());
+    }
+    Some(list)
 }
 
 #[cfg(test)]
@@ -200,11 +208,29 @@ mod tests {
     fn some_of_the_points_are_named() {
         let of = |count: usize| {
             let name = |at| PointName::new(&format!("gate-{at}")).expect("valid");
-            named(&(0..count).map(name).collect::<Vec<_>>(), MAX_POINT_NAMES)
+            named(&(0..count).map(name).collect::<Vec<_>>(), MAX_LIST_BYTES)
         };
         assert_eq!(of(0), None);
         assert_eq!(of(2).expect("two"), "2: gate-0,gate-1");
         let many = of(2000).expect("many");
-        assert!(many.starts_with("2000: gate-0,") && many.ends_with("gate-99"), "{many}");
+        assert!(many.starts_with("2000: gate-0,") && many.ends_with(",gate-124"), "{many}");
+    }
+
+    #[test]
+    fn the_headers_about_the_largest_fleet_leave_room_in_the_default_buffer_of_nginx() {
+        const ROOM_FOR_OTHER_HEADERS: usize = 1024;
+        let name = |at: usize| PointName::new(&format!("{at:063}")).expect("valid");
+        let fleet: Vec<PointName> = (0..quorate_core::model::limits::POINTS).map(name).collect();
+        let list = |max_bytes| named(&fleet, max_bytes).expect("there are points");
+        assert!(2 * list(MAX_LIST_BYTES).len() + ROOM_FOR_OTHER_HEADERS <= 4096);
+
+        let list = list(MAX_LIST_BYTES_IN_ERROR);
+        let (lineage, revision) = (quorate_core::model::Lineage(7), quorate_core::model::Revision::new(1 << 40));
+        let zookie = Zookie { lineage, shard: 0, revision, store: quorate_core::model::StoreId::new(9) };
+        let mut headers = HeaderMap::new();
+        let error = to_status(not_enforced(zookie, Some("1,2,3,4,5,6,7".to_owned()), Some(list.clone())));
+        error.add_header(&mut headers).expect("valid");
+        let of_error: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        assert!(of_error + 2 * list.len() + ROOM_FOR_OTHER_HEADERS <= 4096, "{of_error}");
     }
 }
