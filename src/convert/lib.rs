@@ -1,6 +1,7 @@
 //! Converts between the messages of the protocols and the types of the product: relationships, contexts of caveats,
 //! proofs (explanations of checks), errors and zookies. Nodes and edges both use it, so that they answer the same.
 
+mod addition;
 mod checks;
 mod descriptors;
 mod enforcement_point;
@@ -18,6 +19,7 @@ mod suspensions;
 mod zookie;
 mod zookie_list;
 
+pub use addition::AdditionWindow;
 pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_decision, to_request_context};
 pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};

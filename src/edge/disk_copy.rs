@@ -128,12 +128,13 @@ impl DiskCopy {
         if found == hash { Ok(Some(builder)) } else { Err(damaged("its hash is another one")) }
     }
 
-    /// Removes the copy.
+    /// Removes the copy, so that not even a crash of the machine brings it back.
     pub(crate) fn forget(&self) -> io::Result<()> {
-        [COPY, AGE].into_iter().try_for_each(|name| match fs::remove_file(self.path.join(name)) {
+        [COPY, AGE, UNFINISHED].into_iter().try_for_each(|name| match fs::remove_file(self.path.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
-        })
+        })?;
+        File::open(&self.path)?.sync_all()
     }
 
     /// The age of the copy; `None` if it is unknown.
@@ -340,7 +341,7 @@ fn restore(shared: &Shared, builder: &StateBuilder, copy_age: CopyAge) {
     shared.staleness.learn(FreshnessBound::new(copy_age.index, clock::now(), age), copy_age.index);
 }
 
-/// Writes a copy from time to time, and one at the end.
+/// Writes a copy from time to time, and one at the end, unless the edge leaves for good: then deletes the copy.
 pub(crate) async fn write_periodically(shared: Arc<Shared>, directory: Option<Arc<DiskCopy>>) {
     let Some(directory) = directory else { return };
     let mut pause = FIRST_COPY_DELAY;
@@ -360,6 +361,13 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, directory: Option<Ar
             () = tokio::time::sleep(pause) => false,
             () = shared.stop.cancelled() => true,
         };
+        if is_over && shared.leaves_for_good() {
+            let deleted = directory.forget().inspect_err(|error| {
+                tracing::error!(%error, "the copy on disk cannot be deleted, so the edge keeps its slot");
+            });
+            shared.is_copy_deleted.send_replace(Some(deleted.is_ok()));
+            return;
+        }
         // Read before the state: the age of a state is also an upper bound for later ones.
         let fresh = shared.staleness.latest();
         if let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) {

@@ -129,7 +129,8 @@ impl Edge {
         self.shared.check_inline(item)
     }
 
-    /// Stops the edge: notifies the cluster, so that no write waits for it, and writes a last copy.
+    /// Stops the edge: notifies the cluster, so that no write waits for it, and writes a last copy. With
+    /// [`ConnectOptions::leaves_on_stop`], deletes the copy instead.
     pub async fn stop(self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();

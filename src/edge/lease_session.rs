@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::enforcement::Predecessor;
 use quorate_wire::quorate::v1::follow_request::Message as Request;
-use quorate_wire::quorate::v1::{ConfirmIndex, FollowRequest, LeavePoints, RegisterPoint, RenewLease};
+use quorate_wire::quorate::v1::{ConfirmIndex, FollowRequest, LeavePoints, ReceivedBatches, RegisterPoint, RenewLease};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -31,6 +31,9 @@ pub(crate) struct LeaseSession {
     /// Whether the node waits for a confirmed index.
     pub(crate) is_asked: bool,
     confirmed: u64,
+    /// How many batches of added relations have arrived, and how many of them the node was told of.
+    pub(crate) received: u64,
+    acknowledged: u64,
 }
 
 impl LeaseSession {
@@ -44,6 +47,8 @@ impl LeaseSession {
             unrenewed_since: None,
             is_asked: false,
             confirmed: 0,
+            received: 0,
+            acknowledged: 0,
         }
     }
 
@@ -102,6 +107,20 @@ impl LeaseSession {
             self.send(Request::Confirm(ConfirmIndex { confirmed }));
         }
         self.is_asked = confirmed < newest;
+    }
+
+    /// Lets the node send more of the added relations. If the channel is full, the next call repeats this.
+    pub(crate) fn acknowledge(&mut self) {
+        let message = Some(Request::Received(ReceivedBatches { batches: self.received }));
+        if self.received > self.acknowledged && self.to_node.try_send(FollowRequest { message }).is_ok() {
+            self.acknowledged = self.received;
+        }
+    }
+
+    /// Ends the edge's registration, and this side of the stream.
+    pub(crate) fn leave_for_good(mut self, shared: &Shared, predecessor: Option<Predecessor>) {
+        self.register(shared, predecessor);
+        self.send(Request::Leave(LeavePoints {}));
     }
 
     /// Stops answering, and tells the cluster if possible, so that no write waits for this edge.

@@ -15,6 +15,7 @@ mod answer;
 mod call_record;
 mod clock;
 mod cluster_client;
+mod departure;
 mod disk_copy;
 mod divergence;
 mod downstream;

@@ -19,6 +19,9 @@ pub struct ConnectOptions {
     pub tls: Option<ClientTls>,
     /// See [`Edge::connect_in_shadow`](crate::Edge::connect_in_shadow).
     pub is_shadow: bool,
+    /// Whether a stopping edge that no other edge follows deletes its copy on disk, and then leaves the cluster for good.
+    /// Otherwise an edge with [`Settings::max_staleness`] and a directory stays registered for that time.
+    pub leaves_on_stop: bool,
 }
 
 /// The settings of an edge.

@@ -6,9 +6,9 @@
 //! A query takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
 //! consists of a few numbers.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -57,6 +57,11 @@ pub(crate) struct Shared {
     pub(crate) reload_needed: Notify,
     /// Notified when the copy on disk must not be used any more.
     pub(crate) copy_is_void: Notify,
+    leaves_on_stop: bool,
+    /// See [`Self::leaves_for_good`].
+    leaves_for_good: OnceLock<bool>,
+    /// Whether the copy on disk could be deleted for that; `None` until it was tried.
+    pub(crate) is_copy_deleted: watch::Sender<Option<bool>>,
     pub(crate) staleness: Staleness,
     /// The greatest age in milliseconds of the state by which the edge may decide without a lease, as agreed with the
     /// cluster; 0 if it may not.
@@ -89,7 +94,7 @@ impl Shared {
     pub(crate) fn new(
         settings: Settings,
         instance: u64,
-        ConnectOptions { tls, is_shadow }: ConnectOptions,
+        ConnectOptions { tls, is_shadow, leaves_on_stop }: ConnectOptions,
         samples: mpsc::Sender<SampledAnswer>,
     ) -> Self {
         Self {
@@ -101,6 +106,9 @@ impl Shared {
             changed: watch::Sender::new(0),
             reload_needed: Notify::new(),
             copy_is_void: Notify::new(),
+            leaves_on_stop,
+            leaves_for_good: OnceLock::new(),
+            is_copy_deleted: watch::Sender::new(None),
             staleness: Staleness::default(),
             agreed_staleness_ms: AtomicU64::new(0),
             discarded: AtomicBool::new(false),
@@ -217,6 +225,19 @@ impl Shared {
     /// The index before which neither this edge nor its followers answer any more.
     pub(crate) fn confirmed(&self) -> u64 {
         self.downstream.confirmed(&self.point.load())
+    }
+
+    /// Whether the edge, which is stopping, deletes its copy on disk and leaves the cluster. Decided once for all tasks.
+    pub(crate) fn leaves_for_good(&self) -> bool {
+        self.leaves_on_stop && *self.leaves_for_good.get_or_init(|| {
+            // First: without a lease of its own, the edge grants none to an edge that begins to follow now.
+            self.point.load().fenced();
+            let is_alone = self.downstream.count() == 0 && self.downstream.has_no_leaseholder();
+            if !is_alone {
+                tracing::warn!(target: LOG_TARGET, "other edges follow this edge, so it keeps its copy and its slot");
+            }
+            is_alone
+        })
     }
 
     /// Updates the metrics that are measured on request.

@@ -4,13 +4,15 @@
 //! The edge holds the relations that the node says it sends, and never those that this binary believes to need: a
 //! relation that is not sent is *not held*, so that missing data is never taken for an absence of relationships.
 
+mod addition;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_convert::{Zookie, to_stored_tuple, to_suspension_update};
 use quorate_core::engine::Plan;
-use quorate_core::graph::{GraphFull, GraphRevision, GraphWriter, RelationSet};
+use quorate_core::graph::{GraphFull, GraphRevision, GraphView, GraphWriter, RelationSet};
 use quorate_core::model::{
     ClockGuard, EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, Lineage, RelationName, Revision,
     Rollout, RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart,
@@ -27,6 +29,7 @@ use quorate_wire::quorate::v1::{
     Loaded, PointFloors, PointMode, PointModes, PointSilenceLimit, PointSuspensions, Progress, TypeMode,
 };
 
+use self::addition::Addition;
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 
 /// Why messages do not result in a state. Everything from their stream must be discarded.
@@ -56,6 +59,8 @@ pub(crate) struct StateBuilder {
     store: u32,
     held: Option<Content>,
     loading: Option<Content>,
+    /// The relations that are being added to the current content.
+    addition: Option<Addition>,
     modes: Arc<EnforcementModes>,
     sent_modes: Option<PointModes>,
     floors: Arc<Floors>,
@@ -71,6 +76,8 @@ struct Content {
     writer: GraphWriter,
     reached: GraphRevision,
     schemas: Arc<Schemas>,
+    /// Relations that are not held, but may have outdated relationships in the graph.
+    leftovers: Relations,
     at: Revision,
     history_hash: u64,
     suspensions: SentSuspensions,
@@ -102,6 +109,7 @@ impl StateBuilder {
     /// Handles the start of a stream. Discards partly loaded content.
     pub(crate) fn following(&mut self, message: &Following) -> Result<(), StateBuilderError> {
         self.loading = None;
+        self.addition = None;
         self.suspension_pages = SubjectMap::default();
         self.has_suspensions = false;
         if message.continues && (self.held.is_none() || (message.lineage, message.store) != (self.lineage, self.store))
@@ -120,35 +128,36 @@ impl StateBuilder {
     pub(crate) fn schema(&mut self, message: FollowedSchema) -> Result<(), StateBuilderError> {
         let schemas = Arc::new(read(&message)?);
         let index = Revision::new(message.index);
+        self.refuse_during_addition("a schema")?;
         match &mut self.held {
             Some(held) if !message.reloads && self.loading.is_none() => {
-                held.advance(index, message.history_hash)?;
-                if !schemas.relations.is_subset(&held.schemas.relations) {
+                if message.adds {
+                    self.addition = Some(held.begin_addition(schemas));
+                } else if schemas.relations.is_subset(&held.schemas.relations) {
+                    held.set_schemas(schemas)?;
+                } else {
                     return Err(StateBuilderError::OutOfOrder("changes to relationships that it did not send"));
                 }
-                if schemas.relations != held.schemas.relations {
-                    // Relations that are not sent any more must not be held any more.
-                    held.writer.narrow(index, RelationSet::Only(schemas.relations.clone()));
-                }
-                // Each stream begins with the schemas, also one that continues.
-                if !is_same(&schemas.sent, &held.schemas.sent) {
-                    held.changed = index;
-                }
-                held.schemas = schemas;
-                held.is_new = true;
             }
+            Some(_) | None if message.adds => return Err(StateBuilderError::OutOfOrder("added relations")),
             Some(_) | None => self.loading = Some(Content::new(schemas, index)),
         }
         Ok(())
     }
 
     pub(crate) fn relationships(&mut self, message: FollowedRelationships) -> Result<(), StateBuilderError> {
-        let loading = self.loading.as_mut().ok_or(StateBuilderError::OutOfOrder("relationships"))?;
         if message.relationships.len() != message.written_at.len() {
             return Err(StateBuilderError::OutOfOrder("relationships without their indexes"));
         }
-        for (relationship, written_at) in message.relationships.into_iter().zip(message.written_at) {
-            loading.writer.put(Revision::new(written_at), &to_stored_tuple(relationship)?)?;
+        let rows = message.relationships.into_iter().zip(message.written_at);
+        let rows = rows.map(|(sent, written_at)| to_stored_tuple(sent).map(|tuple| (Revision::new(written_at), tuple)));
+        if let (Some(addition), Some(held)) = (&self.addition, &mut self.held) {
+            return held.add(addition, &rows.collect::<Result<Vec<_>, _>>()?);
+        }
+        let loading = self.loading.as_mut().ok_or(StateBuilderError::OutOfOrder("relationships"))?;
+        for row in rows {
+            let (written_at, tuple) = row?;
+            loading.writer.put(written_at, &tuple)?;
         }
         Ok(())
     }
@@ -160,6 +169,9 @@ impl StateBuilder {
             self.held = Some(loading);
         }
         let held = self.held.as_mut().ok_or(StateBuilderError::OutOfOrder("the end of what it did not send"))?;
+        if let Some(addition) = self.addition.take() {
+            held.end_addition(addition, message.index)?;
+        }
         if !self.has_suspensions {
             // An edge of an earlier build would never say that they end.
             if held.suspensions.as_ref().is_some_and(|suspended| !suspended.is_empty()) {
@@ -172,6 +184,7 @@ impl StateBuilder {
 
     /// Changes who is suspended, or takes a page of all of them.
     pub(crate) fn suspensions(&mut self, message: &PointSuspensions) -> Result<(), StateBuilderError> {
+        self.refuse_during_addition("suspensions")?;
         let update = to_suspension_update(message)?;
         match update.kind {
             SuspensionUpdateKind::Change => {
@@ -208,6 +221,7 @@ impl StateBuilder {
     }
 
     pub(crate) fn changes(&mut self, message: FollowedChanges) -> Result<(), StateBuilderError> {
+        self.refuse_during_addition("changes")?;
         let held =
             self.held.as_mut().filter(|_| self.loading.is_none()).ok_or(StateBuilderError::OutOfOrder("changes"))?;
         let index = Revision::new(message.index);
@@ -228,6 +242,7 @@ impl StateBuilder {
     }
 
     pub(crate) fn progress(&mut self, message: &Progress) -> Result<(), StateBuilderError> {
+        self.refuse_during_addition("progress")?;
         match &mut self.held {
             // The old state does not change while a new one is being loaded.
             Some(held) if self.loading.is_none() => held.reach(message.index, message.history_hash, message.time_ms),
@@ -280,9 +295,9 @@ impl StateBuilder {
         Ok(())
     }
 
-    /// The current schemas, unless new content is being loaded to replace them.
+    /// The current schemas, unless relationships are being loaded for the next ones.
     pub(crate) fn schemas(&self) -> Option<Arc<Schemas>> {
-        self.held.as_ref().filter(|_| self.loading.is_none()).map(|held| Arc::clone(&held.schemas))
+        self.held.as_ref().filter(|_| !self.is_loading() && !self.is_adding()).map(|held| Arc::clone(&held.schemas))
     }
 
     /// Whether new content is being loaded.
@@ -290,13 +305,21 @@ impl StateBuilder {
         self.loading.is_some()
     }
 
+    /// Whether relations are being added to the current content.
+    pub(crate) fn is_adding(&self) -> bool {
+        self.addition.is_some()
+    }
+
+    /// The content must not move on before it has the added relations.
+    fn refuse_during_addition(&self, what: &'static str) -> Result<(), StateBuilderError> {
+        if self.is_adding() { Err(StateBuilderError::OutOfOrder(what)) } else { Ok(()) }
+    }
+
     /// The newest state, if it was not returned before.
     pub(crate) fn state(&mut self) -> Option<State> {
         let held = self.held.as_mut().filter(|held| held.is_new)?;
         held.is_new = false;
-        held.writer.publish(held.at);
-        held.reached.advance(held.at);
-        let view = held.writer.graph().view(held.at).expect("it was published just now");
+        let view = held.publish();
         let zookie =
             Zookie { lineage: Lineage(self.lineage), shard: 0, revision: held.at, store: StoreId::new(self.store) };
         Some(State {
@@ -326,6 +349,7 @@ impl Content {
             writer,
             reached,
             schemas,
+            leftovers: Relations::new(),
             at,
             history_hash: 0,
             suspensions: None,
@@ -333,6 +357,30 @@ impl Content {
             time: TimestampMs::default(),
             is_new: false,
         }
+    }
+
+    /// A view of the relationships as they are now.
+    fn publish(&mut self) -> GraphView {
+        self.writer.publish(self.at);
+        self.reached.advance(self.at);
+        self.writer.graph().view(self.at).expect("it was published just now")
+    }
+
+    /// Moves to the index of `schemas`, whose relations must all be loaded.
+    fn set_schemas(&mut self, schemas: Arc<Schemas>) -> Result<(), StateBuilderError> {
+        self.advance(Revision::new(schemas.sent.index), schemas.sent.history_hash)?;
+        if schemas.relations != self.schemas.relations {
+            // Relations that are not sent any more must not be held any more.
+            self.writer.narrow(self.at, RelationSet::Only(schemas.relations.clone()));
+            self.leftovers = &(&self.leftovers | &self.schemas.relations) - &schemas.relations;
+        }
+        // Each stream begins with the schemas, also one that continues.
+        if !is_same(&schemas.sent, &self.schemas.sent) {
+            self.changed = self.at;
+        }
+        self.schemas = schemas;
+        self.is_new = true;
+        Ok(())
     }
 
     fn advance(&mut self, index: Revision, history_hash: u64) -> Result<(), StateBuilderError> {
@@ -389,13 +437,24 @@ fn read(message: &FollowedSchema) -> Result<Schemas, StateBuilderError> {
         None => None,
     };
     let relations = relations(&message.relations)?;
-    Ok(Schemas { in_force: Plan::new(in_force), rolled_out, relations, sent: message.clone() })
+    // Whether relations are added depends on the reader, which for a follower or the copy on disk is another one.
+    let sent = FollowedSchema { adds: false, ..message.clone() };
+    Ok(Schemas { in_force: Plan::new(in_force), rolled_out, relations, sent })
 }
 
 /// Whether two messages describe the same schemas and relations, whatever their indexes.
 fn is_same(message: &FollowedSchema, other: &FollowedSchema) -> bool {
-    let FollowedSchema { index: _, written_at, schema, language, rollout, reloads: _, relations, history_hash: _ } =
-        message;
+    let FollowedSchema {
+        index: _,
+        written_at,
+        schema,
+        language,
+        rollout,
+        reloads: _,
+        adds: _,
+        relations,
+        history_hash: _,
+    } = message;
     *written_at == other.written_at
         && *schema == other.schema
         && *language == other.language

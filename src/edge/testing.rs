@@ -85,6 +85,12 @@ pub(crate) fn schema(index: u64, text: &str, relations: &[&str], reloads: bool) 
     })
 }
 
+/// A schema whose added relations follow.
+pub(crate) fn addition(index: u64, text: &str, relations: &[&str]) -> Message {
+    let Message::Schema(sent) = schema(index, text, relations, false) else { unreachable!("it is a schema") };
+    Message::Schema(FollowedSchema { adds: true, ..sent })
+}
+
 pub(crate) const RELATIONS: [&str; 3] = ["document#viewer", "document#banned", "team#member"];
 
 pub(crate) fn page(written_at: u64, tuples: &[&str]) -> Message {

@@ -29,7 +29,6 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt as _;
 
-use crate::clock;
 use crate::downstream::BacklogMessage;
 use crate::lease_session::LeaseSession;
 use crate::missing_definitions::RequestedScope;
@@ -37,6 +36,7 @@ use crate::not_ready::{NotReady, NotReadyReason};
 use crate::shared::Shared;
 use crate::staleness::FreshnessBound;
 use crate::state_builder::{StateBuilder, StateBuilderError};
+use crate::{clock, departure};
 
 /// The most messages that wait to be sent to the node.
 const MAX_OUTGOING_MESSAGES: usize = 64;
@@ -75,7 +75,7 @@ pub(crate) const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
 
 /// Why a stream has ended.
 #[derive(Debug, thiserror::Error)]
-enum StreamEnd {
+pub(crate) enum StreamEnd {
     #[error("the node cannot be reached: {}", root_cause(.0))]
     Unreachable(#[from] tonic::transport::Error),
     #[error("the node ended the stream: {} ({:?})", .0.message(), .0.code())]
@@ -144,6 +144,29 @@ impl StreamEnd {
     }
 }
 
+/// Opens a stream to the node at the position `at`, and sends `scope`. Returns both directions.
+pub(crate) async fn open_stream(
+    shared: &Shared,
+    scope: FollowScope,
+    at: usize,
+) -> Result<(mpsc::Sender<FollowRequest>, Streaming<FollowResponse>), StreamEnd> {
+    let endpoints = &shared.cluster.endpoints;
+    let (to_node, outgoing) = mpsc::channel(MAX_OUTGOING_MESSAGES);
+    let _ = to_node.try_send(FollowRequest { message: Some(Request::Scope(scope)) });
+    let open = async {
+        let endpoint = endpoints.nodes[at].clone().connect_timeout(CONNECT_TIMEOUT);
+        let endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
+        let channel = quorate_io::GrpcEndpoint { endpoint, tls: shared.cluster.tls.clone() }.connect().await?;
+        let mut node = EdgeServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+        let mut request = endpoints.request(ReceiverStream::new(outgoing));
+        request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
+        let answer = node.follow(request).await;
+        Ok::<_, StreamEnd>(answer.map_err(StreamEnd::ByNode)?.into_inner())
+    };
+    let messages = timeout(CONNECT_TIMEOUT, open).await.map_err(|_| StreamEnd::Silent)??;
+    Ok((to_node, messages))
+}
+
 pub(crate) struct Upstream {
     shared: Arc<Shared>,
     builder: StateBuilder,
@@ -208,6 +231,9 @@ impl Upstream {
             }
         }
         self.shared.point.load().fenced();
+        if self.shared.leaves_for_good() {
+            departure::leave(&self.shared, self.scope(), self.at, self.predecessor).await;
+        }
     }
 
     /// Answers nothing before everything is loaded again, at whatever index.
@@ -265,36 +291,27 @@ impl Upstream {
         self.reason = Some(reason);
     }
 
-    /// Runs one stream until it ends.
-    async fn follow(&mut self) -> Result<std::convert::Infallible, StreamEnd> {
-        let shared = Arc::clone(&self.shared);
-        let endpoints = &shared.cluster.endpoints;
-        let (to_node, outgoing) = mpsc::channel(MAX_OUTGOING_MESSAGES);
+    /// The first message of the next stream.
+    fn scope(&self) -> FollowScope {
         let held = self.builder.held_state();
         let (questions, held) = match &self.scope_request {
             RequestedScope::Known(known) => (known, None),
             RequestedScope::All | RequestedScope::Rest | RequestedScope::AllOrNone => {
-                (&shared.settings.questions, held)
+                (&self.shared.settings.questions, held)
             }
         };
-        let scope = FollowScope { questions: from_questions(questions), held, knows_suspensions: true };
-        let _ = to_node.try_send(FollowRequest { message: Some(Request::Scope(scope)) });
+        FollowScope { questions: from_questions(questions), held, knows_suspensions: true, knows_additions: true }
+    }
+
+    /// Runs one stream until it ends.
+    async fn follow(&mut self) -> Result<std::convert::Infallible, StreamEnd> {
+        let shared = Arc::clone(&self.shared);
         tokio::select! {
             at = shared.cluster.healthy(self.at) => self.at = at,
             () = shared.stop.cancelled() => return Err(StreamEnd::Stopped),
         }
-        let open = async {
-            let endpoint = endpoints.nodes[self.at].clone().connect_timeout(CONNECT_TIMEOUT);
-            let endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
-            let channel = quorate_io::GrpcEndpoint { endpoint, tls: shared.cluster.tls.clone() }.connect().await?;
-            let mut node = EdgeServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
-            let mut request = endpoints.request(ReceiverStream::new(outgoing));
-            request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
-            let answer = node.follow(request).await;
-            Ok::<_, StreamEnd>(answer.map_err(StreamEnd::ByNode)?.into_inner())
-        };
-        let messages = tokio::select! {
-            opened = timeout(CONNECT_TIMEOUT, open) => opened.map_err(|_| StreamEnd::Silent)??,
+        let (to_node, messages) = tokio::select! {
+            opened = open_stream(&shared, self.scope(), self.at) => opened?,
             () = shared.stop.cancelled() => return Err(StreamEnd::Stopped),
         };
         self.receive_all(LeaseSession::new(to_node), messages).await
@@ -313,7 +330,9 @@ impl Upstream {
             let renewal_deadline = self.renewal_deadline(&session);
             let message = tokio::select! {
                 () = shared.stop.cancelled() => {
-                    session.leave(&shared).await;
+                    if !shared.leaves_for_good() {
+                        session.leave(&shared).await;
+                    }
                     return Err(StreamEnd::Stopped);
                 }
                 () = &mut reload_needed => {
@@ -345,6 +364,7 @@ impl Upstream {
                 self.handle(&mut session, more)?;
             }
             self.publish_state();
+            session.acknowledge();
             session.confirm(&shared);
         }
     }
@@ -353,8 +373,8 @@ impl Upstream {
     /// its answer may be behind much data, and with another node all of that would begin anew.
     fn renewal_deadline(&self, session: &LeaseSession) -> Option<Instant> {
         let is_only_node = self.shared.cluster.endpoints.nodes.len() == 1;
-        let since =
-            session.unrenewed_since.filter(|_| session.is_loaded && !self.builder.is_loading() && !is_only_node)?;
+        let is_loading = !session.is_loaded || self.builder.is_loading() || self.builder.is_adding();
+        let since = session.unrenewed_since.filter(|_| !is_loading && !is_only_node)?;
         let has_lease = !self.shared.point.load().lease_left(clock::now()).is_zero();
         Some(since + if has_lease { RENEWAL_TIMEOUT } else { IDLE_TIMEOUT })
     }
@@ -390,18 +410,23 @@ impl Upstream {
                     return Err(StreamEnd::Reload);
                 }
                 self.builder.schema(schema)?;
-                if let Some(schemas) = self.builder.schemas() {
-                    self.pass_on(index, || BacklogMessage::Schema(schemas));
-                }
+                self.pass_on_schemas();
             }
-            Some(Message::Relationships(page)) => self.builder.relationships(page)?,
+            Some(Message::Relationships(page)) => {
+                self.builder.relationships(page)?;
+                session.received += u64::from(self.builder.is_adding());
+            }
             Some(Message::Loaded(loaded)) => {
                 if self.builder.is_loading() {
                     self.is_replaced = true;
                     self.for_followers = Vec::new();
                 }
                 let knew_suspensions = self.builder.suspended().is_some();
+                let was_adding = self.builder.is_adding();
                 self.builder.loaded(&loaded)?;
+                if was_adding {
+                    self.pass_on_schemas();
+                }
                 if knew_suspensions && self.builder.suspended().is_none() {
                     // The followers must not believe any longer that they are told who is suspended.
                     self.is_replaced = true;
@@ -449,11 +474,11 @@ impl Upstream {
                 session.register(&self.shared, self.predecessor);
             }
             Some(Message::Modes(modes)) => {
-                self.pass_on(modes.index, || BacklogMessage::Modes(modes.clone()));
+                self.pass_on_setting(modes.index, || BacklogMessage::Modes(modes.clone()));
                 self.builder.modes(modes)?;
             }
             Some(Message::Floors(floors)) => {
-                self.pass_on(floors.index, || BacklogMessage::Floors(floors.clone()));
+                self.pass_on_setting(floors.index, || BacklogMessage::Floors(floors.clone()));
                 self.builder.floors(floors)?;
             }
             Some(Message::Suspensions(suspensions)) => {
@@ -477,6 +502,21 @@ impl Upstream {
     fn pass_on(&mut self, index: u64, message: impl FnOnce() -> BacklogMessage) {
         if self.shared.settings.serves_edges && !self.is_replaced && !self.builder.is_loading() {
             self.for_followers.push((index, message()));
+        }
+    }
+
+    /// The same for modes and floors, which a node sends ahead of their index. In the backlog, the entries after them must
+    /// keep their own indexes: otherwise a follower that resumes would be sent a schema from before its state.
+    fn pass_on_setting(&mut self, index: u64, message: impl FnOnce() -> BacklogMessage) {
+        let next = self.builder.held().map_or(0, |(_, held)| held.index().saturating_add(1));
+        self.pass_on(index.min(next), message);
+    }
+
+    /// Passes the schemas on once they apply, with the state at their index: a follower may need more relations of it.
+    fn pass_on_schemas(&mut self) {
+        if let Some(schemas) = self.builder.schemas().filter(|_| self.shared.settings.serves_edges) {
+            self.pass_on(schemas.sent.index, || BacklogMessage::Schema(Arc::clone(&schemas)));
+            self.publish_state();
         }
     }
 

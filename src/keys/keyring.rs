@@ -219,6 +219,15 @@ impl Keyring {
         all
     }
 
+    /// How many enforcement points each key may register, by the names of the keys that have such a limit.
+    pub fn point_limits(&self) -> BTreeMap<String, usize> {
+        let limit = |known: &HashedKey| {
+            let limit = known.entry.as_ref()?.points?;
+            Some((known.name.to_string(), limit.get() as usize))
+        };
+        self.current.read().iter().filter_map(limit).collect()
+    }
+
     /// Whether keys can be removed while the process runs.
     pub fn has_file(&self) -> bool {
         self.file.is_some()

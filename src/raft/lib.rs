@@ -77,7 +77,8 @@ pub use authors::{current_author, spawn_for_call, with_author};
 pub use disk::{DiskOptions, DiskShortage, disk_warning_bytes};
 pub use disk_fault::{Cause, DiskFault};
 pub use enforcement::{
-    AwaitedRevisions, Enforcement, EnforcementPoints, PointConnection, PointState, RenewalResult, SharedDeliveryState,
+    AwaitedRevisions, Enforcement, EnforcementPoints, PointConnection, PointSlots, PointState, RenewalResult,
+    SharedDeliveryState,
 };
 pub use fencing::{Fence, Fencing};
 pub use handover::{Handover, HandoverReason};

@@ -156,6 +156,7 @@ impl Process {
             bounds: PointLimits::default(),
             keeps_to_scope: false,
             knows_suspensions: true,
+            knows_additions: false,
         };
         Box::new(move |services| {
             async move {

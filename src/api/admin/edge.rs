@@ -60,7 +60,8 @@ impl EdgeService for Handlers {
             index: Revision::new(held.index),
             history_hash: held.history_hash,
         });
-        let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions: scope.knows_suspensions };
+        let (knows_suspensions, knows_additions) = (scope.knows_suspensions, scope.knows_additions);
+        let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions, knows_additions };
         // A point that disconnects in the middle has made no error.
         let words = words.take_while(|word| std::future::ready(word.is_ok()));
         let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_point_message).boxed();
@@ -211,6 +212,7 @@ fn to_point_message(request: wire::FollowRequest) -> Result<PointMessage, Error>
         }
         Some(Word::Confirm(confirm)) => Ok(PointMessage::Confirm(confirm.confirmed)),
         Some(Word::Leave(wire::LeavePoints {})) => Ok(PointMessage::Leave),
+        Some(Word::Received(received)) => Ok(PointMessage::Received(received.batches)),
         Some(Word::Scope(_)) => Err(Error::new(ErrorCode::InvalidArgument, SECOND)),
         None => Err(Error::new(ErrorCode::InvalidArgument, EMPTY)),
     }
@@ -305,6 +307,7 @@ fn from_schema(history_hash: u64, schema: FollowedSchema) -> wire::FollowedSchem
         language: schema.language.name().to_owned(),
         rollout,
         reloads: schema.reloads,
+        adds: schema.adds,
         relations: relations.collect(),
         history_hash,
     }

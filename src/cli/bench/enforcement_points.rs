@@ -105,7 +105,7 @@ impl SimulatedPoint {
         let connection = self.node.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let (words, receiver) = mpsc::channel(MESSAGE_QUEUE);
         let question = PointQuestion { resource_type: "doc".to_owned(), permission: "viewer".to_owned() };
-        send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, knows_suspensions: false }))
+        send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, ..FollowScope::default() }))
             .await?;
         let request = self.metadata.stream(ReceiverStream::new(receiver));
         let mut messages = EdgeServiceClient::new(connection).follow(request).await?.into_inner();

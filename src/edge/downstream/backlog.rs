@@ -15,6 +15,8 @@ use crate::state::{Schemas, SentSuspensions, State};
 /// The most stored changes of relationships, counting one more for each message. A reader that is further behind loads
 /// everything again.
 const MAX_WEIGHT: usize = 100_000;
+/// The most states of schema changes that are kept. Each holds the pages of the graph that have changed since.
+const MAX_SCHEMA_STATES: usize = 8;
 
 /// A message that this edge received.
 #[derive(Debug)]
@@ -56,6 +58,8 @@ pub(super) struct Backlog {
     schemas: Option<Arc<Schemas>>,
     /// Who is suspended at that index.
     suspensions: SentSuspensions,
+    /// The states at the latest schema changes among the messages, oldest first.
+    schema_states: VecDeque<Arc<State>>,
 }
 
 impl Backlog {
@@ -83,7 +87,22 @@ impl Backlog {
                 self.suspensions.clone_from(after);
             }
         }
+        let at = state.revision();
+        let has_new_schemas = self.state.as_ref().is_some_and(|before| !Arc::ptr_eq(&before.schemas, &state.schemas));
+        if has_new_schemas && state.changed == at && state.schemas.sent.index == at.index() {
+            self.schema_states.push_back(Arc::clone(&state));
+        }
+        let from = self.from;
+        self.schema_states.retain(|kept| kept.revision().index() >= from);
+        if self.schema_states.len() > MAX_SCHEMA_STATES {
+            self.schema_states.pop_front();
+        }
         self.state = Some(state);
+    }
+
+    /// The state at the index from which `schemas` apply, if it is kept.
+    pub(super) fn state_with(&self, schemas: &Arc<Schemas>) -> Option<Arc<State>> {
+        self.schema_states.iter().find(|kept| Arc::ptr_eq(&kept.schemas, schemas)).cloned()
     }
 
     /// Replaces the state, so that no reader can continue.
@@ -103,6 +122,7 @@ impl Backlog {
         self.weight = 0;
         self.state = None;
         self.schemas = None;
+        self.schema_states.clear();
     }
 
     /// The newest state, and the position at which its reader continues.

@@ -48,7 +48,7 @@ pub(super) async fn history_of(shared: &Shared, held: HeldState) -> History {
 /// Begins a stream from `held`, and reads how the source takes it.
 async fn ask_source(shared: &Shared, held: HeldState) -> History {
     let questions = from_questions(&shared.settings.questions);
-    let scope = FollowScope { questions, held: Some(held), knows_suspensions: true };
+    let scope = FollowScope { questions, held: Some(held), knows_suspensions: true, knows_additions: true };
     let first = FollowRequest { message: Some(FollowerMessage::Scope(scope)) };
     let asked = shared.cluster.read(first, ANSWER_TIMEOUT, |channel, request| {
         async move {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
-use quorate_convert::{LongIntegers, to_questions, to_status};
+use quorate_convert::{AdditionWindow, LongIntegers, to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
@@ -19,7 +19,7 @@ use quorate_wire::quorate::v1::{
     ListPointsResponse, RemovePointRequest, RemovePointResponse, SetPointModeRequest, SetPointModeResponse,
     WaitEnforcedRequest, WaitEnforcedResponse,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -99,8 +99,13 @@ impl EdgeService for DownstreamService {
         };
         let questions = to_questions(self.shared.language(), scope.questions).map_err(to_status)?;
         key_limits.check(&questions).map_err(to_status)?;
-        let follow =
-            FollowedScope { questions: questions.into(), key_limits, knows_suspensions: scope.knows_suspensions };
+        let window = scope.knows_additions.then(|| watch::Sender::new(AdditionWindow::default()));
+        let follow = FollowedScope {
+            questions: questions.into(),
+            key_limits,
+            knows_suspensions: scope.knows_suspensions,
+            window,
+        };
         let shared = Arc::clone(&self.shared);
         let mut discarded = self.shared.downstream.discarded.subscribe();
         let discards = *discarded.borrow_and_update();

@@ -6,11 +6,12 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use quorate_convert::{from_suspension_update, from_tuple, to_predecessor, to_status};
+use quorate_convert::{AdditionWindow, from_suspension_update, from_tuple, to_predecessor, to_status};
 use quorate_core::model::{Error, ErrorCode, PointName, RelationName, Revision, SuspensionUpdate, TypeName, limits};
 use quorate_core::schema::{PointLimits, Question, stored_for, stored_for_known};
+use quorate_core::store::TupleRow;
 use quorate_wire::authzed::v1::RelationshipUpdate;
 use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -18,7 +19,7 @@ use quorate_wire::quorate::v1::{
     Fenced, FollowRequest, FollowResponse, FollowedChanges, FollowedRelation, FollowedRelationships, FollowedSchema,
     Following, HeldState, Loaded, Progress, RegisterPoint, Registered,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 
 use super::backlog::{BacklogMessage, BacklogPosition};
@@ -40,11 +41,16 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The channel for responses.
 pub(super) type Answers = mpsc::Sender<Result<FollowResponse, Status>>;
 
+/// The added relations that are in flight to an edge.
+type Window = watch::Sender<AdditionWindow>;
+
 /// What an edge follows.
 pub(super) struct FollowedScope {
     pub(super) questions: Arc<[Question]>,
     pub(super) key_limits: PointLimits,
     pub(super) knows_suspensions: bool,
+    /// `None` for an edge that knows no additions, and is sent all relationships again instead.
+    pub(super) window: Option<Window>,
 }
 
 pub(super) struct StreamStart {
@@ -54,6 +60,7 @@ pub(super) struct StreamStart {
     /// Whether the follower has a state that is not part of the cluster's history.
     is_lost: bool,
     knows_suspensions: bool,
+    window: Option<Window>,
     state: Arc<State>,
     position: BacklogPosition,
 }
@@ -90,13 +97,36 @@ fn needed(schemas: &Schemas, questions: &[Question], strict: bool) -> Result<Rel
 }
 
 /// The schema message at an index with the hash of its history, for an edge with these relations.
-fn from_schemas(schemas: &Schemas, (index, history_hash): (u64, u64), relations: &Relations, reloads: bool) -> Message {
+fn from_schemas(schemas: &Schemas, (index, history_hash): (u64, u64), relations: &Relations) -> FollowedSchema {
     let relation = |(definition, relation): &(TypeName, RelationName)| FollowedRelation {
         resource_type: definition.to_string(),
         relation: relation.to_string(),
     };
     let relations = relations.iter().map(relation).collect();
-    Message::Schema(FollowedSchema { index, history_hash, relations, reloads, ..schemas.sent.clone() })
+    FollowedSchema { index, history_hash, relations, reloads: false, ..schemas.sent.clone() }
+}
+
+fn from_rows(rows: &[TupleRow]) -> Message {
+    Message::Relationships(FollowedRelationships {
+        relationships: rows.iter().map(|row| from_tuple(&row.tuple)).collect(),
+        written_at: rows.iter().map(|row| row.written_at.index()).collect(),
+    })
+}
+
+/// Passes the relationships of `relations` to `pages`, as long as somebody reads them. Blocks the thread.
+fn read_pages(state: &State, relations: &Relations, pages: &mpsc::Sender<Vec<TupleRow>>) {
+    let mut page = Vec::new();
+    state.all(&mut |row| {
+        let key = &row.tuple.key;
+        if relations.contains(&(key.resource.object_type.clone(), key.relation.clone())) {
+            page.push(row);
+        }
+        let is_unread = page.len() == PAGE_RELATIONSHIPS && pages.blocking_send(std::mem::take(&mut page)).is_err();
+        if is_unread { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    if !page.is_empty() {
+        let _ = pages.blocking_send(page);
+    }
 }
 
 impl StreamStart {
@@ -135,7 +165,8 @@ impl StreamStart {
             needed(&state.schemas, &follow.questions, true)?;
         }
         let is_lost = history == History::Lost;
-        Ok(Self { lineage, held, is_lost, knows_suspensions: follow.knows_suspensions, state, position })
+        let window = follow.window.clone();
+        Ok(Self { lineage, held, is_lost, knows_suspensions: follow.knows_suspensions, window, state, position })
     }
 }
 
@@ -149,6 +180,7 @@ pub(super) struct StateSender {
     relations: Relations,
     position: BacklogPosition,
     knows_suspensions: bool,
+    window: Option<Window>,
     floors: FollowerFloors,
 }
 
@@ -161,11 +193,12 @@ impl StateSender {
         begin: StreamStart,
     ) -> Result<(), Status> {
         const LOST: &str = "its state is not known to be part of the cluster's history";
-        let StreamStart { lineage, held, is_lost, knows_suspensions, state, position } = begin;
+        let StreamStart { lineage, held, is_lost, knows_suspensions, window, state, position } = begin;
         let mut changed = shared.downstream.changed.subscribe();
         let relations = Relations::new();
         let floors = FollowerFloors::default();
-        let mut sender = Self { shared, questions, answers, lineage, relations, position, knows_suspensions, floors };
+        let mut sender =
+            Self { shared, questions, answers, lineage, relations, position, knows_suspensions, window, floors };
         let store = state.zookie.store.get();
         let continues = held.is_some();
         sender.send(Message::Following(Following { lineage, store, continues })).await?;
@@ -178,7 +211,7 @@ impl StateSender {
                 let history_hash = history_hash.unwrap_or_default();
                 sender.relations = needed(&schemas, &sender.questions, false)?;
                 sender.position = position;
-                sender.send(from_schemas(&schemas, (index, history_hash), &sender.relations, false)).await?;
+                sender.send(Message::Schema(from_schemas(&schemas, (index, history_hash), &sender.relations))).await?;
                 sender.floors.learn(&schemas);
                 sender.settings(&state, index, &suspensions).await?;
                 sender.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await?;
@@ -196,7 +229,11 @@ impl StateSender {
                 Some((pending, position)) => {
                     sender.position = position;
                     for message in pending {
-                        sender.send_backlog_message(&message).await?;
+                        if sender.send_backlog_message(&message).await?.is_break() {
+                            // The newest state includes the rest of these messages.
+                            sender.reload().await?;
+                            break;
+                        }
                     }
                 }
             }
@@ -218,8 +255,9 @@ impl StateSender {
         self.relations.iter().any(is_of)
     }
 
-    async fn send_backlog_message(&mut self, message: &BacklogMessage) -> Result<(), Status> {
-        match message {
+    /// Breaks if the edge must be sent all relationships again instead.
+    async fn send_backlog_message(&mut self, message: &BacklogMessage) -> Result<ControlFlow<()>, Status> {
+        let sent = match message {
             BacklogMessage::Changes(changes) => {
                 let updates: Vec<_> = changes.updates.iter().filter(|update| self.holds(update)).cloned().collect();
                 if updates.is_empty() {
@@ -228,24 +266,7 @@ impl StateSender {
                     self.send(Message::Changes(FollowedChanges { updates, ..*changes })).await
                 }
             }
-            BacklogMessage::Schema(schemas) => {
-                let now = needed(schemas, &self.questions, false)?;
-                if !now.is_subset(&self.relations) {
-                    return self.reload().await;
-                }
-                self.relations = now;
-                self.floors.learn(schemas);
-                if self.floors.is_substituted {
-                    self.send(Message::Floors(self.floors.current())).await?;
-                }
-                self.send(from_schemas(
-                    schemas,
-                    (schemas.sent.index, schemas.sent.history_hash),
-                    &self.relations,
-                    false,
-                ))
-                .await
-            }
+            BacklogMessage::Schema(schemas) => return self.send_schemas(schemas).await,
             BacklogMessage::Modes(modes) => self.send(Message::Modes(modes.clone())).await,
             BacklogMessage::Floors(floors) => {
                 self.floors.own.clone_from(floors);
@@ -268,7 +289,32 @@ impl StateSender {
                 self.send(Message::Floors(self.floors.current())).await
             }
             BacklogMessage::Progress(progress) => self.send(Message::Progress(*progress)).await,
+        };
+        sent.map(ControlFlow::Continue)
+    }
+
+    /// Sends a schema change, and the relations that it adds. Breaks if these cannot be sent alone.
+    async fn send_schemas(&mut self, schemas: &Arc<Schemas>) -> Result<ControlFlow<()>, Status> {
+        let now = needed(schemas, &self.questions, false)?;
+        let added = &now - &self.relations;
+        let at_change = self.shared.downstream.backlog().state_with(schemas);
+        let addition = at_change.zip(self.window.clone()).filter(|_| !added.is_empty());
+        if !added.is_empty() && addition.is_none() {
+            return Ok(ControlFlow::Break(()));
         }
+        self.relations = now;
+        self.floors.learn(schemas);
+        if self.floors.is_substituted {
+            self.send(Message::Floors(self.floors.current())).await?;
+        }
+        let (index, history_hash) = (schemas.sent.index, schemas.sent.history_hash);
+        let schema = from_schemas(schemas, (index, history_hash), &self.relations);
+        self.send(Message::Schema(FollowedSchema { adds: addition.is_some(), ..schema })).await?;
+        if let Some((state, window)) = addition {
+            self.send_relationships(&state, added, Some(&window)).await?;
+            self.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await?;
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Sends the complete newest state, whatever the edge has.
@@ -284,38 +330,44 @@ impl StateSender {
         let index = state.revision().index();
         let history_hash = state.history_hash;
         self.relations = needed(&state.schemas, &self.questions, false)?;
-        self.send(from_schemas(&state.schemas, (index, history_hash), &self.relations, true)).await?;
-        let state_of_pages = Arc::clone(state);
-        let relations = self.relations.clone();
-        let answers = self.answers.clone();
-        let pages = tokio::task::spawn_blocking(move || {
-            let mut page = FollowedRelationships::default();
-            let send = |page: &mut FollowedRelationships| {
-                let message = Some(Message::Relationships(std::mem::take(page)));
-                answers.blocking_send(Ok(FollowResponse { message })).is_ok()
-            };
-            let mut listens = true;
-            state_of_pages.all(&mut |row| {
-                let key = &row.tuple.key;
-                if relations.contains(&(key.resource.object_type.clone(), key.relation.clone())) {
-                    page.relationships.push(from_tuple(&row.tuple));
-                    page.written_at.push(row.written_at.index());
-                }
-                if page.relationships.len() == PAGE_RELATIONSHIPS {
-                    listens = send(&mut page);
-                }
-                if listens { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            });
-            listens && (page.relationships.is_empty() || send(&mut page))
-        });
-        if !pages.await.unwrap_or(false) {
-            return Err(Status::cancelled("nobody listens any more"));
-        }
+        let schema = from_schemas(&state.schemas, (index, history_hash), &self.relations);
+        self.send(Message::Schema(FollowedSchema { reloads: true, ..schema })).await?;
+        self.send_relationships(state, self.relations.clone(), None).await?;
         self.settings(state, index, &state.sent_suspensions).await?;
         self.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await
     }
 
-    /// Sends the `suspensions` and the modes at `index`, and the floors of the newest `state`.
+    /// Sends the relationships of `relations` in `state`: those of an addition within its `window`.
+    async fn send_relationships(
+        &self,
+        state: &Arc<State>,
+        relations: Relations,
+        window: Option<&Window>,
+    ) -> Result<(), Status> {
+        const UNACKNOWLEDGED: &str =
+            "the edge does not acknowledge the relationships that it is sent; start a new stream";
+        let state = Arc::clone(state);
+        let (to_send, mut pages) = mpsc::channel(1);
+        let reading = tokio::task::spawn_blocking(move || read_pages(&state, &relations, &to_send));
+        while let Some(page) = pages.recv().await {
+            let Some(window) = window else {
+                self.send(from_rows(&page)).await?;
+                continue;
+            };
+            let mut changed = window.subscribe();
+            for batch in AdditionWindow::batches(page) {
+                let room = changed.wait_for(|window| window.has_room(Instant::now()));
+                if tokio::time::timeout(AdditionWindow::TIMEOUT, room).await.is_err() {
+                    return Err(refused(ErrorCode::Unavailable, UNACKNOWLEDGED));
+                }
+                window.send_modify(|window| window.send(&batch));
+                self.send(from_rows(&batch)).await?;
+            }
+        }
+        reading.await.map_err(|error| Status::internal(format!("the relationships could not be read: {error}")))
+    }
+
+    /// Sends the `suspensions` at `index`, and the modes and floors of the newest `state`.
     async fn settings(&mut self, state: &State, index: u64, suspensions: &SentSuspensions) -> Result<(), Status> {
         let suspended = to_suspended(suspensions);
         if self.knows_suspensions && suspensions.is_some() {
@@ -323,7 +375,7 @@ impl StateSender {
                 self.send(Message::Suspensions(from_suspension_update(&page))).await?;
             }
         }
-        if let Some(modes) = state.sent_modes.as_ref().filter(|modes| modes.index <= index) {
+        if let Some(modes) = &state.sent_modes {
             self.send(Message::Modes(modes.clone())).await?;
         }
         self.floors.learn(&state.schemas);
@@ -382,6 +434,11 @@ impl ConfirmationReceiver {
             }
             (Some(FollowerMessage::Confirm(confirm)), Some((instance, _))) => {
                 registry.confirm(&point, instance, confirm.confirmed);
+                Ok(None)
+            }
+            (Some(FollowerMessage::Received(received)), _) => {
+                let window = self.follow.window.as_ref().ok_or_else(|| refused(ErrorCode::InvalidArgument, ODD))?;
+                window.send_modify(|window| window.acknowledge(received.batches, Instant::now()));
                 Ok(None)
             }
             (Some(FollowerMessage::Leave(_)), Some((instance, _))) => {

@@ -13,7 +13,8 @@ use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::point_suspensions::Kind;
 use quorate_wire::quorate::v1::{
-    ConfirmIndex, Fenced, FollowRequest, FollowScope, PointSuspensions, RegisterPoint, RenewLease, SuspendedSubject,
+    ConfirmIndex, Fenced, FollowRequest, FollowScope, HeldState, PointFloors, PointSuspensions, RegisterPoint,
+    RenewLease, SuspendedSubject,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,7 +29,9 @@ use crate::keyring::Keyring;
 use crate::not_ready::NotReadyReason;
 use crate::server::{EdgeListener, EdgeServices, serve};
 use crate::settings::Settings;
-use crate::testing::{Node, Stream, changes, progress, question, until};
+use crate::testing::{
+    LINEAGE, Node, RELATIONS, SCHEMA, Stream, addition, changes, loaded, page, progress, question, until,
+};
 
 /// A keyring that lets edges with a key follow, for questions about documents.
 #[derive(Debug)]
@@ -135,10 +138,14 @@ struct Lower {
 
 impl Lower {
     async fn begin(endpoints: &ClusterEndpoints) -> Self {
+        Self::begin_with(endpoints, FollowScope::default()).await
+    }
+
+    async fn begin_with(endpoints: &ClusterEndpoints, scope: FollowScope) -> Self {
         let mut client = EdgeServiceClient::new(endpoints.nodes[0].connect().await.expect("it listens"));
         let (words, requests) = mpsc::channel(8);
         let questions = from_questions(&["document#view".parse().expect("valid")]);
-        let scope = FollowRequest { message: Some(Word::Scope(FollowScope { questions, ..FollowScope::default() })) };
+        let scope = FollowRequest { message: Some(Word::Scope(FollowScope { questions, ..scope })) };
         words.send(scope).await.expect("there is room");
         let answers =
             client.follow(endpoints.request(ReceiverStream::new(requests))).await.expect("it may").into_inner();
@@ -160,6 +167,57 @@ impl Lower {
         };
         tokio::time::timeout(Duration::from_secs(20), heard).await.expect("a message arrives")
     }
+}
+
+/// What a follower is sent up to the progress at `last`, without the settings.
+async fn transcript(lower: &mut Lower, last: u64) -> Vec<String> {
+    let mut lines = Vec::new();
+    loop {
+        lines.push(match lower.hear(Some).await {
+            Message::Schema(it) if it.adds => format!("addition {}", it.index),
+            Message::Schema(it) if it.reloads => format!("reload {}", it.index),
+            Message::Schema(it) => format!("schema {} of {}", it.index, it.relations.len()),
+            Message::Relationships(it) => format!("written at {:?}", it.written_at),
+            Message::Changes(it) => format!("changes {}", it.index),
+            Message::Loaded(it) => format!("loaded {}", it.index),
+            Message::Progress(it) if it.index == last => return lines,
+            _ => continue,
+        });
+    }
+}
+
+#[tokio::test]
+async fn followers_receive_an_added_relation_as_of_the_schema_change_and_older_ones_reload() {
+    let node = Node::start().await;
+    let (upper, mut stream, endpoints) = serving(&node).await;
+    let lower = Edge::connect(settings("document#view", endpoints.clone())).expect("it begins");
+    lower.ready().await;
+    let wider = SCHEMA.replace("viewer - banned", "(viewer - banned) - barred\n relation barred: user");
+    let relations = [&RELATIONS[..], &["document#barred"]].concat();
+    // A node that is ahead of the stream sends its newest floors at once.
+    let floors = Message::Floors(PointFloors { index: 50, ..PointFloors::default() });
+    stream.say([floors, addition(8, &wider, &relations), page(6, &["document:a#barred@user:tom"])]).await;
+    let received = stream.hear(|asked| if let Word::Received(it) = asked { Some(it.batches) } else { None }).await;
+    assert_eq!((received, upper.shared.confirmed()), (1, 5));
+    assert!([&upper, &lower].iter().all(|edge| allows(edge, "document:a#view@user:tom").expect("an answer")));
+
+    stream.say([loaded(8), progress(8)]).await;
+    stream.hear(|asked| matches!(asked, Word::Confirm(ConfirmIndex { confirmed: 8 })).then_some(())).await;
+    assert!([&upper, &lower].iter().all(|edge| !allows(edge, "document:a#view@user:tom").expect("an answer")));
+    stream.say([changes(9, &["-document:a#barred@user:tom"]), progress(9)]).await;
+    until(|| allows(&lower, "document:a#view@user:tom").expect("an answer")).await;
+
+    let resume = async |index, knows_additions| {
+        let held = Some(HeldState { lineage: LINEAGE, index, history_hash: None });
+        Lower::begin_with(&endpoints, FollowScope { held, knows_additions, ..FollowScope::default() }).await
+    };
+    let (mut away, mut ahead, mut older) = (resume(5, true).await, resume(8, true).await, resume(5, false).await);
+    let expected = ["schema 5 of 3", "loaded 5", "addition 8", "written at [6]", "loaded 8", "changes 9"];
+    assert_eq!(transcript(&mut away, 9).await, expected);
+    assert_eq!(transcript(&mut ahead, 9).await, ["schema 8 of 4", "loaded 8", "changes 9"]);
+    older.hear(|answer| matches!(answer, Message::Schema(it) if it.reloads && it.index == 9).then_some(())).await;
+    stream.say([progress(10)]).await;
+    assert_eq!(transcript(&mut older, 10).await, ["written at [5, 5]", "loaded 9"]);
 }
 
 /// A message that says who is suspended at `index`, or whom that entry suspends and resumes.

@@ -7,7 +7,7 @@ use quorate_wire::quorate::v1::follow_response::Message;
 
 use super::*;
 use crate::testing::{
-    LINEAGE, RELATIONS, SCHEMA, changes, following, loaded, page, progress, question, schema as sent, take,
+    LINEAGE, RELATIONS, SCHEMA, addition, changes, following, loaded, page, progress, question, schema as sent, take,
 };
 
 fn is_allowed(state: &State, text: &str) -> bool {
@@ -127,12 +127,16 @@ fn a_stream_can_resume_only_from_the_state_that_the_builder_holds() {
 fn out_of_order_or_unsupported_messages_are_refused() {
     /// What the error names, and the messages.
     type Case = (&'static str, Vec<Message>);
-    let cases: [Case; 8] = [
+    let cases: [Case; 12] = [
         ("an earlier index out of order", vec![changes(4, &[])]),
         ("an earlier index out of order", vec![progress(4)]),
         ("relationships out of order", vec![page(6, &["document:a#viewer@user:amy"])]),
         ("changes out of order", vec![sent(6, SCHEMA, &RELATIONS, true), changes(7, &[])]),
         ("relationships that it did not send", vec![sent(6, SCHEMA, &["document#viewer", "document#owner"], false)]),
+        ("changes out of order", vec![addition(6, SCHEMA, &RELATIONS), changes(7, &[])]),
+        ("progress out of order", vec![addition(6, SCHEMA, &RELATIONS), progress(7)]),
+        ("another index than their schema", vec![addition(6, SCHEMA, &RELATIONS), loaded(7)]),
+        ("added relations out of order", vec![sent(6, SCHEMA, &RELATIONS, true), addition(6, SCHEMA, &RELATIONS)]),
         ("does not understand: the schema", vec![sent(6, "definition", &RELATIONS, false)]),
         (
             "does not understand: the operation 9",

@@ -216,6 +216,16 @@ impl EnforcementPoints {
         }
     }
 
+    /// The registered points whose leases have ended; none unless this node leads.
+    pub(super) fn without_lease(&self) -> BTreeSet<u64> {
+        let silent = self.as_leader(|leader_leases, now| {
+            let registered = leader_leases.table.registered().map(|(point, _)| point);
+            let silent = registered.filter(|point| leader_leases.leases.known(*point, now).1.is_zero());
+            silent.map(|point| point.instance).collect::<BTreeSet<u64>>()
+        });
+        silent.unwrap_or_default()
+    }
+
     fn known(&self, store: StoreId) -> PointStates {
         self.as_leader(|leader_leases, now| {
             let of_store = leader_leases.table.registered().filter(|(_, point)| point.store == store);

@@ -6,7 +6,8 @@
 //! missing) → `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the
 //! leader, `messages` has what nodes send each other, and `quorate_core::enforcement` the rules. A point may connect to
 //! any node, and each node reports to the leader what its points confirm. `nodes` lets a write wait for the nodes, too,
-//! and `read_index_history` tells `nodes` how long to wait for a silent node.
+//! and `read_index_history` tells `nodes` how long to wait for a silent node. `slots` counts the points against their
+//! limits.
 
 mod connections;
 mod leases;
@@ -14,6 +15,7 @@ pub(crate) mod messages;
 mod nodes;
 mod read_index_history;
 mod renewals;
+mod slots;
 mod wait;
 
 use std::collections::BTreeSet;
@@ -32,6 +34,8 @@ use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::apply::{PointRecord, PointTable};
 use read_index_history::ReadIndexHistory;
+pub use slots::PointSlots;
+use slots::Refusals;
 use tokio::sync::{mpsc, watch};
 pub use wait::Enforcement;
 
@@ -59,6 +63,7 @@ pub struct EnforcementPoints {
     has_restarted: bool,
     here: LocalPoints,
     leader_leases: Mutex<LeaderLeases>,
+    refusals: Mutex<Refusals>,
     /// Notified whenever this node, as the leader, learns of a confirmation.
     confirmed: watch::Sender<u64>,
     /// Notified whenever another write starts to wait for points at this node as the leader.
@@ -97,6 +102,7 @@ impl EnforcementPoints {
             has_restarted,
             here: LocalPoints::default(),
             leader_leases: Mutex::default(),
+            refusals: Mutex::default(),
             confirmed: watch::Sender::new(0),
             begun_waiting: watch::Sender::new(0),
             renewals,

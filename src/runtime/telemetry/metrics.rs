@@ -3,11 +3,13 @@
 //! Events are counted where they happen. Current values (indexes, lag, sizes) are set when the metrics are read. Each
 //! process has one set of metrics, since it has one node.
 
+use std::collections::BTreeSet;
 use std::hash::Hash;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -75,6 +77,8 @@ labels! {
     struct StoreLabels { store: String }
     /// The names of a store and of a key; `token` for all tokens together.
     struct ClientLabels { store: String, key: String }
+    /// The name of an API key; empty for the whole cluster.
+    struct SlotLabels { key: String }
     struct BackupLabels { place: String }
     struct ReadPathLabels { by: &'static str }
     struct DatabaseLabels { database: &'static str }
@@ -270,6 +274,35 @@ metrics! {
         pub awaited: Family<EnforcementLabels, Counter>, "awaited_writes";
         /// Time for which writes waited for enforcement points.
         pub wait: Histogram = Histogram::new(exponential_buckets(0.001, 2.0, 15)), "enforcement_wait" in Seconds;
+        /// Registered enforcement points, running or not: of the cluster, and of each key with a limit.
+        slots_used: Family<SlotLabels, Gauge>, "point_slots_used";
+        /// The most enforcement points that can be registered: in the cluster, and with each of those keys.
+        slots_limit: Family<SlotLabels, Gauge>, "point_slots_limit";
+    }
+    state {
+        /// The keys whose slots are shown.
+        slot_keys: Mutex<BTreeSet<String>> = Mutex::default();
+    }
+}
+
+impl PointMetrics {
+    /// Shows these slots: the name of a key or `None` for the cluster, how many are used, and the limit.
+    pub fn set_slots<'a>(&self, slots: impl Iterator<Item = (Option<&'a str>, usize, usize)>) {
+        // Every request for the status calls this, so clearing the families would hide them from a concurrent scrape.
+        let mut shown = self.slot_keys.lock();
+        let mut gone = std::mem::take(&mut *shown);
+        for (key, used, limit) in slots {
+            let labels = SlotLabels { key: key.unwrap_or_default().to_owned() };
+            self.slots_used.get_or_create(&labels).set(gauge_value(used));
+            self.slots_limit.get_or_create(&labels).set(gauge_value(limit));
+            gone.remove(&labels.key);
+            shown.insert(labels.key);
+        }
+        for key in gone {
+            let labels = SlotLabels { key };
+            self.slots_used.remove(&labels);
+            self.slots_limit.remove(&labels);
+        }
     }
 }
 
@@ -465,8 +498,6 @@ fn count_bounded<L: Clone + Hash + Eq>(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use quorate_core::model::TimestampMs;
 
     use super::*;
@@ -481,6 +512,7 @@ mod tests {
         drop(METRICS.shadow_checks.get_or_create(&ShadowLabels { outcome: "same" }));
         METRICS.shadow_differences.count(["store", "document", "view"], "deny");
         drop(METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome: "missing" }));
+        METRICS.points.set_slots([(None, 0, 1)].into_iter());
         METRICS.sources.count("stored");
         METRICS.sources.set("held", 0);
         drop(METRICS.leader_handovers.get_or_create(&HandoverLabels { reason: "slow_leader" }));

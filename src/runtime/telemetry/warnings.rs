@@ -45,10 +45,12 @@ pub enum WarningKind {
     AuditFails,
     /// A continuous backup lacks the last minutes.
     BackupBehind,
+    /// The cluster or an API key has as many enforcement points as it may, so new ones are refused.
+    PointSlotsUsedUp,
 }
 
 impl WarningKind {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Removed,
         Self::Fenced,
         Self::HashDiffers,
@@ -69,6 +71,7 @@ impl WarningKind {
         Self::FileDamaged,
         Self::AuditFails,
         Self::BackupBehind,
+        Self::PointSlotsUsedUp,
     ];
 
     /// The code for programs.
@@ -94,6 +97,7 @@ impl WarningKind {
             Self::FileDamaged => "FILE_DAMAGED",
             Self::AuditFails => "AUDIT_FAILS",
             Self::BackupBehind => "BACKUP_BEHIND",
+            Self::PointSlotsUsedUp => "POINT_SLOTS_USED_UP",
         }
     }
 
@@ -119,6 +123,7 @@ impl WarningKind {
             Self::FileDamaged => "a-disk-is-corrupt",
             Self::AuditFails => "the-audit-log-cannot-be-written",
             Self::BackupBehind => "a-backup-is-behind",
+            Self::PointSlotsUsedUp => "new-edges-are-refused",
         }
     }
 

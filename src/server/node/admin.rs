@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, limits};
 use quorate_raft::{Fence, LogExport, Replica, disk_warning_bytes, spawn_for_call};
-use quorate_runtime::security::Validity;
+use quorate_runtime::security::{Keyring, Validity};
 use quorate_runtime::sharing::{Client, ClientUse, heaviest_clients};
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
@@ -30,6 +30,7 @@ use super::backup::Backups;
 use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
+use super::point_slots::observe_point_slots;
 use super::status::{from_event, from_process, from_sample, member_status, waiting_status};
 
 /// A join ends after this long without progress, and has no other time limit. Repeating the request continues it.
@@ -44,6 +45,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Admin {
     node: Arc<Node>,
+    keyring: Arc<Keyring>,
     /// Cancels the current join when a new one replaces it.
     joining: Mutex<CancellationToken>,
     backups: Backups,
@@ -51,8 +53,8 @@ pub(super) struct Admin {
 
 impl Admin {
     /// `stopping` ends the operations that have no end of their own.
-    pub(super) fn new(node: Arc<Node>, stopping: CancellationToken) -> Self {
-        Self { node, joining: Mutex::new(CancellationToken::new()), backups: Backups::new(stopping) }
+    pub(super) fn new(node: Arc<Node>, keyring: Arc<Keyring>, stopping: CancellationToken) -> Self {
+        Self { node, keyring, joining: Mutex::new(CancellationToken::new()), backups: Backups::new(stopping) }
     }
 
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
@@ -101,7 +103,7 @@ impl ClusterAdmin for Admin {
     }
 
     fn status(&self) -> BoxFuture<'_, Result<wire::StatusResponse, Error>> {
-        let status = own_status(&self.node);
+        let status = own_status(&self.node, &self.keyring);
         async move { Ok(status) }.boxed()
     }
 
@@ -397,10 +399,11 @@ fn internal(error: LifecycleError) -> Error {
 }
 
 /// What the node knows of itself and the cluster.
-pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
+pub(super) fn own_status(node: &Node, keyring: &Keyring) -> wire::StatusResponse {
     let (status, mut warnings, backups) = match node.membership_state() {
         MembershipState::Member(member) => {
-            let replica = member.replica.status();
+            let mut replica = member.replica.status();
+            replica.warnings.extend(observe_point_slots(&member.replica, keyring));
             (member_status(&replica, member.state_age()), replica.warnings, continuous_backups(&member.replica))
         }
         MembershipState::Waiting => (waiting_status(), Vec::new(), Vec::new()),

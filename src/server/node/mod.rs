@@ -12,6 +12,7 @@ mod listeners;
 mod observer;
 mod open_files;
 mod peer_listener;
+mod point_slots;
 mod raft_runtime;
 mod recovery;
 mod restoration;

@@ -92,8 +92,10 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let answering = peer_services.clone();
     let node = Arc::new(Node::new(config, data, address, shared, answering, connections, raft.clone()));
     let reporter = Arc::downgrade(&node);
-    peer_services
-        .report_with(move || reporter.upgrade().map_or_else(Vec::new, |node| own_status(&node).encode_to_vec()));
+    let keyring = Arc::clone(&secrets.keyring);
+    peer_services.report_with(move || {
+        reporter.upgrade().map_or_else(Vec::new, |node| own_status(&node, &keyring).encode_to_vec())
+    });
     node.resume().await.map_err(not_a_member)?;
 
     let trail = trail.map(|directory| directory.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;
@@ -102,7 +104,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let peer_server = raft.spawn(peer_listener::serve(peers, peer_services, stop_peers.clone()));
     // Not `shutdown`: a leader serves its clients until another node leads.
     let stop_api = CancellationToken::new();
-    let admin = Arc::new(Admin::new(Arc::clone(&node), stop_api.clone()));
+    let admin = Arc::new(Admin::new(Arc::clone(&node), Arc::clone(&secrets.keyring), stop_api.clone()));
     let stopping = Arc::clone(&services);
     let api = ApiServices { services, cluster: admin, audit: audit.clone() };
     let keyring = Arc::clone(&secrets.keyring);

@@ -3,9 +3,10 @@
 //! need, then every change to them, in the order of the log.
 //!
 //! Invariants: the messages are complete. A `Loaded`, `Changes` or `Progress` at an index says that nothing up to it is
-//! missing; and if a schema change needs relationships that were not sent, all of them are sent again. A change that
-//! affects a point's answers is noted in the point's *account* (the node's bookkeeping for that point) before the entry
-//! counts as read, since writes only wait for the point because of such changes.
+//! missing; and if a schema change needs relations that were not sent, these are sent as of that change (an *addition*).
+//! A point that knows no additions is sent all relationships again. A change that affects a point's answers is noted in
+//! the point's *account* (the node's bookkeeping for that point) before the entry counts as read, since writes only wait
+//! for the point because of such changes.
 //!
 //! A point of an earlier build skips messages about suspensions (blocks that deny a subject everything), and would
 //! admit suspended subjects. While any subject is suspended, such a point is instead sent the floor (minimum
@@ -20,6 +21,7 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use parking_lot::Mutex;
 use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
+use quorate_convert::AdditionWindow;
 use quorate_core::enforcement::DeliveryState;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
@@ -30,7 +32,7 @@ use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::sharing::Client;
-use quorate_storage::store::{ChangeRecord, history_hashes};
+use quorate_storage::store::{ChangeRecord, TupleRow, history_hashes};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -94,6 +96,7 @@ impl EnforcementService {
             let (sender, events) = StreamSender::new(MESSAGES_AHEAD, stream_limits);
             let wanted = watch::Sender::new(Revision::ZERO);
             let connected = watch::Sender::new(None);
+            let window = watch::Sender::new(AdditionWindow::default());
             let at = read_context.view.revision();
             let account: SharedDeliveryState = Arc::new(Mutex::new(DeliveryState::from(at.index())));
             let mut follower = PointFeed {
@@ -111,13 +114,14 @@ impl EnforcementService {
                 floors: Revision::ZERO,
                 silences: None,
                 knows_suspensions: follow.knows_suspensions,
+                window: follow.knows_additions.then(|| window.clone()),
                 // It may still have the substitute of an earlier stream.
                 substituted: self.backend.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
                 points: self.backend.points().cloned(),
                 awaited: self.backend.points().map(|points| points.awaited()),
                 wanted: wanted.subscribe(),
             };
-            let session = PointSession::new(&self.backend, call, follow, wanted, connected, account);
+            let session = PointSession::new(&self.backend, call, follow, wanted, connected, account, window);
             let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
             let end = self.backend.stopping.clone();
             tokio::spawn(Client::current().serve(async move {
@@ -210,6 +214,8 @@ pub(super) struct PointFeed {
     /// The maximum silences that were sent last.
     silences: Option<FollowedSilences>,
     knows_suspensions: bool,
+    /// The added relations that are in flight; `None` for a point that knows no additions.
+    window: Option<watch::Sender<AdditionWindow>>,
     /// The types that were sent the floor `fully_consistent` in place of suspensions, while the point may have that.
     substituted: Option<BTreeSet<TypeName>>,
     points: Option<Arc<EnforcementPoints>>,
@@ -230,7 +236,7 @@ impl PointFeed {
     ) -> Result<(), StreamError> {
         events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: !continues, ..schema }));
         if !continues {
-            self.load(events, &read_context, &self.held).await?;
+            self.load(events, &read_context, &self.held, None).await?;
         }
         self.send_suspended(events, &read_context).await?;
         drop(read_context);
@@ -431,8 +437,8 @@ impl PointFeed {
         Some(FollowedSilences { limits, substituted_types })
     }
 
-    /// Sends the schema that the entry at `index` wrote. If that needs more relations, sends all relationships again,
-    /// of a state at `index` or later, which is then reached. Returns whether it did.
+    /// Sends the schema that the entry at `index` wrote, and the relations that it adds. A point that knows no additions
+    /// gets all relationships again, of a state at `index` or later, which is then reached. Returns whether it did.
     async fn follow_schema(&mut self, events: &Events, index: Revision) -> Result<bool, StreamError> {
         if let Err(error) = require_live(&*self.views, self.call.store).map_err(as_rejection) {
             if error.code == ErrorCode::UnknownStore {
@@ -441,7 +447,7 @@ impl PointFeed {
             }
             return Err(Some(error));
         }
-        let (_, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
+        let (at_change, now) = self.needed_at(events, Requirement::AtExactSnapshot(index)).await?;
         if now.relations.is_subset(&self.held) {
             if now.relations != self.held || self.schemas.change_matters(&now.schemas) {
                 self.concern(index);
@@ -452,9 +458,18 @@ impl PointFeed {
             return Ok(false);
         }
         self.concern(index);
+        if let Some(window) = self.window.clone() {
+            events.reserve().await?.send(PointEvent::Schema(FollowedSchema { adds: true, ..now.schema }));
+            self.load(events, &at_change, &(&now.relations - &self.held), Some(&window)).await?;
+            (self.held, self.schemas) = (now.relations, now.schemas);
+            self.send_settings(events).await?;
+            events.reserve().await?.send(PointEvent::Loaded { index, time: self.views.time_bounds().earliest });
+            return Ok(false);
+        }
+        drop(at_change);
         let (read_context, now) = self.needed_at(events, Requirement::AtLeastAsFresh(index)).await?;
         events.reserve().await?.send(PointEvent::Schema(FollowedSchema { reloads: true, ..now.schema }));
-        self.load(events, &read_context, &now.relations).await?;
+        self.load(events, &read_context, &now.relations, None).await?;
         self.send_suspended(events, &read_context).await?;
         (self.held, self.schemas) = (now.relations, now.schemas);
         let loaded = read_context.view.revision();
@@ -478,12 +493,13 @@ impl PointFeed {
         Ok((read_context, now))
     }
 
-    /// Sends all relationships of `relations` at the state of `read_context`.
+    /// Sends all relationships of `relations` at the state of `read_context`: those of an addition within its `window`.
     async fn load(
         &self,
         events: &Events,
         read_context: &ReadContext,
         relations: &Relations,
+        window: Option<&watch::Sender<AdditionWindow>>,
     ) -> Result<(), StreamError> {
         for (resource_type, relations) in by_type(relations) {
             let of_type = Arc::new((resource_type, relations));
@@ -493,7 +509,9 @@ impl PointFeed {
                 let of_type = Arc::clone(&of_type);
                 let read = move |_: &CancelToken| page(view.as_ref(), &of_type.0, &of_type.1, after.as_ref());
                 let (rows, next) = self.step(events, read).await?;
-                if !rows.is_empty() {
+                if let Some(window) = window {
+                    send_added(events, window, rows).await?;
+                } else if !rows.is_empty() {
                     events.reserve().await?.send(PointEvent::Relationships(rows));
                 }
                 after = next;
@@ -504,6 +522,26 @@ impl PointFeed {
         }
         Ok(())
     }
+}
+
+/// Sends relationships of an addition, no faster than the point receives them.
+async fn send_added(
+    events: &Events,
+    window: &watch::Sender<AdditionWindow>,
+    rows: Vec<TupleRow>,
+) -> Result<(), StreamError> {
+    const UNACKNOWLEDGED: &str =
+        "the enforcement point does not acknowledge the relationships that it is sent; start a new stream";
+    let mut changed = window.subscribe();
+    for batch in AdditionWindow::batches(rows) {
+        let room = changed.wait_for(|window| window.has_room(monotonic()));
+        if tokio::time::timeout(AdditionWindow::TIMEOUT, room).await.is_err() {
+            return Err(Some(Error::new(ErrorCode::Unavailable, UNACKNOWLEDGED)));
+        }
+        window.send_modify(|window| window.send(&batch));
+        events.reserve().await?.send(PointEvent::Relationships(batch));
+    }
+    Ok(())
 }
 
 /// Returns when writes wait for more than before; never if there is no cluster.

@@ -26,6 +26,8 @@ pub struct Follow {
     pub keeps_to_scope: bool,
     /// Whether the point denies the subjects that it is told are suspended.
     pub knows_suspensions: bool,
+    /// Whether the point can be sent only the relations that a schema adds to what it needs.
+    pub knows_additions: bool,
 }
 
 /// A state that a point has.
@@ -120,6 +122,8 @@ pub struct FollowedSchema {
     pub rollout: Option<(Rollout, Arc<str>)>,
     /// Whether all relationships are sent again.
     pub reloads: bool,
+    /// Whether the relationships of the relations that were not sent so far follow.
+    pub adds: bool,
     /// The relations whose relationships are sent.
     pub relations: BTreeSet<(TypeName, RelationName)>,
 }
@@ -141,6 +145,8 @@ pub enum PointMessage {
     Confirm(u64),
     /// It no longer allows anything.
     Leave,
+    /// It has received so many batches of added relations on this stream.
+    Received(u64),
 }
 
 /// A point that wants to be registered.

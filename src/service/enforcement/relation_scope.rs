@@ -69,6 +69,7 @@ pub(super) fn needed(read_context: &ReadContext, questions: &[Question], strict:
         language: stored.map_or(Language::Spicedb, |stored| stored.language),
         rollout,
         reloads: false,
+        adds: false,
         relations: relations.clone(),
     };
     Ok(RelationScope { relations, schemas: ActiveSchemas(schemas), schema })

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::{Requirement, ViewSource};
+use quorate_convert::AdditionWindow;
 use quorate_core::enforcement::Predecessor;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits, millis};
 use quorate_core::mutant::Mutant;
@@ -54,6 +55,8 @@ pub(super) struct PointSession {
     is_removing_predecessor: bool,
     /// What that task has sent.
     account: SharedDeliveryState,
+    /// The added relations that this task has in flight.
+    window: watch::Sender<AdditionWindow>,
 }
 
 /// The number of a renewal, and its result.
@@ -67,6 +70,7 @@ impl PointSession {
         wanted: watch::Sender<Revision>,
         connected: watch::Sender<Option<Arc<PointConnection>>>,
         account: SharedDeliveryState,
+        window: watch::Sender<AdditionWindow>,
     ) -> Self {
         let points = backend.points().cloned();
         Self {
@@ -80,6 +84,7 @@ impl PointSession {
             max_staleness: None,
             is_removing_predecessor: false,
             account,
+            window,
         }
     }
 
@@ -136,6 +141,10 @@ impl PointSession {
                 if let Some(connected) = &*self.connected.borrow() {
                     connected.confirm(index);
                 }
+                Ok(None)
+            }
+            PointMessage::Received(batches) => {
+                self.window.send_modify(|window| window.acknowledge(batches, monotonic()));
                 Ok(None)
             }
             PointMessage::Leave => {
@@ -227,6 +236,9 @@ impl PointSession {
         };
         let change = ChangePoints { store, change };
         let result = proposal_result::<ChangePoints>(self.backend.propose(call, change.into()).await?)?;
+        if matches!(result.outcome, Err(PointRefusal::TooMany { .. })) {
+            points.record_refusal(&bounds.key);
+        }
         let at = result.outcome.map_err(refused)?.unwrap_or(result.revision);
         if self.follow.keeps_to_scope {
             let known = points.registration(instance, at, call.deadline).await;

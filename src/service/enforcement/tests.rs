@@ -21,6 +21,7 @@ fn follow(question: &str, held: Option<PointPosition>) -> Follow {
         bounds: PointLimits::default(),
         keeps_to_scope: false,
         knows_suspensions: false,
+        knows_additions: false,
     }
 }
 
@@ -144,6 +145,28 @@ async fn a_schema_that_needs_more_brings_everything_anew_and_another_one_does_no
         loaded(&mut events).await,
         (vec!["document:a#owner@user:c".to_owned(), VIEWER.to_owned()], larger.index)
     );
+}
+
+#[tokio::test]
+async fn a_point_that_knows_additions_receives_only_the_added_relation_as_of_the_schema_change() {
+    const OWNER: &str = "document:a#owner@user:c";
+    let (_, services) = TestNode::start();
+    let smaller = SCHEMA.replace("viewer + owner", "viewer");
+    services.schemas.write_schema(call(), smaller).await.expect("valid");
+    write(&services, UpdateKind::Touch, VIEWER).await;
+    let index = write(&services, UpdateKind::Touch, OWNER).await;
+    let added = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
+    let revoked = write(&services, UpdateKind::Delete, OWNER).await;
+    let held = PointPosition { lineage: Lineage(LINEAGE), index, history_hash: None };
+    let mut events = begin(&services, Follow { knows_additions: true, ..follow("document#view", Some(held)) }).await;
+    next(&mut events).await;
+    schema(&mut events).await;
+    assert_eq!(loaded(&mut events).await, (Vec::new(), index));
+    let PointEvent::Schema(larger) = news(&mut events).await else { panic!("the schema changed") };
+    assert_eq!((larger.index, larger.adds, larger.reloads), (added, true, false));
+    assert_eq!(loaded(&mut events).await, (vec![OWNER.to_owned()], added));
+    let PointEvent::Changes { index, updates } = news(&mut events).await else { panic!("the owner was revoked") };
+    assert_eq!((index, updates), (revoked, vec![update(UpdateKind::Delete, OWNER)]));
 }
 
 #[tokio::test]

@@ -149,6 +149,7 @@ async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<
         bounds: PointLimits::default(),
         keeps_to_scope: true,
         knows_suspensions,
+        knows_additions: false,
     };
     services.enforcement.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
 }

@@ -87,6 +87,10 @@ struct EdgeSettings {
     #[arg(long, alias = "folder", env = "QUORATE_EDGE_FOLDER", value_name = "DIR")]
     #[serde(alias = "folder")]
     data_dir: Option<PathBuf>,
+    /// When stopped, delete the copy in --data-dir and leave the cluster for good, unless other edges follow this one; for pods
+    /// that do not come back
+    #[arg(long, env = "QUORATE_EDGE_LEAVE_ON_STOP")]
+    leave_on_stop: bool,
     /// Rules for gateways: which permission each request to the application needs
     #[arg(long, env = "QUORATE_EDGE_RULES", value_name = "FILE")]
     rules: Option<PathBuf>,
@@ -218,6 +222,7 @@ impl EdgeSettings {
             listen: self.listen.or(file.listen),
             advertise: self.advertise.or(file.advertise),
             data_dir: self.data_dir.or(file.data_dir),
+            leave_on_stop: self.leave_on_stop || file.leave_on_stop,
             rules: self.rules.or(file.rules),
             origin: self.origin.or(file.origin),
             gateway_verifies: self.gateway_verifies || file.gateway_verifies,
@@ -390,6 +395,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let (nodes, authorization) = connection.endpoints()?;
     let mut options = ConnectOptions::default();
     (options.tls, options.is_shadow) = (nodes.iter().find_map(|node| node.tls.clone()), own.shadow);
+    options.leaves_on_stop = own.leave_on_stop;
     let nodes = nodes.into_iter().map(|node| node.endpoint).collect();
     let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
     let audit = own.audit_log()?;

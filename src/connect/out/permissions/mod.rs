@@ -257,7 +257,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             permission: question.member.as_ref().map(ToString::to_string).unwrap_or_default(),
         };
         let questions = self.permissions.questions.iter().map(question).collect();
-        FollowScope { questions, held: self.held.reached(), knows_suspensions: true }
+        FollowScope { questions, held: self.held.reached(), knows_suspensions: true, knows_additions: false }
     }
 
     /// Reopens the stream at any node, keeping the state in memory; `None` if it was stopped.
