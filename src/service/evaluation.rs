@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::engine::{self, Budget, CancelToken, CheckItem, Explanation, ExplanationLimits};
-use quorate_core::model::{Decision, Error, SubjectRef};
+use quorate_core::model::{Decision, Error, ErrorCode, SubjectRef};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::StorageTier;
@@ -57,11 +57,15 @@ impl EvaluationContext {
     }
 
     /// The decision, if it needs next to no time, no disk, and little stack. All other cases, errors included, are left
-    /// to the pool.
+    /// to the pool; so are most checks of a permission whose data was not in memory lately.
     pub(crate) fn decide_inline(&self, item: &CheckItem) -> Option<Decision> {
         let version = self.version(item);
         let ready =
             if Mutant::StaleSchema.is_on() { self.ready(version).ok()? } else { self.0.cached_schema(version)? };
+        let tries = ready.inline_tries.of(item);
+        if !tries.is_worth_trying() {
+            return None;
+        }
         let budget = Budget {
             max_depth: INLINE_DEPTH,
             max_steps: INLINE_STEPS,
@@ -70,7 +74,14 @@ impl EvaluationContext {
         };
         let decide =
             || part_of_trace!("evaluate").in_scope(|| self.decided(&ready, item, StorageTier::Memory, &budget));
-        catch_unwind(AssertUnwindSafe(decide)).ok()?.ok()
+        let decided = catch_unwind(AssertUnwindSafe(decide)).ok()?;
+        match &decided {
+            Ok(_) => tries.note_hit(),
+            Err(error) if error.code == ErrorCode::Unavailable => tries.note_miss(),
+            // Large or invalid checks say nothing about where the data is, and must not delay the others.
+            Err(_) => {}
+        }
+        decided.ok()
     }
 
     /// Refuses an item that has no answer, whatever the relationships are.

@@ -28,6 +28,7 @@ mod evaluation_pool;
 mod fair_queue;
 mod floors;
 mod history;
+mod inline_tries;
 mod load_shedding;
 mod lookup;
 pub mod openfga;

@@ -12,6 +12,8 @@ use quorate_core::schema::{self, Member, Schema};
 use quorate_runtime::config::MemorySize;
 use quorate_storage::store::{ReadView, StoreError, StoredModel, StoredSchema};
 
+use crate::inline_tries::InlineTries;
+
 /// Limit of the versions of one store: the latest, its releases, and a few that old zookies still ask for.
 const VERSIONS_OF_STORE: usize = 64;
 /// Limit of the memory of all versions, and that limit on the smallest node.
@@ -42,6 +44,8 @@ pub(crate) struct ReadySchema {
     plan_bytes: usize,
     /// `None` if the plan depends on more than the text, and so cannot be shared.
     plan_key: Option<PlanKey>,
+    /// Whether the data of recent checks was in memory.
+    pub(crate) inline_tries: InlineTries,
     /// The decisions made with it, for a deliberate bug: a decision also depends on the state.
     #[cfg(feature = "testing")]
     pub(crate) decisions:
@@ -69,6 +73,7 @@ impl ReadySchema {
             text,
             plan,
             plan_key: None,
+            inline_tries: InlineTries::default(),
             #[cfg(feature = "testing")]
             decisions: Mutex::default(),
         }
