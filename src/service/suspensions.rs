@@ -1,6 +1,8 @@
 //! Suspends and resumes subjects, and lists suspensions. A *suspension* denies one subject everything, whatever its
 //! relationships say. Queries get the suspensions with their read context (`backend/query_state.rs`).
 
+mod sorted_list;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -10,12 +12,13 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, StoreRecord, SubjectFilter,
-    SubjectRelationFilter, Suspension, SuspensionScope, SuspensionTerms, TupleFilter, TypeName, escaped_object, limits,
-    other_spelling, unescaped_object,
+    SubjectRelationFilter, Suspension, SuspensionHistory, SuspensionScope, SuspensionTerms, TupleFilter, TypeName,
+    escaped_object, limits, other_spelling, unescaped_object,
 };
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
 
+use self::sorted_list::{PagedList, SortedList};
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
 
@@ -52,11 +55,12 @@ pub type SuspensionPosition = (ObjectRef, Revision);
 /// Suspends and resumes subjects.
 pub struct SuspensionService {
     backend: Arc<Backend>,
+    paged_list: Arc<PagedList>,
 }
 
 impl SuspensionService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { backend: Arc::clone(backend) }
+        Self { backend: Arc::clone(backend), paged_list: Arc::default() }
     }
 
     /// Suspends `subjects` in the store of the call, or in all stores.
@@ -133,7 +137,8 @@ impl SuspensionService {
             let scope = scope_of(call, all_stores);
             let wanted =
                 move |it: &Suspension| it.scope == scope && it.terms.outlasts(&terms) && subjects.contains(&it.subject);
-            self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+            let sort = move |history: &Arc<SuspensionHistory>, store| sorted_list::sort(history, store, wanted);
+            self.suspensions(call, all_stores, Requirement::FullyConsistent, sort, None).await
         })
     }
 
@@ -234,9 +239,11 @@ impl SuspensionService {
             subjects.extend(others);
             let change = SuspensionChange::Resume { origin };
             let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
-            let wanted = move |suspension: &Suspension| subjects.contains(&suspension.subject);
+            let sort = move |history: &Arc<SuspensionHistory>, store| {
+                sorted_list::sort(history, store, |suspension| subjects.contains(&suspension.subject))
+            };
             let remaining =
-                self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), wanted).await;
+                self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(zookie.revision), sort, None).await;
             let remaining = remaining.map_err(|error| {
                 let message = format!("the suspensions have ended, but it is unknown whether others remain: {error}");
                 Error::new(ErrorCode::OutcomeUnknown, message)
@@ -253,9 +260,9 @@ impl SuspensionService {
         after: Option<SuspensionPosition>,
     ) -> BoxFuture<'_, Result<Vec<ListedSuspension>, Error>> {
         Box::pin(async move {
-            let wanted =
-                move |it: &Suspension| after.as_ref().is_none_or(|after| (&it.subject, it.from) > (&after.0, after.1));
-            let listed = self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await?;
+            let paged_list = Arc::clone(&self.paged_list);
+            let sort = move |history: &Arc<SuspensionHistory>, store| paged_list.get_or_sort(history, store);
+            let listed = self.suspensions(call, all_stores, Requirement::FullyConsistent, sort, after).await?;
             self.backend.await_stable_state(call.deadline).await?;
             Ok(listed)
         })
@@ -284,25 +291,23 @@ impl SuspensionService {
         Ok((self.backend.receipt(call.store, result.revision, result.repeated)?.zookie, ended))
     }
 
-    /// The first of the `wanted` suspensions in force.
+    /// A page of the list that `sort` gives for the store of the call, or for all stores.
     async fn suspensions(
         &self,
         call: Call,
         all_stores: bool,
         requirement: Requirement,
-        wanted: impl Fn(&Suspension) -> bool + Send + 'static,
+        sort: impl FnOnce(&Arc<SuspensionHistory>, Option<StoreId>) -> SortedList + Send + 'static,
+        after: Option<SuspensionPosition>,
     ) -> Result<Vec<ListedSuspension>, Error> {
         self.backend.read_context(call, requirement).await?;
         let views = Arc::clone(self.backend.views()?);
         let list = move || {
-            let history = views.suspensions();
-            let scopes: Vec<SuspensionScope> =
-                if all_stores { history.scopes().collect() } else { SuspensionScope::covering(call.store).into() };
-            let all = scopes.into_iter().flat_map(|scope| history.of_scope(scope));
-            let mut found: Vec<&Arc<Suspension>> = all.filter(|it| it.to.is_none() && wanted(it)).collect();
-            found.sort_unstable_by(|a, b| (&a.subject, a.from).cmp(&(&b.subject, b.from)));
+            let sorted = sort(&views.suspensions(), (!all_stores).then_some(call.store));
+            let first = after
+                .map_or(0, |(subject, from)| sorted.partition_point(|it| (&it.subject, it.from) <= (&subject, from)));
             let mut listed = Vec::new();
-            for suspension in found {
+            for suspension in &sorted[first..] {
                 let store = match suspension.scope {
                     SuspensionScope::AllStores => None,
                     SuspensionScope::Store(StoreId::DEFAULT) => Some(StoreName::of_default()),

@@ -17,7 +17,7 @@ use super::{ListPage, OpenfgaError, OpenfgaService};
 use crate::Call;
 use crate::backend::proposal_result;
 
-/// Stores that are read at once.
+/// Stores that are read at once, if the first ones did not fill the page.
 const AT_ONCE: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,9 +110,11 @@ impl OpenfgaService {
                         && name.as_ref().is_none_or(|name| name == called)
                 };
                 let mut items: Vec<Store> = Vec::new();
+                let mut at_once = limit.saturating_add(1).min(AT_ONCE);
                 while cancel_token.waits() {
-                    let part = views.directory().list_stores_by_id(after, AT_ONCE)?;
-                    let is_last = part.len() < AT_ONCE;
+                    let part = views.directory().list_stores_by_id(after, at_once)?;
+                    let is_last = part.len() < at_once;
+                    at_once = AT_ONCE;
                     after = part.last().map(|store| store.ulid);
                     items.extend(part.into_iter().filter(is_meant).map(Store::from));
                     if items.len() > limit || is_last {

@@ -77,11 +77,11 @@ fn named(source_rows: quorate_state_machine::SourceRows<'_>, names: &[RowName]) 
     Ok(found)
 }
 
-/// The position before all rows of the table, or after the last row of the previous page.
+/// The position before all rows of the table, or after the last row of the previous page if that is later.
 fn begin(request: &ReadRows) -> Option<String> {
     let after = request.after.as_ref().map(|row| row.as_str().to_owned());
     // All rows of the table come after this, since each has a key after the divider.
-    after.or_else(|| request.table.as_ref().map(|table| format!("{table}\0")).filter(|_| !request.only_unapplied))
+    after.max(request.table.as_ref().map(|table| format!("{table}\0")))
 }
 
 fn all(
@@ -106,12 +106,13 @@ fn all(
     Ok((found, more))
 }
 
-fn unapplied(
+pub(super) fn unapplied(
     source_rows: quorate_state_machine::SourceRows<'_>,
     request: &ReadRows,
 ) -> Result<(Vec<(RowName, Row)>, bool), Error> {
-    let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
-    let mut names = quorate_state_machine::unapplied_rows(source_rows, begin(request).as_deref(), max_allowed)?;
+    let one_more = request.limit.saturating_add(1);
+    let mut names = quorate_state_machine::unapplied_rows(source_rows, begin(request).as_deref(), one_more)?;
+    // The rows of a table stand together, so this removes only names at the end.
     names.retain(|name| request.table.as_ref().is_none_or(|table| name.table() == table));
     let more = names.len() > request.limit;
     names.truncate(request.limit);

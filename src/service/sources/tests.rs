@@ -4,11 +4,14 @@
 mod marks;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_consistency::ViewSource;
 use quorate_core::model::{
-    Effect, RelationName, RowName, RowVersion, SourceFindings, TimestampMs, Tuple, TypeName, UpdateKind,
+    Effect, RelationName, RowName, RowVersion, SourceFindings, StoreId, TimestampMs, Tuple, TypeName, UpdateKind,
 };
+use quorate_storage::store::{KeyValueVisitor, KeyValues, StoreError};
 
 use super::*;
 use crate::testing::{SCHEMA, TestNode, call, key, update};
@@ -367,5 +370,49 @@ async fn a_row_that_cannot_be_read_keeps_the_restrictions_that_it_gave() {
         assert_eq!(stored(ingested).1.failed, 1);
         let failed = services.sources.read_source_rows(call(), read.clone()).await.expect("there is one").rows;
         assert_eq!(failed[0].1.state.given().len(), usize::from(!was_read), "{failed:?}");
+    }
+}
+
+/// Counts the records that are read.
+struct CountedReads<'a>(&'a dyn KeyValues, AtomicUsize);
+
+impl KeyValues for CountedReads<'_> {
+    fn kept(&self, store: StoreId, from: &[u8], until: &[u8], visit: KeyValueVisitor<'_>) -> Result<(), StoreError> {
+        self.0.kept(store, from, until, &mut |key, value| {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            visit(key, value)
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_page_of_unapplied_rows_reads_only_its_own_rows() {
+    const LIMIT: usize = 10;
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::INGESTION);
+    services.schemas.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
+    let epoch = begun(&services).await;
+    let name = |table, number: usize| RowName::new(table, &format!("{number:02}")).expect("valid");
+    let names: Vec<_> = ["a", "ab", "b"].into_iter().flat_map(|table| (0..40).map(move |n| name(table, n))).collect();
+    let change = |name: &RowName| RowChange { row: name.clone(), ..row("any", 1, &["group:g#member@user:x"]) };
+    services.sources.ingest(call(), rows(epoch, b"0", b"1", names.iter().map(change).collect())).await.expect("valid");
+    let key_values = CountedReads(ViewSource::key_values(&*node), AtomicUsize::new(0));
+    let state = quorate_state_machine::find_source(&key_values, call().store, &source()).expect("readable");
+    let number = state.expect("registered").number;
+    let source_rows = quorate_state_machine::SourceRows { key_values: &key_values, store: call().store, number };
+    for (table, expected) in [(None, &names[..]), (Some("a"), &names[..40]), (Some("ab"), &names[40..80])] {
+        let mut found: Vec<RowName> = Vec::new();
+        loop {
+            let (table, after) = (table.map(str::to_owned), found.last().cloned());
+            let read = ReadRows { source: source(), only_unapplied: true, table, named: vec![], after, limit: LIMIT };
+            key_values.1.store(0, Ordering::Relaxed);
+            let (page, more) = super::rows::unapplied(source_rows, &read).expect("readable");
+            assert_eq!(key_values.1.load(Ordering::Relaxed) / LIMIT, 2, "a mark and a row for each, and one more mark");
+            found.extend(page.into_iter().map(|(name, _)| name));
+            if !more {
+                break;
+            }
+        }
+        assert_eq!(found, expected);
     }
 }
