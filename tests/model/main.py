@@ -33,6 +33,7 @@ MUTANTS = {
     "silence-ignores-other-types": ["the node answers from a silent source"],
     "probe-needs-no-stream": ["the node answers from a silent source"],
     "edge-ignores-silence": ["the edge answers from a silent source"],
+    "edge-keeps-dropped-relation": ["AuthZEN at the edge", "AuthZEN at the edge, before it has confirmed"],
     "undo-ignores-intents": ["an undo ignores a revocation"],
     "undo-ignores-later-grants": ["an undo lets somebody in"],
     "undo-forgets-versions": ["an undo ignores a revocation", "an undo lets somebody in", "an undo leaves too much", "an undo is silent about what remains"],
