@@ -11,7 +11,7 @@ use quorate_core::model::{
 };
 use quorate_state_machine::{FeatureLevel, Shadow};
 use quorate_storage::recent_changes::TrackedView;
-use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
+use quorate_storage::store::{KeyValues, ReadView, RequestIndex, StoreCatalog};
 
 use crate::{Requirement, Zookie};
 
@@ -98,6 +98,11 @@ pub trait ViewSource: Send + Sync {
 
     /// The records that commands keep beside relationships, in the state that this node has applied.
     fn key_values(&self) -> &dyn KeyValues;
+
+    /// The idempotency keys in the state that this node has applied; `None` if the state cannot list them.
+    fn requests(&self) -> Option<&dyn RequestIndex> {
+        None
+    }
 
     /// The greatest age of the state that any default read is answered from.
     fn ceiling(&self) -> Duration;

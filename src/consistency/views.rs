@@ -22,7 +22,7 @@ use quorate_state_machine::{
 };
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::{RecentChanges, TrackedView};
-use quorate_storage::store::{KeyValues, ReadView, StateStore, StoreCatalog};
+use quorate_storage::store::{KeyValues, ReadView, RequestIndex, StateStore, StoreCatalog};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::Instrument as _;
@@ -42,6 +42,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// Provides the views of one node's replica.
 pub struct ReplicaViews {
     store: Arc<dyn StateStore>,
+    requests: Option<Arc<dyn RequestIndex>>,
     graphs: Arc<Graphs>,
     applied: watch::Receiver<AppliedMark>,
     commit_demand: Arc<CommitDemand>,
@@ -75,6 +76,7 @@ impl ReplicaViews {
     pub fn new(replica: &Replica, options: StalenessOptions) -> Self {
         Self {
             store: Arc::clone(replica.store()),
+            requests: replica.requests(),
             graphs: Arc::clone(replica.graphs()),
             applied: replica.applied(),
             commit_demand: Arc::clone(replica.commit_demand()),
@@ -360,6 +362,10 @@ impl ViewSource for ReplicaViews {
 
     fn key_values(&self) -> &dyn KeyValues {
         &*self.store
+    }
+
+    fn requests(&self) -> Option<&dyn RequestIndex> {
+        self.requests.as_deref()
     }
 
     fn ceiling(&self) -> Duration {

@@ -402,6 +402,14 @@ fn backups_and_sizes(golden: &mut Golden) {
         .record("alter_store", &changes.map(|change| CommandBody::from(AlterStore { store: StoreId::new(2), change })));
     let (name, origin) = (StoreName::new("acme").unwrap(), StoreUlid::new(time, 8));
     golden.record("complete_copy", &StoreAlteration::CompleteCopy { name: name.clone(), origin });
+    let keyed = keyed().unwrap();
+    let state = quorate_state_machine::MovedState::RowData(vec![(vec![1], Some(vec![2]))]);
+    golden.record("receive_rows", &StoreAlteration::Receive { request: keyed.clone(), state });
+    let (crm, state) = (SourceName::new("crm").unwrap(), SourceState::new(Revision::new(5)));
+    let sources = vec![quorate_state_machine::MovedSource { name: crm, state, silence_limit: None }];
+    let settings = quorate_state_machine::MovedState::Settings { sources, counters: Vec::new(), is_final: true };
+    golden.record("moved_settings", &settings);
+    golden.record("moved_requests", &quorate_state_machine::MovedState::Requests(vec![(keyed, Outcome::Done)]));
     golden.record("restore_schema", &ReleaseChange::Restore { written_at: at, text: "x".into(), is_active: true });
     golden.record("restored_store", &quorate_state_machine::RestoredStore { origin, completed_at: at, time });
     golden.record("deleted_copy", &quorate_state_machine::DeletedCopy { ulid: origin, name, suspensions: 3 });

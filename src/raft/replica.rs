@@ -9,15 +9,17 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use openraft::errors::{ErrorSource as _, Fatal, RaftError};
 use openraft::storage::RaftLogStorage;
-use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, StoreName};
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_state_machine::apply::ClusterSettings;
-use quorate_state_machine::{NodeAddress, SourceSummary};
+use quorate_state_machine::{NodeAddress, SourceSummary, long_paused_stores};
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
-use quorate_storage::store::{CheckpointStore, Collector, Footprint, RocksStore, StateStore, StoreOptions};
+use quorate_storage::store::{
+    CheckpointStore, Collector, Footprint, RequestIndex, RocksStore, StateStore, StoreOptions,
+};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -66,6 +68,7 @@ pub struct Replica {
     pub(crate) leader: LeaderWatch,
     pub(crate) tables: AppliedTables,
     store: Arc<dyn StateStore>,
+    requests: Option<Arc<dyn RequestIndex>>,
     graphs: Arc<Graphs>,
     recent_changes: Arc<RecentChanges>,
     history: HistoryOptions,
@@ -118,7 +121,8 @@ impl Replica {
         let (dir, disk, device) = (options.dir.clone(), options.disk, log.device());
         let state = Arc::new(RocksStore::open(&state_dir(&options.dir), options.store.clone())?);
         let look_every = options.history.sample_interval();
-        let replica = Self::start(options, log, Arc::clone(&state), transport, Arc::new(SystemClock)).await?;
+        let requests = Some(Arc::clone(&state) as Arc<dyn RequestIndex>);
+        let replica = Self::start(options, log, Arc::clone(&state), requests, transport, Arc::new(SystemClock)).await?;
         let collector = Arc::new(parking_lot::Mutex::new(Collector::new(state)));
         replica.run_beside(history_retention::collect(Arc::clone(&collector), look_every));
         replica.watch_disk(&dir, disk, device, collector);
@@ -131,6 +135,7 @@ impl Replica {
         options: ReplicaOptions,
         log: LogStore,
         state: Arc<S>,
+        requests: Option<Arc<dyn RequestIndex>>,
         transport: Arc<dyn Transport>,
         clock: Arc<dyn WallClock>,
     ) -> Result<Arc<Self>, ReplicaError> {
@@ -233,6 +238,7 @@ impl Replica {
             leader,
             tables,
             store,
+            requests,
             graphs,
             recent_changes,
             proposer,
@@ -326,6 +332,11 @@ impl Replica {
 
     pub fn store(&self) -> &Arc<dyn StateStore> {
         &self.store
+    }
+
+    /// The idempotency keys in the state store; `None` in a simulation.
+    pub fn requests(&self) -> Option<Arc<dyn RequestIndex>> {
+        self.requests.clone()
     }
 
     /// The graphs in memory in front of the state store.
@@ -463,6 +474,12 @@ impl Replica {
         let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
         // A store that cannot be read stops the node by itself.
         SourceSummary::read(&*self.store, now).unwrap_or_default()
+    }
+
+    /// The stores whose writes have been paused for longer than a move takes, as far as this node has applied.
+    pub fn long_paused_stores(&self) -> Vec<StoreName> {
+        let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
+        long_paused_stores(&*self.store, now).unwrap_or_default()
     }
 
     /// Waits until the replica fails, and returns the reason. A replica that was shut down has not failed.

@@ -41,7 +41,7 @@ impl<S: CheckpointStore> ReplicaDependencies<S> {
     /// Starts a replica, as [`Replica::open`] does. The directory in `options` is used for the snapshots.
     pub async fn start(self, options: ReplicaOptions) -> Result<Arc<Replica>, ReplicaError> {
         let log = self.log_store()?;
-        Replica::start(options, log, self.state, self.transport, self.clock).await
+        Replica::start(options, log, self.state, None, self.transport, self.clock).await
     }
 
     fn log_store(&self) -> Result<LogStore, ReplicaError> {

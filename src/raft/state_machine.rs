@@ -419,6 +419,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::UndoTuples(undo) => Some(2 * undo.write.updates.len()),
         // It reads the intents since its plan.
         CommandBody::GuardedUndo(_) => None,
+        CommandBody::AlterStore(alter) if alter.change.request().is_some() => None,
         CommandBody::AdmitNode(_)
         | CommandBody::ChangeCounter(_)
         | CommandBody::SetFloors(_)

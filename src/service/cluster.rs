@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreUlid};
+use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreName, StoreUlid};
 use quorate_wire::quorate::v1 as wire;
 
 use crate::{
@@ -66,6 +66,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// The sources of relationships in all stores, as far as this node knows.
     fn source_summary(&self) -> SourceSummary {
         SourceSummary::default()
+    }
+
+    /// The stores whose writes have been paused for longer than a move takes, as far as this node knows.
+    fn long_paused_stores(&self) -> Vec<StoreName> {
+        Vec::new()
     }
 
     /// This node's settings in TOML, without secrets.

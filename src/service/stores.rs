@@ -1,6 +1,7 @@
 //! Lists, finds, creates and deletes stores. A *store* is one schema with its relationships: a namespace for a tenant
 //! or an application. An *incomplete* store is still being filled by a restore, and decides nothing until then.
 
+mod moving;
 mod read_only;
 mod records;
 mod restore;

@@ -100,9 +100,11 @@ impl FeatureLevel {
     pub const READ_ONLY_STORES: Self = Self(13);
     /// A store can be paused and sealed, for a move to another cluster.
     pub const STORE_STATES: Self = Self(14);
+    /// A store moves with its sources, schema versions, counters and idempotency keys, and the beginning of a pause is recorded.
+    pub const MOVED_STATE: Self = Self(15);
 
     /// The highest level that this binary implements.
-    pub const NEWEST: Self = Self(14);
+    pub const NEWEST: Self = Self(15);
 
     pub fn new(number: u32) -> Self {
         Self(number)

@@ -20,8 +20,8 @@ mod trail;
 pub use apply::{
     BackupRecord, BackupTable, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, HolderRecord, HolderTable,
     IntentSearch, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable,
-    SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, last_noted, log_time, read_backups,
-    read_full_backups, recall, stored_revision, timed_since,
+    SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted, log_time,
+    long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};
@@ -42,7 +42,7 @@ pub use commands::results::{
 pub use commands::schema_versions::{
     ChangeReleases, ReleaseChange, ReleaseRefusal, SetShadow, ShadowDefinition, ShadowRefusal, StartRollout,
 };
-pub use commands::stores::{AlterStore, StoreAlteration};
+pub use commands::stores::{AlterStore, MovedSource, MovedState, StoreAlteration};
 pub use commands::suspensions::{ChangeSuspensions, SuspensionChange, TooManySuspensions};
 pub use commands::time_repair::RepairTime;
 pub use feature_level::{FeatureLevel, SupportedLevels};
@@ -50,7 +50,7 @@ pub use sources::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
     RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
     SourceReport, SourceRows, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources,
-    tombstones, unapplied_rows, unsent_rows,
+    tombstones, unapplied_rows, unsent_rows, visit_row_data,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use testing::{apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of};

@@ -1,9 +1,11 @@
-"""Two clusters behind nginx, configured as in the manual, and the stores in them."""
+"""Two clusters behind nginx, configured as in the manual; the stores in them; and the command that moves a store."""
 
 import json
+import os
 import re
 import signal
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -39,25 +41,29 @@ class Deployment(Processes):
         self.stop("nginx")
         super().end()
 
-    def route(self, names: list[str], cluster: Cluster) -> None:
+    def route(self, name: str, store_id: str, cluster: Cluster) -> None:
         def reloads() -> int:
             return self.log("nginx").read_text().count("gracefully shutting down")
 
         before = reloads()
-        (self.folder / "routes" / names[0]).write_text("".join(f"{name} {cluster.name};\n" for name in names))
+        [script] = re.findall(r"^printf .*", MANUAL.read_text(), re.MULTILINE)
+        variables = {"MOVED_STORE_NAME": name, "MOVED_STORE_ID": store_id}
+        subprocess.run(["/bin/sh", "-c", script.replace("/etc/nginx", str(self.folder)), "sh", cluster.name], env=variables, check=True)
         self.processes["nginx"].send_signal(signal.SIGHUP)
         wait_for("the old worker takes no connections", lambda: reloads() > before)
 
 
 class Store:
-    """A new store in the first cluster, in which ann views the documents from 0 to `size` - 1."""
+    """A new store in the first cluster, in which ann views the documents from 0 to `size` - 1. Empty without a size."""
 
-    def __init__(self, deployment: Deployment, name: str, language: str, size: int) -> None:
-        self.deployment, self.name, self.language, self.size = deployment, name, language, size
+    def __init__(self, deployment: Deployment, name: str, language: str, size: int | None) -> None:
+        self.deployment, self.name, self.language, self.size = deployment, name, language, size or 0
         self.one, self.two = deployment.one, deployment.two
         if name != "default":
             self.run(self.one, f"store create {name} --language {language}")
         self.id: str = self.show(self.one)["id"]
+        if size is None:
+            return
         schema = "schema.fga" if language == "openfga" else "schema.zed"
         (deployment.folder / schema).write_text(SCHEMAS[language])
         self.run(self.one, f"schema write {schema}")
@@ -91,7 +97,7 @@ class Store:
         return f"store move {self.name} --to {self.two.connection_flags()[1]} {flags}"
 
     def route(self, cluster: Cluster) -> None:
-        self.deployment.route([self.name, self.id], cluster)
+        self.deployment.route(self.name, self.id, cluster)
 
     def start_edge(self, cluster: Cluster | None, name: str, flags: str = "") -> int:
         [port] = free_ports(1)
@@ -124,3 +130,29 @@ class Store:
             for operation, user in [("OPERATION_DELETE", "ann"), ("OPERATION_TOUCH", "bob")]
         ]
         return self.post(port, "/v1/relationships/write", {"updates": updates}, awaited)[0]
+
+
+def move(store: Store, kill_at: str = "", hooks: dict[str, Callable[[], object]] | None = None, mutant: str = "") -> int:
+    """Runs the command, and calls each hook when its step begins. The route is switched here, while `--switch` waits."""
+    switch = f'read switched && [ "$MOVED_STORE_NAME $MOVED_STORE_ID" = "{store.name} {store.id}" ]'
+    words = [*store.words(store.one, store.move("--yes")), "--switch", switch]
+    environment = store.deployment.environment | ({"QUORATE_MUTANT": mutant} if mutant else {})
+    pipe = subprocess.PIPE
+    with subprocess.Popen(words, env=environment, cwd=store.one.folder, stdin=pipe, stderr=pipe, text=True) as command:
+        assert command.stdin and command.stderr
+        for line in command.stderr:
+            print(f"  {line}", end="", flush=True)
+            if kill_at and line.startswith(kill_at):
+                command.kill()
+                break
+            for step, hook in (hooks or {}).items():
+                if line.startswith(step):
+                    command.send_signal(signal.SIGSTOP)
+                    try:
+                        hook()
+                    finally:
+                        command.send_signal(signal.SIGCONT)
+            if line.startswith("switching"):
+                store.route(store.two)
+                os.write(command.stdin.fileno(), b"\n")
+    return command.returncode

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import os
 import re
 import signal
 import subprocess
@@ -12,37 +11,13 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from deployment import Deployment, Store
-from harness import KEY, Cluster, end_on_signals, wait_for
+from deployment import Deployment, Store, move
+from harness import KEY, Cluster, call, end_on_signals, wait_for
+from sources import a_postgres_connector_continues, a_scim_connector_keeps_its_ids
 from workload import Workload
 
 SIZE = 2000
 STEPS = ["copying the store", "comparing", "pausing writes", "copying the last", "switching", "sealing", "opening"]
-
-
-def move(store: Store, kill_at: str = "", hooks: dict[str, Callable[[], object]] | None = None, mutant: str = "") -> int:
-    """Runs the command, and calls each hook when its step begins. The route is switched here, while `--switch` waits."""
-    words = [*store.words(store.one, store.move("--yes")), "--switch", "read switched"]
-    environment = store.deployment.environment | ({"QUORATE_MUTANT": mutant} if mutant else {})
-    pipe = subprocess.PIPE
-    with subprocess.Popen(words, env=environment, cwd=store.one.folder, stdin=pipe, stderr=pipe, text=True) as command:
-        assert command.stdin and command.stderr
-        for line in command.stderr:
-            print(f"  {line}", end="", flush=True)
-            if kill_at and line.startswith(kill_at):
-                command.kill()
-                break
-            for step, hook in (hooks or {}).items():
-                if line.startswith(step):
-                    command.send_signal(signal.SIGSTOP)
-                    try:
-                        hook()
-                    finally:
-                        command.send_signal(signal.SIGCONT)
-            if line.startswith("switching"):
-                store.route(store.two)
-                os.write(command.stdin.fileno(), b"\n")
-    return command.returncode
 
 
 def restart_leader(cluster: Cluster) -> None:
@@ -52,10 +27,14 @@ def restart_leader(cluster: Cluster) -> None:
 
 
 def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language: str) -> None:
-    store = Store(deployment, language[:2], language, SIZE)
+    # The longest name, and one whose first letter nginx could take for an escape.
+    store = Store(deployment, f"t{language}".ljust(63, "x"), language, SIZE)
     run = partial(store.run, store.one)
     for line in "subject suspend user:early --reason test", "floor set vault=fully-consistent", "edge mode vault shadow":
         run(line)
+    retried = {"quorate-idempotency-key": "grant"}
+    assert store.hand_over(deployment.http, SIZE, retried) == 200
+    run(f"relationship delete doc:{SIZE}#viewer@user:bob")
     run(f"store limit {store.name} 77")
     store.refuses(store.one, store.move(), "stays behind: the history")
     store.refuses(store.one, f"store move {store.name} --yes --to 127.0.0.1:{store.one.clients[0]}", "already has a store")
@@ -63,7 +42,7 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
     hooks: dict[str, Callable[[], object]] = {
         "pausing": lambda: copied_at.append((datetime.now(UTC) - timedelta(seconds=0.1)).isoformat()),
         "copying the store": lambda: run("subject suspend user:during --reason test"),
-        "switching": lambda: run("subject suspend user:late --reason test --all-stores"),
+        "switching": lambda: run("subject suspend user:late --reason secret --all-stores"),
     }
     with Workload(store, {}) as workload:
         workload.await_progress()
@@ -74,6 +53,8 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
     assert "proxy" not in workload.failed
     decisions = [store.check(deployment.http, "shared", user) for user in ["ann", "early", "during", "late"]]
     assert decisions == [True, False, False, False], decisions
+    assert "secret" not in store.run(store.two, "subject list")
+    assert store.hand_over(deployment.http, SIZE, retried) == 200 and store.check(deployment.http, SIZE, "bob") is False
     assert [store.show(store.two)[field] for field in ["id", "relationship_limit"]] == [store.id, 77]
     assert "vault" in store.run(None, "floor list") and "shadow" in store.run(None, "edge status")
     store.refuses(store.one, store.move("--abandon"), "the move is over")
@@ -83,6 +64,7 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
     run(f"store delete {store.name}")
     store.run(store.two, f"store move {store.name} --yes --switch true --to 127.0.0.1:{store.one.clients[0]}")
     assert [store.check(cluster.gateways[0], 0, "bob") for cluster in [store.one, store.two]] == [True, None]
+    assert store.hand_over(store.one.gateways[0], SIZE, retried) == 200 and store.check(store.one.gateways[0], SIZE, "bob") is False
 
 
 def a_move_is_switched_by_hand_or_abandoned(deployment: Deployment) -> None:
@@ -122,19 +104,60 @@ def a_later_run_fences_an_earlier_one(deployment: Deployment, language: str) -> 
     assert [store.check(store.two.gateways[0], 1, user) for user in ["ann", "bob"]] == [True, False]
 
 
-def progress_counts_until_a_run_elsewhere_takes_over(deployment: Deployment, key_without_audit: str) -> None:
+def progress_counts_until_a_run_elsewhere_takes_over(deployment: Deployment) -> None:
     store = Store(deployment, "progress", "spicedb", 2)
 
     def copies_from_start(directory: str) -> bool:
         folder = deployment.folder / directory
         folder.mkdir(exist_ok=True)
-        # Without the scope `audit`, a run fails after its copy.
-        words = store.words(store.one, store.move(f"--yes --to-key={key_without_audit}"))
-        ran = subprocess.run(words, env=deployment.environment, cwd=folder, capture_output=True, text=True, check=False)
-        assert "comparing both sides" in ran.stderr and ran.returncode != 0, ran
-        return "copied 6 relationships" in ran.stderr
+        words, printed = store.words(store.one, store.move("--yes")), ""
+        with subprocess.Popen(words, env=deployment.environment, cwd=folder, stderr=subprocess.PIPE, text=True) as command:
+            assert command.stderr
+            while "comparing both sides" not in printed:
+                printed += next(command.stderr)
+            command.kill()
+        return "copied 6 relationships" in printed
 
     assert [copies_from_start(directory) for directory in "aaba"] == [True, False, True, True]
+    store.run(store.one, "store seal progress")
+    store.refuses(store.one, store.move(), "store unseal")
+    assert "stays sealed" in store.run(store.one, store.move("--abandon"))
+    store.refuses(store.two, "store show", "no store")
+
+
+def any_key_with_the_scopes_finishes_a_move(deployment: Deployment, keys: dict[str, str]) -> None:
+    store = Store(deployment, "handed", "spicedb", 1)
+    version = json.loads(store.run(store.one, "schema versions --json"))["version"]
+    store.run(store.one, f"schema release {version}")
+    counter = {"name": "all_docs", "relationshipFilter": {"resourceType": "doc"}}
+    assert store.post(store.one.gateways[0], "/v1/experimental/registerrelationshipcounter", counter)[0] == 200
+    store.refuses(store.one, store.move(f"--yes --to-key={keys['no-audit']}"), "audit")
+    store.refuses(store.two, "store show", "no store")
+    store.run(store.one, store.move("--yes"))
+    store.run(store.one, "subject suspend user:late --reason test --all-stores")
+    # A seal does not show that the route was switched.
+    store.run(store.one, "store seal handed")
+    assert "--switched" in store.run(store.one, store.move(f"--to-key={keys['other']}"))
+    assert store.check(store.two.gateways[0], "shared", "late") is False
+    assert "has moved" in store.run(store.one, store.move(f"--to-key={keys['other']} --switched"))
+    store.run(store.one, "subject resume user:late --all-stores")
+    assert "allowed" in store.run(store.two, f"permission check doc:0 viewer user:ann --schema-version {version}")
+    status, counted = store.post(store.two.gateways[0], "/v1/experimental/countrelationships", {"name": "all_docs"})
+    assert status == 200 and counted["readCounterValue"]["relationshipCount"] == "5", counted
+
+
+def a_long_pause_is_a_problem(deployment: Deployment) -> None:
+    store = Store(deployment, "forgotten", "spicedb", 1)
+
+    def reports() -> list[bool]:
+        return ["STORE_PAUSED" in cluster.command(0, "cluster", "status", "--json") for cluster in [store.one, store.two]]
+
+    began = time.monotonic()
+    store.run(store.one, store.move("--yes"))
+    wait_for("both clusters report the pause", lambda: all(reports()), 120, pause=5)
+    assert time.monotonic() - began > 60, "a shorter pause is no problem"
+    store.run(store.one, store.move("--abandon"))
+    wait_for("the problem ends", lambda: not any(reports()))
 
 
 def a_migration_from_an_idle_source_can_start_again(deployment: Deployment) -> None:
@@ -172,11 +195,17 @@ def a_sealed_store_refuses_until_it_is_unsealed(deployment: Deployment) -> None:
     audit = queries["permissions/check"] | {"consistency": {"atExactSnapshot": zookie}}
     assert store.post(store.one.gateways[0], "/v1/permissions/check", audit, {"quorate-past": "true"})[0] == 200
     assert "user:ann" in store.run(store.one, "relationship log doc:1")
-    assert Store(deployment, "neighbour", "openfga", 1).check(store.one.gateways[0], 0)
+    neighbour = Store(deployment, "neighbour", "openfga", 1)
+    assert neighbour.check(store.one.gateways[0], 0)
     store.run(store.one, "store unseal default")
     wait_for("the edge answers again", lambda: store.check(edge, 0))
     assert store.hand_over(store.one.gateways[0], 0) == 200
     deployment.stop("lenient")
+    store.route(store.two)
+    # Only the first cluster has a schema in its default store.
+    for metadata in {"quorate-store": "default"}, {"quorate-store": store.id}, {}:
+        assert call(deployment.http, "POST", "/v1/schema/read", {}, 60, KEY, metadata=metadata)[0] == 404, metadata
+    assert neighbour.check(deployment.http, 0)
 
 
 def a_move_without_the_seal_is_caught(deployment: Deployment) -> None:
@@ -221,12 +250,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name in "binary", "nginx", "folder":
         parser.add_argument(name)
-    parser.add_argument("--only", default="", help="a part of the names of the tests to run")
+    parser.add_argument("--only", default="", help="a regular expression for the names of the tests to run")
+    parser.add_argument("--all", action="store_true", help="also connectors, and a pause of a minute; needs PostgreSQL")
     parser.add_argument("--measure", type=int, metavar="SIZE", help="only time the move of so many relationships")
     options = parser.parse_args()
     folder = Path(options.folder)
-    create_key = [options.binary, "key", "create", "copier", "--scope=read,write,schema,suspend,admin"]
-    key = subprocess.check_output([*create_key, f"--append-to={folder}/keys.toml"], text=True).strip()
+    keys = {}
+    for name, more in ("no-audit", ""), ("other", ",audit"):
+        create_key = [options.binary, "key", "create", name, f"--scope=read,write,schema,suspend,admin{more}"]
+        keys[name] = subprocess.check_output([*create_key, f"--append-to={folder}/keys.toml"], text=True).strip()
     flags = [f"--key-file={folder}/keys.toml"]
     tests: dict[str, Callable[[Deployment], None]] = {
         "spicedb": partial(checks_keep_working_and_restrictions_arrive, language="spicedb"),
@@ -234,14 +266,17 @@ def main() -> None:
         "manual": a_move_is_switched_by_hand_or_abandoned,
         "fence-spicedb": partial(a_later_run_fences_an_earlier_one, language="spicedb"),
         "fence-openfga": partial(a_later_run_fences_an_earlier_one, language="openfga"),
-        "progress": partial(progress_counts_until_a_run_elsewhere_takes_over, key_without_audit=key),
+        "progress": progress_counts_until_a_run_elsewhere_takes_over,
+        "keys": partial(any_key_with_the_scopes_finishes_a_move, keys=keys),
         "again": a_migration_from_an_idle_source_can_start_again,
         "seal": a_sealed_store_refuses_until_it_is_unsealed,
         "mutant": a_move_without_the_seal_is_caught,
         "kills": the_command_and_leaders_are_killed,
     }
+    if options.all:
+        tests |= {"postgres": a_postgres_connector_continues, "scim": a_scim_connector_keeps_its_ids, "pause": a_long_pause_is_a_problem}
     tests = {"measure": partial(measure, size=options.measure)} if options.measure else tests
-    tests = {name: test for name, test in tests.items() if options.only in name}
+    tests = {name: test for name, test in tests.items() if re.search(options.only, name)}
     assert tests, "no test has such a name"
     end_on_signals()
     with Cluster(folder, options.binary, name="one") as one, Cluster(folder, options.binary, flags=flags, name="two") as two:

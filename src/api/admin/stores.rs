@@ -213,6 +213,29 @@ impl StoreService for Handlers {
         let response = Response::new(wire::SetStoreStateResponse { store, zookie: zookie.encode() });
         awaits.wait_and_answer(&self.services, call, zookie, response).await
     }
+
+    async fn export_store(
+        &self,
+        request: Request<wire::ExportStoreRequest>,
+    ) -> Result<Response<wire::ExportStoreResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let wire::ExportStoreRequest { store, part } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        let part = part.ok_or_else(|| to_status(Error::new(ErrorCode::InvalidArgument, "`part` must be set")))?;
+        self.services.stores.export_store(call, &called, part).await.map(Response::new).map_err(to_status)
+    }
+
+    async fn import_store(
+        &self,
+        request: Request<wire::ImportStoreRequest>,
+    ) -> Result<Response<wire::ImportStoreResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let wire::ImportStoreRequest { store, records } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        note_request(|| AdminRequest::FillStore { store: called.to_string(), record_bytes: records.len() });
+        let is_partial = self.services.stores.import_store(call, &called, records).await.map_err(to_status)?;
+        Ok(Response::new(wire::ImportStoreResponse { is_partial }))
+    }
 }
 
 fn to_name(text: &str) -> Result<StoreName, Error> {

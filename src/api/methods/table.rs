@@ -232,6 +232,8 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("SetStoreLimit", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("SetStoreReadOnly", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("SetStoreState", Admin, Cluster, AllTypes, &[Await]),
+        ("ExportStore", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
+        ("ImportStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
     ]),
     ("quorate.v1.BackupService", &[
         ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::*;
 
 const OPENFGA: &str = "openfga.v1.OpenFGAService";
-const READ_ONLY: [&str; 9] = [
+const READ_ONLY: [&str; 10] = [
+    "ExportStore",
     "Report",
     "ReadLog",
     "ListBackups",
@@ -63,6 +64,8 @@ fn every_served_call_has_one_row_in_the_table() {
             "/SetStoreLimit",
             "/SetStoreReadOnly",
             "/SetStoreState",
+            "/ExportStore",
+            "/ImportStore",
             "KeyService/",
             "/ReadTrail",
         ];

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use quorate_audit::AdminRequest;
 use quorate_core::model::{ModelUlid, StoreUlid, TimestampMs};
 use quorate_runtime::request_attributes::note_request;
-use quorate_service::Services;
 use quorate_service::openfga::{ListStores, ModelAnswer, Store};
+use quorate_service::{Services, StoreState};
 use quorate_wire::openfga::v1::{
     CreateStoreRequest, CreateStoreResponse, DeleteStoreRequest, DeleteStoreResponse, GetStoreRequest,
     GetStoreResponse, ListStoresRequest, ListStoresResponse, ReadAuthorizationModelRequest,
@@ -105,7 +105,10 @@ pub(super) async fn write_model(
     let key = headers::idempotency_key(request.metadata())?;
     let awaits = headers::awaits(request.metadata())?;
     let (call, message) = resolve_store(services, request).await?;
-    let text = models::to_text(message, services.openfga.limits.max_types_per_authorization_model)?;
+    // A store that moves here keeps the models that its old cluster has accepted.
+    let is_moving = services.stores.status(call.store).is_ok_and(|status| status.state == StoreState::Receiving);
+    let max_types = if is_moving { usize::MAX } else { services.openfga.limits.max_types_per_authorization_model };
+    let text = models::to_text(message, max_types)?;
     note_request(|| summary::schema(&text, key.as_ref()));
     let written = services.openfga.write_model_once(call, text, id, key).await;
     let ModelAnswer { value: replayed, model, zookie } =

@@ -22,7 +22,7 @@ use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, SourceArgs, SourceStoreArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
-use super::{initial_copy, left_behind, order};
+use super::{initial_copy, order, store_parts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -101,7 +101,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> R
     let (saved, copied, followed) = replicate(&source, &destination, &args, &mut interrupt).await?;
     print(&saved, copied.as_ref(), &followed, connection.json)?;
     if Zookie::decode(&saved.start).is_ok() {
-        left_behind::report(&source.connection(), &destination.reader().connection()).await;
+        store_parts::report_migration(&source.connection(), &destination.reader().connection()).await;
     }
     if followed.caught_up || args.follow {
         return Ok(Exit::Done);

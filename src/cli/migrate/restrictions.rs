@@ -3,7 +3,7 @@
 //!
 //! New restrictions are copied at once (`tighten`). A suspension is ended (`relax`) only when the target has all
 //! relationships of that moment, because a resumed subject may have lost relationships just before. The migration marks
-//! its own suspensions in their reason text, and ends no others. Floors are never lowered.
+//! its own suspensions in their reason text, and ends no others. Only a move lowers floors.
 //!
 //! A rollout (a canary release of a schema) cannot be copied, and the schema that both sides show is then not the one
 //! that decides. So a rollout stops the migration.
@@ -78,6 +78,8 @@ pub(super) struct RestrictionCopy {
     has_warned: bool,
     /// Whether the reasons of copied suspensions name the source, so that [`Self::relax`] can end them.
     marks_copies: bool,
+    /// Whether the target takes the place of the source.
+    is_move: bool,
 }
 
 impl RestrictionCopy {
@@ -100,12 +102,18 @@ impl RestrictionCopy {
             has_source_changed: false,
             has_warned: false,
             marks_copies: true,
+            is_move: false,
         }
     }
 
     /// Leaves the reasons as they are, for a copy that will not follow its source.
     pub(super) fn without_marks(self) -> Self {
         Self { marks_copies: false, ..self }
+    }
+
+    /// For a move: the target gets exactly the source's floors, and no copy of a suspension in all stores that its cluster has too.
+    pub(super) fn of_move(self) -> Self {
+        Self { is_move: true, ..self }
     }
 
     /// Whether it is time to compare again.
@@ -220,7 +228,7 @@ impl RestrictionCopy {
             }
             (Some(wanted), Some(held)) => (wanted, held),
         };
-        let mut lines = suspension_differences(&wanted, &held, self.marks_copies)?.to_lines();
+        let mut lines = self.suspension_differences(&wanted, &held)?.to_lines();
         for (name, least) in stricter_floors(&wanted, &held) {
             let line = format!("the floor of {name} is {} only there", floor::to_text(&least));
             // Whoever has set another floor here has decided about it.
@@ -232,6 +240,20 @@ impl RestrictionCopy {
         }
     }
 
+    fn suspension_differences(
+        &self,
+        wanted: &Restrictions,
+        held: &Restrictions,
+    ) -> Result<SuspensionDifferences, Failure> {
+        let suspended = listed(wanted, "source")?;
+        // A key that cannot list suspensions has copied none.
+        let copies =
+            if suspended.is_empty() { listed(held, "target").unwrap_or_default() } else { listed(held, "target")? };
+        let uncovered = self.is_move.then(|| suspensions::without_covered(suspended, copies));
+        let zookie = self.marks_copies.then_some(wanted.zookie.as_str());
+        Ok(SuspensionDifferences::find(uncovered.as_deref().unwrap_or(suspended), copies, zookie))
+    }
+
     async fn add(&self, wanted: &Restrictions) -> Result<(), Failure> {
         let suspended = listed(wanted, "source")?;
         if suspended.is_empty() && wanted.floors.is_empty() {
@@ -241,7 +263,7 @@ impl RestrictionCopy {
             // Other products have their own rules of consistency.
             return if suspended.is_empty() { Ok(()) } else { Err(suspensions::cannot_hold(suspended)) };
         };
-        let copied = match suspension_differences(wanted, &held, self.marks_copies) {
+        let copied = match self.suspension_differences(wanted, &held) {
             Ok(SuspensionDifferences { missing, .. }) => self.suspend(target, &missing).await,
             Err(failure) => Err(failure),
         };
@@ -257,9 +279,7 @@ impl RestrictionCopy {
         let names = stricter.keys().cloned().collect::<Vec<_>>().join(", ");
         let mut floors = held.floors.clone();
         floors.extend(stricter);
-        let floors = floors.into_iter().map(|(object_type, least)| Floor { object_type, least: Some(least) }).collect();
-        let request = SetFloorsRequest { expected_version: held.floors_version, floors };
-        let set = target.write(async |node| node.consistency().set_floors(request.clone()).await).await;
+        let set = set_floors(target, held, floors).await;
         set.map_err(|error| Failure::from(error).at(format_args!("copying the floors of {names}")))?;
         note(format_args!("copied the floors of {names}"));
         Ok(())
@@ -267,8 +287,11 @@ impl RestrictionCopy {
 
     async fn remove(&self, wanted: &Restrictions) -> Result<(), Failure> {
         let Some((target, held)) = self.target.as_ref().zip(self.read_target().await?) else { return Ok(()) };
-        let SuspensionDifferences { shortened, ended, .. } = suspension_differences(wanted, &held, self.marks_copies)?;
+        let SuspensionDifferences { shortened, ended, .. } = self.suspension_differences(wanted, &held)?;
         self.suspend(target, &shortened).await?;
+        if self.is_move && held.floors != wanted.floors {
+            set_floors(target, &held, wanted.floors.clone()).await?;
+        }
         for request in suspensions::resume_requests(&ended) {
             let resumed =
                 retry(target, self.retry_timeout, async |node| node.suspensions().resume(request.clone()).await).await;
@@ -372,21 +395,16 @@ pub(super) async fn tighten_at_stop(copies: Vec<&mut RestrictionCopy>) -> Result
     Ok(())
 }
 
+/// Replaces the floors that were read as `held`.
+async fn set_floors(target: &Connection, held: &Restrictions, floors: FloorsByType) -> Result<(), CallError> {
+    let floors = floors.into_iter().map(|(object_type, least)| Floor { object_type, least: Some(least) }).collect();
+    let request = SetFloorsRequest { expected_version: held.floors_version, floors };
+    target.write(async |node| node.consistency().set_floors(request.clone()).await).await.map(drop)
+}
+
 fn listed<'r>(restrictions: &'r Restrictions, side: &str) -> Result<&'r [Suspension], Failure> {
     let hidden = || Failure::new(format!("the {side} may have suspensions, which its key cannot list"));
     restrictions.suspensions.as_deref().ok_or_else(hidden)
-}
-
-fn suspension_differences(
-    wanted: &Restrictions,
-    held: &Restrictions,
-    marks_copies: bool,
-) -> Result<SuspensionDifferences, Failure> {
-    let suspended = listed(wanted, "source")?;
-    // A key that cannot list suspensions has copied none.
-    let copies =
-        if suspended.is_empty() { listed(held, "target").unwrap_or_default() } else { listed(held, "target")? };
-    Ok(SuspensionDifferences::find(suspended, copies, marks_copies.then_some(wanted.zookie.as_str())))
 }
 
 /// The floors of the source that the target lacks, or has in a weaker form.

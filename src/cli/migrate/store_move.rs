@@ -30,11 +30,13 @@ use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode
 
 use crate::destination::Destination;
 use crate::from_spicedb::{ReplicationArgs, replicate};
+use crate::moved_state::MovedStateCopy;
 use crate::restrictions::RestrictionCopy;
 use crate::retry_budget::retry;
+use crate::store_parts::{self, CopyKind};
 use crate::store_restore::{PATIENCE, language_of};
 use crate::store_state::{StoreHandle, latest_zookie, state_name};
-use crate::{left_behind, openfga, order, verify};
+use crate::{move_checks, openfga, order, verify};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -42,8 +44,11 @@ Examples:
   quorate store move acme --to https://two.internal:50051 --abandon
 
 Name the clusters themselves, not their proxy. The keys need the scopes read, write, schema, suspend, audit and admin. After \
-any interruption, repeat the command. docs/operate/scaling-out.md describes a whole move.";
+any interruption, repeat the command. The command of --switch gets the variables MOVED_STORE_NAME and MOVED_STORE_ID, and may \
+run more than once. docs/operate/scaling-out.md describes a whole move.";
 const REPEAT: &str = "repeat the command to continue, or add --abandon";
+/// The code of the failure of a run that another command has overtaken.
+const SUPERSEDED: &str = "MOVE_SUPERSEDED";
 /// The source takes writes again if its last changes are not copied in this time.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -79,14 +84,20 @@ impl MoveArgs {
         let run = format!("{}{}", Author::MOVE_RUN_PREFIX, random_idempotency_key());
         let connection = &connection.with_metadata("quorate-reason", &run);
         let mut source = StoreHandle::open(connection, &self.which.to_string()).await?;
-        let target = self.target(&connection.at_cluster(self.to.clone(), self.to_key.clone()), &mut source).await?;
+        let cluster = connection.at_cluster(self.to.clone(), self.to_key.clone());
+        if !self.abandon {
+            move_checks::require_scopes(&source, &cluster).await?;
+        }
+        let target = self.target(&cluster, &mut source).await?;
         let (mut moving, mut interrupt) = (StoreMove { source, target }, Interrupt::listen()?);
         let outcome = interrupt.unless_interrupted(moving.run(&self)).await;
         match outcome.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "the move was stopped").hint(REPEAT)))
         {
             Ok(outcome) => moving.source.print(outcome),
-            Err(failure) if moving.source.store.state() == Open || moving.target.store.state() == Open => Err(failure),
-            Err(failure) => Err(failure.and("the store's writes may still be paused").hint(REPEAT)),
+            Err(failure) if moving.has_paused() && failure.reason() != Some(SUPERSEDED) => {
+                Err(failure.and("the store's writes may still be paused").hint(REPEAT))
+            }
+            Err(failure) => Err(failure),
         }
     }
 
@@ -113,17 +124,18 @@ impl MoveArgs {
         {
             return Err(Failure::new(format!("the target already has a store {name}")).hint("check --to"));
         }
-        note("stays behind: the history, counters and idempotency keys");
-        left_behind::list(&source.calls).await?.iter().for_each(|line| note(format_args!("stays behind: {line}")));
+        let kind = move_checks::require_movable(source, cluster).await?;
+        store_parts::report_move(kind, &source.calls).await?;
         if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
             return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
         }
-        // Fails if the source lacks the feature level, or the key a scope.
+        // Fails if the key lacks the scope `admin`.
         source.set(Open, "").await?;
         if found.is_none() {
             let request = wire::CreateStoreRequest { name, language, display_name, incomplete: false };
             let calls = cluster.with_metadata("quorate-new-id", &id).open(DEFAULT_TIMEOUT)?;
-            calls.write(async |node| node.stores().create_store(request.clone()).await).await?;
+            let created = calls.write(async |node| node.stores().create_store(request.clone()).await).await;
+            created.map_err(|error| Failure::from(error).at("the target"))?;
         }
         let mut target = StoreHandle::open(cluster, &id).await?;
         // Another run may have filled the store since it was found empty or missing.
@@ -139,23 +151,38 @@ struct StoreMove {
 }
 
 impl StoreMove {
+    /// Whether this move is the reason why the source is not open.
+    fn holds_source(&self) -> bool {
+        self.source.store.state() != Open && self.source.store.move_peer == self.target.identity
+    }
+
+    fn has_paused(&self) -> bool {
+        self.holds_source() && self.target.store.state() != Open
+    }
+
     /// Continues from the step that the states show. Returns the outcome, for people.
     async fn run(&mut self, args: &MoveArgs) -> Result<&'static str, Failure> {
         let mut paused_at = None;
-        let is_ours = self.source.store.move_peer == self.target.identity;
+        let is_ours = self.holds_source();
         match (self.source.store.state(), self.target.store.state()) {
             (Sealed, Open) if is_ours && !args.abandon => return Ok("has moved"),
             (Paused | Sealed, Paused) if is_ours && !args.abandon => {}
             (source, Receiving | Paused) if is_ours || source == Open => {
-                let progress = self.state_file();
-                let claimed = self.target.enforce(Receiving, &self.source.identity).await;
-                let _ = std::fs::rename(progress, self.state_file()); // Without the file, the copy starts again.
-                claimed?;
+                self.claim_target().await?;
                 self.source.enforce(Open, "").await?;
                 if args.abandon {
                     return self.delete_copy().await.map(|()| "stays here, and is open");
                 }
                 paused_at = Some(self.copy_and_pause().await?);
+            }
+            // An operator has sealed the source during the copy, or another move has.
+            (Sealed, Receiving) if args.abandon => {
+                self.claim_target().await?;
+                return self.delete_copy().await.map(|()| "stays sealed");
+            }
+            (Sealed, Receiving) => {
+                return Err(Failure::new("the store was sealed during its copy")
+                    .hint("run `quorate store unseal` and repeat the command, or add --abandon to delete the copy"));
             }
             _ => {
                 let (source, target) = (state_name(&self.source.store), state_name(&self.target.store));
@@ -166,18 +193,16 @@ impl StoreMove {
         let progress = self.state_file();
         self.target.enforce(Paused, &self.source.identity).await?;
         let _ = std::fs::remove_file(progress); // There may be none.
-        if self.source.store.state() == Paused && (paused_at.is_some() || !args.switched) {
+        // A sealed source does not show that the route was switched: an operator may have sealed it.
+        if paused_at.is_some() || !args.switched {
+            if paused_at.is_none() {
+                // No pause stops a suspension in all stores, and this one may have been long.
+                self.copy_restrictions().await?;
+            }
             let Some(command) = &args.switch else {
                 return Ok("is copied, and its writes are paused; switch the route, and repeat with --switched");
             };
-            note("switching the route");
-            let mut shell = tokio::process::Command::new("sh");
-            let status = shell.args(["-c", command]).stdout(io::stderr()).kill_on_drop(true).status().await;
-            let status =
-                status.map_err(|error| Failure::new(format!("cannot run the command of --switch: {error}")))?;
-            if !status.success() {
-                return Err(Failure::new(format!("the command of --switch failed ({status})")));
-            }
+            self.switch(command).await?;
         }
         note("sealing the source");
         self.source.enforce(if Mutant::MoveSkipsSeal.is_on() { Paused } else { Sealed }, &self.target.identity).await?;
@@ -189,9 +214,37 @@ impl StoreMove {
         Ok("has moved")
     }
 
+    /// Fences earlier runs, and makes the target stop answering.
+    async fn claim_target(&mut self) -> Result<(), Failure> {
+        let progress = self.state_file();
+        let claimed = self.target.enforce(Receiving, &self.source.identity).await;
+        let _ = std::fs::rename(progress, self.state_file()); // Without the file, the copy starts again.
+        claimed
+    }
+
+    /// Runs the command of `--switch`. The clusters cannot fence that command, so the run first checks that it is still current.
+    async fn switch(&self, command: &str) -> Result<(), Failure> {
+        note("switching the route");
+        if !(self.source.is_current().await? && self.target.is_current().await?) {
+            return Err(Failure::new("the route was not switched: another command has continued or ended the move")
+                .because(SUPERSEDED)
+                .hint("`quorate store list` shows the store's state at each cluster"));
+        }
+        let mut shell = tokio::process::Command::new("sh");
+        shell.env("MOVED_STORE_NAME", &self.source.store.name).env("MOVED_STORE_ID", &self.source.store.id);
+        let status = shell.args(["-c", command]).stdout(io::stderr()).kill_on_drop(true).status().await;
+        let status = status.map_err(|error| Failure::new(format!("cannot run the command of --switch: {error}")))?;
+        if status.success() { Ok(()) } else { Err(Failure::new(format!("the command of --switch failed ({status})"))) }
+    }
+
     /// Makes the target equal to the source, which is paused afterwards. Returns when the pause began.
     async fn copy_and_pause(&mut self) -> Result<Instant, Failure> {
+        let kind = move_checks::require_movable(&self.source, &self.target.flags).await?;
         note("copying the store");
+        // These come first, since the target has limits for them.
+        self.copy_restrictions().await?;
+        let mut state =
+            if kind == CopyKind::Move { Some(MovedStateCopy::begin(&self.source, &self.target).await?) } else { None };
         // A store may be above its limit.
         self.set_limit(None).await?;
         let rest = if language_of(&self.source.store) == Language::Openfga {
@@ -199,12 +252,19 @@ impl StoreMove {
         } else {
             self.copy_relationships().await.map_err(|failure| failure.hint(REPEAT))?
         };
+        if let Some(state) = &mut state {
+            state.catch_up().await?;
+        }
         note("pausing writes");
         let paused_at = Instant::now();
         self.source.set(Paused, &self.target.identity).await?;
         note("copying the last changes");
         let drain = async {
+            store_parts::require_movable(kind, &self.source.calls).await?;
             rest.await?;
+            if let Some(state) = &mut state {
+                state.finish().await?;
+            }
             self.copy_settings().await
         };
         let late = |_| Err(Failure::new("the last changes were not copied in time").hint(REPEAT));
@@ -250,15 +310,21 @@ impl StoreMove {
         Ok(Box::pin(async move { catch_up().await.map(drop) }))
     }
 
+    /// Copies suspensions and floors. The target must have all relationships, or else answer no checks.
+    async fn copy_restrictions(&self) -> Result<(), Failure> {
+        let (source, target) = (self.source.calls.clone(), Some(self.target.calls.clone()));
+        let language = language_of(&self.source.store);
+        let mut copy = RestrictionCopy::new(source, target, language, PATIENCE, Default::default()).of_move();
+        match copy.tighten().await? {
+            Some(wanted) => copy.relax(&wanted).await,
+            None => Ok(()),
+        }
+    }
+
     /// Copies suspensions, floors, enforcement modes and the limit. The target must have all relationships.
     async fn copy_settings(&self) -> Result<(), Failure> {
+        self.copy_restrictions().await?;
         let (source, target) = (&self.source.calls, &self.target.calls);
-        let language = language_of(&self.source.store);
-        let mut copy =
-            RestrictionCopy::new(source.clone(), Some(target.clone()), language, PATIENCE, Default::default());
-        if let Some(wanted) = copy.tighten().await? {
-            copy.relax(&wanted).await?;
-        }
         let list = |side| retry(side, PATIENCE, async |node| node.edges().list_points(ListPointsRequest {}).await);
         let (wanted, held) = (list(source).await?.modes, list(target).await?.modes);
         let removed =

@@ -109,6 +109,15 @@ impl StoreHandle {
         Ok(set.zookie)
     }
 
+    /// Whether nobody has set the state since this handle did, or read it.
+    pub(super) async fn is_current(&self) -> Result<bool, Failure> {
+        match retry(&self.calls, PATIENCE, async |node| node.stores().get_store(GetStoreRequest {}).await).await {
+            Ok(found) => Ok(found.store.is_some_and(|now| now.state_version == self.store.state_version)),
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Sets the state, and waits until it holds on all nodes and edges.
     pub(super) async fn enforce(&mut self, state: StoreState, peer: &str) -> Result<(), Failure> {
         let zookie = self.set(state, peer).await?;

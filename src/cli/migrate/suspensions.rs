@@ -2,7 +2,7 @@
 //! the target. This module sends no request itself.
 //!
 //! A copied suspension keeps its subject, origin (who made it) and end time. It applies only in the target store, even
-//! if the original applies in all stores.
+//! if the original applies in all stores. The reason of such an original is not copied: a store's tenant must not read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,8 @@ use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest, Suspension};
 
 /// The most subjects that a message names.
 const NAMED: usize = 10;
+/// The reason of the copy of a suspension in all stores.
+const NEUTRAL_REASON: &str = "copy of a suspension in all stores";
 
 /// How the suspensions of a target differ from those of its source.
 #[derive(Debug, Default, PartialEq)]
@@ -33,7 +35,8 @@ impl SuspensionDifferences {
         let mut held = longest(target.iter().filter(|it| !it.store.is_empty()));
         let mut differences = Self::default();
         for (identity, wanted) in longest(source.iter()) {
-            let copy = Suspension { reason: marked(&wanted.reason, &mark), ..wanted.clone() };
+            let reason = if wanted.store.is_empty() { NEUTRAL_REASON } else { &wanted.reason };
+            let copy = Suspension { reason: marked(reason, &mark), ..wanted.clone() };
             match held.remove(&identity) {
                 Some(own) if end(own) > end(wanted) && own.reason.ends_with(&mark) => differences.shortened.push(copy),
                 Some(own) if end(own) >= end(wanted) => {}
@@ -56,6 +59,15 @@ impl SuspensionDifferences {
         ];
         kinds.into_iter().flat_map(|(all, how)| all.iter().map(move |it| format!("{} {how}", subject(it)))).collect()
     }
+}
+
+/// The suspensions of `source`, without those in all stores that `target` has in all stores too, for at least as long.
+pub(super) fn without_covered(source: &[Suspension], target: &[Suspension]) -> Vec<Suspension> {
+    let everywhere = longest(target.iter().filter(|it| it.store.is_empty()));
+    let is_covered = |it: &Suspension| {
+        it.store.is_empty() && everywhere.get(&(subject(it), it.origin.clone())).is_some_and(|own| end(own) >= end(it))
+    };
+    source.iter().filter(|it| !is_covered(it)).cloned().collect()
 }
 
 fn subject(suspension: &Suspension) -> String {

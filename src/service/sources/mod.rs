@@ -35,6 +35,7 @@ pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
     SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
 };
+pub(crate) use reconcile::may_have_strays;
 pub use reconcile::{SweepAnswer, SweepRequest};
 pub use removal::RemovalProgress;
 pub use retry::RetryResult;

@@ -376,6 +376,11 @@ fn unsettled(state: &SourceState) -> impl Iterator<Item = (usize, &quorate_state
     state.relations.iter().enumerate().filter(|(_, owned)| !owned.settled && !owned.leaving)
 }
 
+/// Whether the relations of a source have strays, or too many relationships to rule that out in one call. Reads a disk.
+pub(crate) fn may_have_strays(view: &dyn ReadView, state: &SourceState) -> Result<bool, Error> {
+    Ok(visit_relations(view, state, 0, None, &mut |_, is_stray| is_stray)?.is_some())
+}
+
 fn filter(TypeRelation { object_type, relation }: &TypeRelation) -> TupleFilter {
     TupleFilter { resource_type: Some(object_type.clone()), relation: Some(relation.clone()), ..TupleFilter::default() }
 }

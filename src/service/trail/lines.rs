@@ -224,7 +224,8 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             quorate_state_machine::StoreAlteration::SetState(status) => {
                 (Store, json!({ "action": "set_state", "state": status.state.name(), "move_peer": status.peer }))
             }
-            quorate_state_machine::StoreAlteration::Count { .. } => return None,
+            quorate_state_machine::StoreAlteration::Count { .. }
+            | quorate_state_machine::StoreAlteration::Receive { .. } => return None,
         },
         CommandBody::ChangeBackups(quorate_state_machine::ChangeBackups::Forget { place: location }) => {
             (Cluster, json!({ "action": "forget_backup", "place": location }))

@@ -16,7 +16,7 @@ use quorate_core::model::{
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
-use quorate_state_machine::{Prescanned, ProposalResult, WriteRefusal};
+use quorate_state_machine::{Prescanned, ProposalResult, StoreState, StoreStatus, WriteRefusal};
 use quorate_storage::store::metadata_of;
 
 use super::{TupleService, attributes, validation};
@@ -161,6 +161,9 @@ impl TupleService {
             return Ok(Precheck::Valid(ValidatedWrite { schema_revision, ready }));
         }
         let request = Arc::clone(request);
+        // A connector may have filled a set beyond the limit for clients, and the store must be able to move.
+        let is_moving =
+            StoreStatus::read(self.backend.views()?.key_values(), call.store)?.state == StoreState::Receiving;
         self.backend
             .pool
             .run(call.deadline, move || {
@@ -181,11 +184,9 @@ impl TupleService {
                 }
                 let others = others(&read_context)?;
                 let validated = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
-                let validated = validated.and(attributes::check_sets(
-                    ready.schema(),
-                    &request.updates,
-                    read_context.view.as_ref(),
-                )?);
+                let limited = if is_moving { &[][..] } else { &request.updates[..] };
+                let validated =
+                    validated.and(attributes::check_sets(ready.schema(), limited, read_context.view.as_ref())?);
                 Ok(validated.map(|()| ValidatedWrite { schema_revision, ready }).into())
             })
             .await

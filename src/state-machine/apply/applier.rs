@@ -427,7 +427,9 @@ impl<S: StateStore> Applier<S> {
                 read_leases::change(batch, &mut self.holders, &self.settings, context, change)
             }
             CommandBody::ChangeBackups(change) => backups::change(batch, context, change),
-            CommandBody::AlterStore(alter) => stores::alter(store, batch, context, alter),
+            CommandBody::AlterStore(alter) => {
+                stores::alter(store, batch, (&mut self.state, &mut self.sources), context, alter)
+            }
             CommandBody::Modelled(change) => openfga::change(store, batch, context, change),
             CommandBody::Authored(authored) => self.body(store, batch, context, &authored.change),
             CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),

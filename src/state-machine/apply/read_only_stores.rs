@@ -43,6 +43,14 @@ pub(super) fn make_read_only<B: StateBatch>(batch: &mut B, store: StoreId, write
     batch.put_value(store, &[KEY], Some(&codec::encode(&target)))
 }
 
+/// Makes `writer` the key of the store's migration, if a migration fills the store.
+pub(super) fn replace_writer<B: StateBatch>(batch: &mut B, store: StoreId, writer: &str) -> Result<(), StoreError> {
+    match MigrationTarget::decode(batch.cached_value(store, KEY)?)? {
+        Some(MigrationTarget { is_promoted: false, .. }) => make_read_only(batch, store, writer),
+        Some(_) | None => Ok(()),
+    }
+}
+
 pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Outcome, StoreError> {
     let Some(target) = MigrationTarget::decode(batch.cached_value(store, KEY)?)? else {
         return Ok(Outcome::Refused(Refusal::ValidationOutdated));

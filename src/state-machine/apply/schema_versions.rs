@@ -12,7 +12,7 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError, StoredSchema};
 
 use super::command_context::CommandContext;
 use super::preconditions::{self, OrphanGuards};
-use crate::{ChangeReleases, Outcome, Refusal, ReleaseChange, StartRollout};
+use crate::{ChangeReleases, FeatureLevel, Outcome, Refusal, ReleaseChange, StartRollout, StoreState, StoreStatus};
 
 /// Changes the versions of a store. Reads the committed state, so it must be the first entry of its batch.
 pub(super) fn change<S: StateStore>(
@@ -53,7 +53,9 @@ pub(super) fn change<S: StateStore>(
             false
         }
         ReleaseChange::Restore { written_at, text, is_active } => {
-            if !store.store(id)?.is_some_and(|record| record.is_incomplete()) {
+            let is_receiving = context.level >= FeatureLevel::MOVED_STATE
+                && StoreStatus::read(store, id)?.state == StoreState::Receiving;
+            if !is_receiving && !store.store(id)?.is_some_and(|record| record.is_incomplete()) {
                 return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             }
             let version = SchemaVersionId::new(*written_at, text);

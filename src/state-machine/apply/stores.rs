@@ -10,12 +10,15 @@ use quorate_core::model::{StoreId, StoreName, StoreRecord, StoreRef, SuspensionH
 use quorate_storage::store::{ChangeRecord, MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
+use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
 use super::enforcement_points::{self, PointTable};
 use super::floors::{self, FloorTable};
 use super::shadows::{self, ShadowTable};
 use super::sources::{self, SourceTable};
-use super::{DeletedCopy, DeletedStore, RestoredStore, read_only_stores, store_sizes, store_states, suspensions};
+use super::{
+    DeletedCopy, DeletedStore, RestoredStore, read_only_stores, received, store_sizes, store_states, suspensions,
+};
 use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec};
 
 /// Counts of the stores other than the default one.
@@ -73,6 +76,7 @@ pub(super) fn create<S: StateStore>(
 pub(super) fn alter<S: StateStore>(
     state: &S,
     batch: &mut S::Batch<'_>,
+    tables: (&mut AppliedState, &mut Arc<SourceTable>),
     context: CommandContext<'_>,
     AlterStore { store, change }: &AlterStore,
 ) -> Result<Outcome, StoreError> {
@@ -102,6 +106,9 @@ pub(super) fn alter<S: StateStore>(
         StoreAlteration::SetState(status) => {
             let ulid = state.store(*store)?.unwrap_or_else(StoreRecord::of_default).ulid;
             return store_states::set(batch, context, (*store, ulid), status);
+        }
+        StoreAlteration::Receive { state: moved, .. } => {
+            return received::receive(batch, tables, context, *store, moved);
         }
     }
     Ok(Outcome::Done)

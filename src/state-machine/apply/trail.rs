@@ -11,9 +11,9 @@ use super::command_context::CommandContext;
 use crate::entry::{LogPosition, Members};
 use crate::trail::MemberAnnouncement;
 use crate::{
-    ChangeBackups, ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore, DeleteObject,
-    DeleteStep, GuardedUndo, OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest, SourceChange,
-    StoreAlteration, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
+    AlterStore, ChangeBackups, ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore,
+    DeleteObject, DeleteStep, GuardedUndo, OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest,
+    SourceChange, StoreAlteration, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
 };
 
 /// The head of a trail that begins with the entry at `at`. If no command came before it, the trail lacks nothing.
@@ -213,9 +213,11 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
         CommandBody::ChangeBackups(change) => {
             as_it_is(command.change.clone()).filter(|_| matches!(change, ChangeBackups::Forget { .. }))
         }
-        CommandBody::AlterStore(alter) => {
-            as_it_is(command.change.clone()).filter(|_| !matches!(alter.change, StoreAlteration::Count { .. }))
-        }
+        CommandBody::AlterStore(AlterStore {
+            change: StoreAlteration::Count { .. } | StoreAlteration::Receive { .. },
+            ..
+        }) => None,
+        CommandBody::AlterStore(_) => as_it_is(command.change.clone()),
         CommandBody::AdmitNode(address) => {
             let Outcome::Admitted { node_id } = command.outcome else { return None };
             Some(TrailAction::AdmitNode { node_id: *node_id, address: address.clone() })

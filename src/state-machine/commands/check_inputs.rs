@@ -2,7 +2,7 @@
 //! tuples or do housekeeping. The tuples that an entry changes are recorded separately, when they are committed,
 //! whatever the command.
 
-use crate::{CommandBody, OpenfgaChange};
+use crate::{AlterStore, CommandBody, OpenfgaChange, StoreAlteration};
 
 impl CommandBody {
     /// Whether every linearizable check must wait until this command is stable (applied by every holder of a read
@@ -33,6 +33,9 @@ impl CommandBody {
                 | Self::ChangeReadLeases(_)
                 | Self::ChangeBackups(_)
         );
-        !changes_only_tuples && !is_upkeep
+        // A store that is receiving answers no check.
+        let is_received =
+            matches!(self.change(), Self::AlterStore(AlterStore { change: StoreAlteration::Receive { .. }, .. }));
+        !changes_only_tuples && !is_upkeep && !is_received
     }
 }

@@ -236,6 +236,7 @@ impl CommandBody {
             Self::Prescanned(PrescannedChange { change, .. }) => return Some((change.store(), change.request()?)),
             Self::Modelled(change) => return Some((change.store()?, change.request()?)),
             Self::ChangeReleases(change) => return Some((change.store, change.change.request()?)),
+            Self::AlterStore(alter) => return Some((alter.store, alter.change.request()?)),
             Self::AdmitNode(_)
             | Self::AdvanceWatermark { .. }
             | Self::SetFloors(_)
@@ -246,7 +247,6 @@ impl CommandBody {
             | Self::AnnounceMemberChange
             | Self::ChangeReadLeases(_)
             | Self::ChangeBackups(_)
-            | Self::AlterStore(_)
             | Self::RemoveExpired(_)
             | Self::CreateStore(_)
             | Self::DeleteStore(_)

@@ -1,10 +1,10 @@
 //! The command that changes a store's properties, but not its content: for example, it sets a size limit, makes the
-//! store read-only, or completes a restore.
+//! store read-only, or completes a restore. The command also brings the state of a store that moves here.
 
-use quorate_core::model::{StoreId, StoreName, StoreUlid};
+use quorate_core::model::{Counter, SilenceLimit, SourceName, StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, StoreStatus};
+use crate::{FeatureLevel, KeyedRequest, Outcome, SourceState, StoreStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterStore {
@@ -42,9 +42,41 @@ pub enum StoreAlteration {
     Promote,
     /// Replaces the state and the peer, if the store's status still has this version.
     SetState(StoreStatus),
+    /// Writes state of the store's old cluster, while the store is receiving.
+    Receive { request: KeyedRequest, state: MovedState },
+}
+
+/// State that a move copies beside schemas and relationships. Variants are appended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MovedState {
+    /// Replaces the sources and the counters.
+    Settings {
+        sources: Vec<MovedSource>,
+        /// Sorted by name.
+        counters: Vec<Counter>,
+        /// Whether all relationships and rows have arrived. If not, the store is left without sources.
+        is_final: bool,
+    },
+    /// Keys of the sources' row data, each with its new value, or with `None` to delete the key.
+    RowData(Vec<(Vec<u8>, Option<Vec<u8>>)>),
+    /// Requests that took effect at the old cluster, and so must not take effect here.
+    Requests(Vec<(KeyedRequest, Outcome)>),
+}
+
+/// A source without its rows, as the old cluster has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedSource {
+    pub name: SourceName,
+    pub state: SourceState,
+    pub silence_limit: Option<SilenceLimit>,
 }
 
 impl StoreAlteration {
+    /// The idempotent request whose only effect this is. Only the state of a move has one.
+    pub fn request(&self) -> Option<&KeyedRequest> {
+        if let Self::Receive { request, .. } = self { Some(request) } else { None }
+    }
+
     /// The level that the state must have before this may be proposed.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
@@ -52,6 +84,7 @@ impl StoreAlteration {
             Self::CompleteCopy { .. } => FeatureLevel::STORE_COPIES,
             Self::MakeReadOnly { .. } | Self::Promote => FeatureLevel::READ_ONLY_STORES,
             Self::SetState(_) => FeatureLevel::STORE_STATES,
+            Self::Receive { .. } => FeatureLevel::MOVED_STATE,
         }
     }
 }

@@ -9,13 +9,13 @@
 //! o | number | names of a relationship    which qualifiers the rows give it, where that is more than one row
 //! ```
 //!
-//! Numbers have 8 bytes, big-endian. The number of a source is the index of the entry that registered it, so it is
-//! never used again.
+//! Numbers have 8 bytes, big-endian. The number of a source is the index of the entry that registered it. A source
+//! that has moved here keeps its number, and a new source skips that number. All keys but the first kind are *row data*.
 
 use std::ops::ControlFlow;
 
 use quorate_core::model::{RelationName, RowName, SourceName, StoreId, TimestampMs, TupleKey};
-use quorate_storage::store::{KeyValues, StoreError};
+use quorate_storage::store::{KeyValueVisitor, KeyValues, StoreError};
 
 const SOURCE: u8 = b's';
 const ROW: u8 = b'r';
@@ -171,6 +171,51 @@ pub fn leftovers(
 /// Whether a key is one of the leftovers of the source with this number.
 pub(crate) fn is_leftover(key: &[u8], number: u64) -> bool {
     [UNAPPLIED, DELETED, OWNERS].into_iter().any(|kind| key.starts_with(&beginning(kind, number)))
+}
+
+/// What a key of row data holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowDataKind {
+    Row,
+    /// Nothing: the row is not applied, or was deleted.
+    Mark,
+    Owners,
+}
+
+impl RowDataKind {
+    /// `None` unless `key` is a well-formed key of row data.
+    pub(crate) fn of(key: &[u8]) -> Option<Self> {
+        let row_from = |at: usize| RowName::kept(std::str::from_utf8(key.get(at..)?).ok()?);
+        match *key.first()? {
+            ROW => row_from(9).map(|_| Self::Row),
+            UNAPPLIED => row_from(9).map(|_| Self::Mark),
+            DELETED => row_from(17).map(|_| Self::Mark),
+            OWNERS => (key.len() > 9).then_some(Self::Owners),
+            _ => None,
+        }
+    }
+}
+
+/// Visits the row data of all sources of a store, with keys in `from..until`, in order, until `visit` breaks.
+pub fn visit_row_data(
+    key_values: &dyn KeyValues,
+    store: StoreId,
+    from: &[u8],
+    until: &[u8],
+    visit: KeyValueVisitor<'_>,
+) -> Result<(), StoreError> {
+    let mut flow = ControlFlow::Continue(());
+    for kind in [OWNERS, ROW, DELETED, UNAPPLIED] {
+        let (first, end) = ([kind], [kind + 1]);
+        let (from, until) = (from.max(&first[..]), until.min(&end[..]));
+        if from < until && flow.is_continue() {
+            key_values.kept(store, from, until, &mut |key, value| {
+                flow = visit(key, value);
+                flow
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// The key range of the sources of a store.

@@ -15,8 +15,8 @@ pub use command::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, RowChange, RowUpdate, SourceBound, SourceChange, SourceRefusal,
     SourceReport, SweepStep,
 };
-pub(super) use keys::{SourceKey, is_leftover};
-pub use keys::{SourceRows, leftovers};
+pub(super) use keys::{RowDataKind, SourceKey, is_leftover};
+pub use keys::{SourceRows, leftovers, visit_row_data};
 pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
 pub(super) use row::{put_qualifiers, take_qualifiers};
 pub use state::{

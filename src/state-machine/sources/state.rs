@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::super::codec;
 use super::keys::SourceKey;
 use super::{Row, RowState, keys};
-use crate::SourceTable;
+use crate::{SourceTable, StoreStatus};
 
 /// A relation that a source owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -327,12 +327,15 @@ impl SourceSummary {
 
     pub fn read(store: &dyn StateStore, now: TimestampMs) -> Result<Self, StoreError> {
         let table = SourceTable::read(store)?;
-        let limits = table.silences.values().flat_map(|limits| limits.iter());
-        let mut found =
-            Self { unavailable: limits.filter(|limit| limit.is_exceeded(now)).count() as u64, ..Self::default() };
+        let mut found = Self::default();
         for (of, source) in table.sources() {
-            if let Some(state) = find_source(store, of, &source)? {
+            // Nothing depends on the sources of a sealed store.
+            if StoreStatus::read(store, of)?.state.decides()
+                && let Some(state) = find_source(store, of, &source)?
+            {
                 found.add(&state, now);
+                let mut limits = table.silences.get(&of).into_iter().flat_map(|limits| limits.iter());
+                found.unavailable += u64::from(limits.any(|limit| limit.source == source && limit.is_exceeded(now)));
             }
         }
         Ok(found)

@@ -15,6 +15,7 @@ mod engine_health;
 mod fuzz;
 pub mod history_hashes;
 pub mod intents;
+mod requests;
 mod rocks;
 pub mod trail;
 
@@ -27,6 +28,7 @@ pub use quorate_core::store::{
     StoreError, StoredModel, StoredSchema, SubjectRow, TupleReader, TupleRow, TupleVersion, ViewMetadata, metadata_of,
 };
 use quorate_core::store::{revision_bounds, writer};
+pub use requests::{RequestIndex, RequestPage};
 pub use rocks::{
     Collector, FullCompaction, Inspection, RocksBatch, RocksStore, StoreOptions, await_removal, decode_tuple_key,
     inspect_checkpoint, rewrite_files, tuple_key, verify_checkpoint, verify_hash, verify_records, verify_table,

@@ -11,7 +11,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{counted, note, print_answer, progress};
-use quorate_cli_migrate::{StoreWriter, copy_restrictions};
+use quorate_cli_migrate::{StoreWriter, copy_restrictions, report_restore};
 use quorate_core::model::{Error, ErrorCode, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
 use quorate_service::StoreRecords;
@@ -147,6 +147,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
             Failure::from(error)
                 .hint(format!("if `quorate store list` still has {}, delete it, and repeat the command", copy.name))
         })?;
+    report_restore(&original.connection.open(DEFAULT_TIMEOUT)?).await;
     if !unowned.is_empty() {
         note(format_args!(
             "warning: no connector keeps these relations current in the new store, not even their revocations: {}. Register \
@@ -306,4 +307,58 @@ async fn fill(
         copy_restrictions(&cluster.clone().in_store(reference(&today)?), &target, copy).await?;
     }
     Ok((relationships, unowned))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_cli_migrate::StorePart;
+    use quorate_core::model::StoreId;
+    use quorate_state_machine::{AlterStore, CommandBody, SetShadow, StoreAlteration};
+
+    /// The part of its store that a command changes. No match has a `_`, so a new command does not compile until its state is a
+    /// [`StorePart`], on which a move, a restore and a migration have their verdicts.
+    fn part_of(command: &CommandBody) -> Option<StorePart> {
+        use CommandBody::*;
+        Some(match command {
+            WriteTuples(_) | DeleteTuples(_) | DeleteStep(_) | DeleteObject(_) | Prescanned(_) | RemoveExpired(_)
+            | UndoTuples(_) | GuardedUndo(_) => StorePart::Relationships,
+            WriteSchema(_) | Modelled(_) => StorePart::Schema,
+            ChangeCounter(_) => StorePart::Counters,
+            SetFloors(_) => StorePart::Floors,
+            SetShadow(_) => StorePart::Shadow,
+            ChangeReleases(_) => StorePart::SchemaVersions,
+            ChangePoints(_) => StorePart::EnforcementModes,
+            Ingest(_) | ChangeSource(_) => StorePart::Sources,
+            ChangeSuspensions(_) => StorePart::Suspensions,
+            Authored(authored) => return part_of(&authored.change),
+            AlterStore(alter) => match alter.change {
+                StoreAlteration::SetLimit { .. } | StoreAlteration::Count { .. } => StorePart::Limit,
+                StoreAlteration::MakeReadOnly { .. } | StoreAlteration::Promote => StorePart::ReadOnlyMark,
+                StoreAlteration::Complete { .. }
+                | StoreAlteration::CompleteCopy { .. }
+                | StoreAlteration::SetState(_)
+                | StoreAlteration::Receive { .. } => StorePart::State,
+            },
+            AdmitNode(_)
+            | AdvanceWatermark { .. }
+            | RaiseLevel(_)
+            | SetLocality { .. }
+            | SetHomeRegion { .. }
+            | RepairTime(_)
+            | AnnounceMemberChange
+            | ChangeReadLeases(_)
+            | ChangeBackups(_)
+            | CreateStore(_)
+            | DeleteStore(_) => return None,
+        })
+    }
+
+    #[test]
+    fn the_commands_of_a_store_change_listed_parts() {
+        let store = StoreId::DEFAULT;
+        let promote = AlterStore { store, change: StoreAlteration::Promote };
+        for command in [SetShadow { store, trial: None }.into(), promote.into(), CommandBody::AnnounceMemberChange] {
+            assert_eq!(part_of(&command).is_some(), command.store().is_some(), "{command:?}");
+        }
+    }
 }

@@ -144,7 +144,8 @@ async fn migrate(
         if let Some(wanted) = wanted {
             one.restrictions.relax(&wanted).await?;
         }
-        crate::left_behind::report(&source.in_store(&one.moved.id), &destination.in_store(&one.copied.id)).await;
+        crate::store_parts::report_migration(&source.in_store(&one.moved.id), &destination.in_store(&one.copied.id))
+            .await;
         moving.push(one);
     }
     Ok((moving, left_over))

@@ -90,7 +90,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
     if has_quorate {
         // One may have begun meanwhile.
         copy.refuse_rollouts().await?;
-        crate::left_behind::report(&source.connection(), &sides.here.connection()).await;
+        crate::store_parts::report_migration(&source.connection(), &sides.here.connection()).await;
     }
     report(connection.json, same_schema, &there, &here, &differences, &answers, &restrictions)?;
     if same_schema && differences.is_empty() && answers.differ.is_empty() && restrictions.is_empty() {

@@ -134,7 +134,13 @@ fn register<B: StateBatch>(
     if is_new && !table.has_room(store, source) {
         return Ok(refused(SourceRefusal::TooMany { limit: limits::SOURCES as u64 }));
     }
-    let mut draft = known.unwrap_or_else(|| ChangeSet::of(store, source, SourceState::new(context.at)));
+    let mut draft = match known {
+        Some(known) => known,
+        None => {
+            let number = free_number(batch, table, store, context.at)?;
+            ChangeSet::of(store, source, SourceState { number, ..SourceState::new(context.at) })
+        }
+    };
     if draft.state.removing.is_some() {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
     }
@@ -145,6 +151,24 @@ fn register<B: StateBatch>(
     // Both facts go into one report: a new source has changed too.
     let report = SourceReport { finished: is_new, strays: u64::from(has_changed), ..SourceReport::default() };
     Ok(Outcome::SourceChanged(draft.write(batch, context, report)?))
+}
+
+/// The number of a new source: the index of its entry, unless a source that moved here has that number from another log.
+fn free_number<B: StateBatch>(
+    batch: &mut B,
+    table: &SourceTable,
+    store: StoreId,
+    at: Revision,
+) -> Result<u64, StoreError> {
+    let mut taken = BTreeSet::new();
+    for (_, name) in table.sources().iter().filter(|(of, _)| *of == store) {
+        taken.extend(ChangeSet::read(batch, store, name)?.map(|source| source.state.number));
+    }
+    let mut number = at.index();
+    while taken.contains(&number) {
+        number += 1;
+    }
+    Ok(number)
 }
 
 /// Sets the relations that a source owns from `at` on; returns whether they changed.

@@ -8,10 +8,12 @@
 //! Modules, from caller to callee: `ingest` (incoming rows), `lifecycle` (all other commands about a source),
 //! `reconcile` (a full resynchronization) → `change_set` (a command's effect on rows) → `reference_counts` (on
 //! relationships). `ownership` says which source owns which relation, and `silence` how long a source may be silent.
+//! `moved` installs the sources of a store that moves here.
 
 mod change_set;
 mod ingest;
 mod lifecycle;
+mod moved;
 mod ownership;
 mod reconcile;
 mod reference_counts;
@@ -19,6 +21,8 @@ mod silence;
 
 pub(super) use ingest::ingest;
 pub(super) use lifecycle::{change, repair_time};
+pub use moved::is_row_data;
+pub(super) use moved::receive;
 pub use ownership::SourceTable;
 pub(super) use ownership::forget;
 pub use silence::SilenceTable;

@@ -229,7 +229,7 @@ fn encode(given: &[(Qualifiers, u64)]) -> Vec<u8> {
     record
 }
 
-fn decode(record: &[u8]) -> Result<Vec<(Qualifiers, u64)>, StoreError> {
+pub(super) fn decode(record: &[u8]) -> Result<Vec<(Qualifiers, u64)>, StoreError> {
     let read = || {
         let (format, mut rest) = record.split_first()?;
         let mut given = Vec::new();

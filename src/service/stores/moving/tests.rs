@@ -1,0 +1,218 @@
+//! Tests the export and the import of a moving store's sources, between two nodes in memory.
+
+use std::collections::BTreeSet;
+
+use quorate_core::model::{Author, RowName, RowVersion, Tuple, TypeRelation};
+use quorate_state_machine::{
+    ChangeSource, Ingest, OpenSource, RowChange, RowUpdate, SourceChange, SourceLeaseToken, StoreStatus, find_source,
+};
+use quorate_wire::quorate::v1::ExportedSettings;
+
+use super::*;
+use crate::backend::with_author;
+use crate::testing::{SCHEMA, TestNode, key};
+use crate::{Services, StoreUse};
+
+const MEMBER: &str = "group:a#member@user:ann";
+
+struct Side {
+    node: Arc<TestNode>,
+    services: Arc<Services>,
+}
+
+/// A call about the cluster, which a store serves in any state.
+fn call() -> Call {
+    Call { store_use: StoreUse::Administration, ..crate::testing::call() }
+}
+
+fn default() -> StoreRef {
+    "default".parse().expect("valid")
+}
+
+fn run(name: &str) -> Author {
+    Author { key: "mover".into(), reason: format!("{}{name}", Author::MOVE_RUN_PREFIX), operation: Author::MOVE }
+}
+
+fn name(text: &str) -> SourceName {
+    SourceName::new(text).expect("valid")
+}
+
+fn session() -> SourceLeaseToken {
+    SourceLeaseToken { epoch: 1, holder: "one".into() }
+}
+
+fn relations(tuple: &str) -> BTreeSet<TypeRelation> {
+    let key = key(tuple);
+    BTreeSet::from([TypeRelation { object_type: key.resource.object_type, relation: key.relation }])
+}
+
+fn all_rows() -> RowRange {
+    RowRange { from: Vec::new(), until: vec![u8::MAX], digest: Vec::new() }
+}
+
+impl Side {
+    async fn start() -> Self {
+        let (node, services) = TestNode::start();
+        node.raise(FeatureLevel::MOVED_STATE);
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        Self { node, services }
+    }
+
+    /// A node with the source `crm`, which is being read.
+    async fn with_source() -> Self {
+        let side = Self::start().await;
+        side.change("crm", SourceChange::Register { relations: relations(MEMBER) });
+        let (holder, cluster) = (session().holder, side.node.lineage());
+        let (mapping, lineage, relations) = (Vec::new(), "db".to_owned(), relations(MEMBER));
+        let open = OpenSource { replaces: 0, holder, hold_ms: 1_000, mapping, lineage, cluster, relations };
+        side.change("crm", SourceChange::Open(open));
+        side.change("crm", SourceChange::BeginReconcile { session: session(), position: vec![0] });
+        side
+    }
+
+    async fn receiving() -> Self {
+        let side = Self::start().await;
+        side.set_state(StoreState::Receiving).await;
+        side
+    }
+
+    async fn set_state(&self, state: StoreState) {
+        let version = self.services.stores.status(StoreId::DEFAULT).expect("readable").version;
+        let status = StoreStatus { state, peer: "other".into(), version, run: String::new() };
+        let author = Author { operation: 0, ..run("first") };
+        with_author(author, self.services.stores.set_status(call(), &default(), status)).await.expect("current");
+    }
+
+    fn change(&self, source: &str, change: SourceChange) {
+        let applied = self.node.apply(ChangeSource { store: StoreId::DEFAULT, source: name(source), change }.into());
+        assert_eq!(applied.outcome.refusal(), None);
+    }
+
+    /// Stores rows of 1 KiB, which all give the same relationship; or deletes them without a trace.
+    fn ingest(&self, version: u8, rows: std::ops::Range<u32>, exist: bool) {
+        let change = |row: u32| RowChange {
+            row: RowName::new("members", &format!("{row:0900}")).expect("valid"),
+            version: RowVersion { number: version.into(), part: 0 },
+            state: if exist { RowUpdate::Gives(vec![Tuple::unqualified(key(MEMBER))]) } else { RowUpdate::Gone },
+            content: vec![version; 100],
+        };
+        let ingest = Ingest {
+            store: StoreId::DEFAULT,
+            source: name("crm"),
+            session: session(),
+            schema_revision: None,
+            from: vec![version - 1],
+            to: vec![version],
+            changes: rows.map(change).collect(),
+            progress: None,
+            complete_to: 0,
+            settled_below: u64::from(version) + 1,
+        };
+        assert_eq!(self.node.apply(CommandBody::Ingest(ingest)).outcome.refusal(), None);
+    }
+
+    async fn export(&self, part: Part) -> Result<ExportStoreResponse, Error> {
+        self.services.stores.export_store(call(), &default(), part).await
+    }
+
+    async fn import(&self, records: Vec<u8>) -> Result<bool, Error> {
+        with_author(run("first"), self.services.stores.import_store(call(), &default(), records)).await
+    }
+
+    fn row_data(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut found = Vec::new();
+        let mut add = |key: &[u8], value: &[u8]| {
+            found.push((key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        };
+        visit_row_data(self.node.key_values(), StoreId::DEFAULT, &[], &[u8::MAX], &mut add).expect("readable");
+        found
+    }
+}
+
+#[tokio::test]
+async fn a_later_round_gets_only_the_changed_ranges_and_a_delayed_import_has_no_effect() {
+    let (source, target) = (Side::with_source().await, Side::receiving().await);
+    source.ingest(1, 0..1_500, true);
+    let (mut ranges, mut first, mut rest) = (Vec::new(), None, Some(all_rows()));
+    while let Some(asked) = rest {
+        let page = source.export(Part::Rows(asked)).await.expect("exported");
+        first.get_or_insert(page.records.clone());
+        assert_eq!(target.import(page.records).await, Ok(false));
+        let range = page.range.expect("a range");
+        rest = page.has_more.then(|| RowRange { from: range.until.clone(), ..all_rows() });
+        ranges.push(range);
+    }
+    assert!(ranges.len() > 4 && target.row_data() == source.row_data());
+
+    source.ingest(2, 0..1, false);
+    let mut changed = Vec::new();
+    for range in ranges {
+        let page = source.export(Part::Rows(range)).await.expect("exported");
+        changed.extend(Some(page.records).filter(|records| !records.is_empty()));
+    }
+    assert_eq!(changed.len(), 1);
+    assert_eq!(target.import(changed.remove(0)).await, Ok(false));
+    assert_eq!(target.import(first.expect("a page")).await, Ok(true), "the import is a repetition");
+    assert!(target.row_data() == source.row_data());
+
+    source.ingest(3, 1..1_500, false);
+    for is_partial in [true, false] {
+        let page = source.export(Part::Rows(all_rows())).await.expect("exported");
+        assert_eq!(target.import(page.records).await, Ok(is_partial));
+    }
+    assert_eq!(target.row_data(), []);
+}
+
+#[tokio::test]
+async fn a_source_is_installed_last_and_a_new_one_does_not_get_its_number() {
+    let source = Side::start().await;
+    for _ in 0..20 {
+        source.node.apply(CommandBody::AnnounceMemberChange);
+    }
+    source.change("crm", SourceChange::Register { relations: relations(MEMBER) });
+    let target = Side::receiving().await;
+    let find = |source| find_source(target.node.key_values(), StoreId::DEFAULT, &name(source)).expect("readable");
+    for is_final in [false, true, false, true] {
+        let settings = source.export(Part::Settings(ExportedSettings { is_final })).await.expect("exported");
+        target.import(settings.records).await.expect("imported");
+        assert_eq!(find("crm").is_some(), is_final);
+    }
+    target.set_state(StoreState::Open).await;
+    let number = find("crm").expect("installed").number;
+    while target.node.applied().index() + 1 < number {
+        target.node.apply(CommandBody::AnnounceMemberChange);
+    }
+    target.change("erp", SourceChange::Register { relations: relations("document:a#viewer@user:ann") });
+    assert_eq!((target.node.applied().index(), find("erp").expect("registered").number), (number, number + 1));
+}
+
+#[tokio::test]
+async fn strays_damaged_rows_and_other_runs_are_refused() {
+    let source = Side::start().await;
+    let updates = vec![crate::testing::update(quorate_core::model::UpdateKind::Touch, MEMBER)];
+    source
+        .services
+        .tuples
+        .write_tuples(call(), crate::WriteTuples { updates, ..Default::default() })
+        .await
+        .expect("valid");
+    source.change("crm", SourceChange::Register { relations: relations(MEMBER) });
+    let refused =
+        source.export(Part::Settings(ExportedSettings::default())).await.expect_err("no row gives the member");
+    assert!(refused.message.contains("the source crm has not finished its reconcile"), "{refused}");
+
+    let target = Side::receiving().await;
+    for key in [&b"Z"[..], b"scrm", b"r\0\0\0\0\0\0\0\x07t\x001"] {
+        let entries = BTreeMap::from([(key.to_vec(), vec![9])]);
+        let records = Records::RowData { from: Vec::new(), until: vec![u8::MAX], entries }.exported().records;
+        assert_eq!(target.import(records).await.map_err(|error| error.code), Err(ErrorCode::InvalidArgument));
+    }
+    let records = || Records::Requests(Vec::new()).exported().records;
+    for author in [run("earlier"), Author::default()] {
+        let imported = with_author(author, target.services.stores.import_store(call(), &default(), records())).await;
+        assert_eq!(imported.map_err(|error| error.code), Err(ErrorCode::WrongState));
+    }
+    assert_eq!(source.import(records()).await.map_err(|error| error.code), Err(ErrorCode::WrongState), "it is open");
+    assert_eq!(target.import(records()).await, Ok(false));
+}
