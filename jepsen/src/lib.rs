@@ -6,6 +6,7 @@
 
 pub mod check;
 pub mod cluster;
+mod ending;
 pub mod history;
 mod monitor;
 pub mod nemesis;

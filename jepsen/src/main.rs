@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quorate_jepsen::check::{Record, RunResult, Thresholds, Validity, Verdict, mutants_of, verify};
-use quorate_jepsen::cluster::{Capabilities, Regions, sweep, system};
+use quorate_jepsen::cluster::{Capabilities, Regions, enter_own_network, sweep, system};
 use quorate_jepsen::history::FaultKind;
 use quorate_jepsen::nemesis::{least, least_faults, schedule, spaced};
 use quorate_jepsen::report;
@@ -139,11 +139,18 @@ enum Expect {
 }
 
 fn main() -> ExitCode {
+    let command = Cli::parse().command;
+    // Before the runtime starts its threads, which would stay in the machine's network.
+    if !matches!(command, Command::Check { .. })
+        && let Err(error) = enter_own_network()
+    {
+        return no_run(&format!("there was no run: no network namespace can be made: {error}"));
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return no_run(&error.to_string()),
     };
-    match Cli::parse().command {
+    match command {
         Command::Run(arguments) => runtime.block_on(start(arguments)),
         Command::Mutants(arguments) => runtime.block_on(hunt(arguments)),
         Command::Check { dir, lies, expect } => again(&dir, lies, expect),

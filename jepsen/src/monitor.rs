@@ -201,4 +201,20 @@ mod tests {
         }
         std::fs::remove_dir_all(logs).unwrap();
     }
+
+    #[test]
+    fn processes_are_told_apart_by_their_starts_whatever_ids_they_get() {
+        let logs = std::env::temp_dir().join(format!("quorate-starts-{}", std::process::id()));
+        let mut node = Node::for_test(&logs);
+        let mut watched = ProcessStatus::default();
+        for (turn, restarts) in (0..).zip([true, false, true, true]) {
+            if restarts {
+                node.kill();
+            }
+            node.start().unwrap();
+            watched.measure(turn * MEASURED_EVERY_NS, 1, &node);
+        }
+        assert_eq!(watched.footprints.iter().map(|footprint| footprint.process).collect::<Vec<_>>(), [1, 1, 2, 3]);
+        std::fs::remove_dir_all(logs).unwrap();
+    }
 }

@@ -1,4 +1,4 @@
-//! Drives one chaos run: forms the cluster, runs the workloads and faults, waits for the cluster to settle (`quiet`),
+//! Drives one chaos run: forms the cluster, runs the workloads and faults, waits for the cluster to settle (`ending.rs`),
 //! and writes the record for the checkers. The load continues in "overtime" while the run has too few faults or
 //! operations.
 
@@ -15,13 +15,12 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::check::{LocalReads, OperationCounts, Property, Record, RecordError, Settings, Thresholds, verify};
-use crate::cluster::{Capabilities, Cluster, ClusterError, NodeStatus, Plan, Postgres, Regions, SourceLocation};
-use crate::history::{FaultKind, FaultRecord, LogEntry, Operation, Outcome, Request, Row, Store, Trail};
+use crate::cluster::{Capabilities, Cluster, ClusterError, Plan, Postgres, Regions, SourceLocation};
+use crate::ending::{self, Ending, Logs};
+use crate::history::{FaultKind, FaultRecord, Operation, Outcome, Request, Row, Store};
 use crate::monitor::Monitor;
 use crate::nemesis;
-use crate::workload::{
-    self, LogCapture, Recorder, RunContext, SourceTable, begin_source, provide, tell_whole_log, watch,
-};
+use crate::workload::{self, LogCapture, Recorder, RunContext, SourceTable, begin_source, provide, watch};
 
 /// Time between two counts of the operations, and two checks whether a property of `looks_for` is broken.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
@@ -242,11 +241,11 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
     tasks.spawn(async move { look.stand(&on_the).await });
     let mut counts = OperationCounts::default();
     let begun = Instant::now();
-    let loaded = end_load.run_until_cancelled(load(&stage, options, &lookout, &faults, &mut counts)).await;
+    let loaded = until_ended(&stage, end_load, load(&stage, options, &lookout, &faults, &mut counts)).await;
     let seconds = loaded.unwrap_or_else(|| begun.elapsed().as_secs());
     let planned_end = Instant::now();
     if seconds == options.seconds {
-        end_load.run_until_cancelled(overtime(&stage, options, &lookout, &progress, &mut counts)).await;
+        until_ended(&stage, end_load, overtime(&stage, options, &lookout, &progress, &mut counts)).await;
     }
     let overtime_seconds = planned_end.elapsed().as_secs();
 
@@ -268,13 +267,14 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
         panics.extend(panicked(ended));
     }
     end_source(&stage, &plan, keeper).await?;
-    let (logs, unknown) = match quiet(&stage, &lookout, options.idle).await {
-        Ok(logs) => (logs, None),
-        Err(why) => (Logs::default(), Some(why)),
-    };
+    let Ending { logs, longest_log, mut failures } = ending::find(&stage, &lookout, options.idle).await;
     captures.shutdown().await;
     lookout.look(&stage);
-    let incomplete = unknown.or(panics.into_iter().next());
+    // A task that has panicked may have left out of the record what the log is compared with.
+    let has_whole_log = logs.is_some() && panics.is_empty();
+    let logs = logs.unwrap_or_default();
+    failures.extend(panics.into_iter().next());
+    let incomplete = (!failures.is_empty()).then(|| failures.join("\n"));
     eprintln!("reading and checking the history");
     let operations = stage.recorder.operations()?;
     let faults = std::mem::take(&mut *faults.lock().expect("nothing panics while it holds the faults"));
@@ -296,6 +296,8 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
         versions,
         not_tested,
         incomplete,
+        has_whole_log,
+        longest_log,
         endings,
         ..settings(options)
     };
@@ -312,6 +314,11 @@ async fn perform(options: &Options, ground: &Capabilities, end_load: &Cancellati
     let record = record.divided(logs.elsewhere);
     record.write(&options.folder)?;
     Ok(record)
+}
+
+/// Does `work`, unless the user ends the load, or a fault does because the run can no longer be valid.
+async fn until_ended<T>(stage: &RunContext, end_load: &CancellationToken, work: impl Future<Output = T>) -> Option<T> {
+    end_load.run_until_cancelled(stage.stop.run_until_cancelled(work)).await.flatten()
 }
 
 /// Starts the tasks that capture the logs, if history is short. Dropping them ends them.
@@ -363,6 +370,8 @@ fn settings(options: &Options) -> Settings {
         mutant: options.mutant.clone(),
         not_tested: Vec::new(),
         incomplete: None,
+        has_whole_log: false,
+        longest_log: None,
         endings: Vec::new(),
         thresholds: options.thresholds.clone(),
     }
@@ -500,71 +509,6 @@ async fn end_source(stage: &RunContext, plan: &Plan, mut keeper: JoinSet<()>) ->
         stage.cluster.node(number).lock().await.kill();
     }
     Ok(())
-}
-
-/// After the last fault: waits until all nodes serve and agree, and nothing expired is left. Returns their logs.
-async fn quiet(stage: &RunContext, lookout: &Monitor, idle: Duration) -> Result<Logs, String> {
-    let cluster = &stage.cluster;
-    // Before nodes that ended are started again.
-    lookout.look(stage);
-    for number in 1..=cluster.size() {
-        let mut node = cluster.node(number).lock().await;
-        if !node.runs() {
-            node.kill();
-            node.start().map_err(|error| format!("node {number} does not start: {error}"))?;
-        }
-    }
-    at_rest(stage).await?;
-    workload::idle(stage, 1, idle).await;
-    workload::last_pass(stage).await?;
-    let statuses = at_rest(stage).await?;
-    let through = statuses.first().map(|(_, status)| status.applied).unwrap_or_default();
-    lookout.keep(stage, statuses);
-    workload::audit(stage).await?;
-    let mut logs = Logs::default();
-    for number in 1..=cluster.size() {
-        let told = Logs::told(stage, number, through).await?;
-        if number == 1 {
-            logs = told;
-        }
-    }
-    let entries = logs.here.iter().chain(&logs.elsewhere).map(|entry| entry.index);
-    let newest = entries.filter(|index| *index <= through).max().unwrap_or_default();
-    logs.trails = cluster.trails(newest, through).await.map_err(|error| format!("a trail cannot be read: {error}"))?;
-    Ok(logs)
-}
-
-/// The logs of both stores, and at the end of a run the trails of the nodes.
-#[derive(Default)]
-struct Logs {
-    here: Vec<LogEntry>,
-    elsewhere: Vec<LogEntry>,
-    trails: Vec<Trail>,
-}
-
-impl Logs {
-    async fn told(stage: &RunContext, node: usize, through: u64) -> Result<Self, String> {
-        let log_of = |store| tell_whole_log(stage, store, node, through);
-        let (here, elsewhere) = tokio::try_join!(log_of(Store::Default), log_of(Store::Tenant))?;
-        Ok(Self { here, elsewhere, trails: Vec::new() })
-    }
-}
-
-/// The statuses of all nodes, once they have applied the same index.
-async fn at_rest(stage: &RunContext) -> Result<Vec<(usize, NodeStatus)>, String> {
-    let cluster = &stage.cluster;
-    let error = match cluster.settled().await {
-        Ok(statuses) => return Ok(statuses),
-        Err(error) => error,
-    };
-    let mut words = format!("the cluster does not come to rest: {error}");
-    for number in 1..=cluster.size() {
-        let mut node = cluster.node(number).lock().await;
-        if !node.runs() {
-            words.push_str(&format!("\nnode {number} ended by itself:\n{}", node.last_words()));
-        }
-    }
-    Err(words)
 }
 
 /// The message of a task of the harness that panicked; `None` for a task that was cancelled.

@@ -559,6 +559,8 @@ fn settings(seed: u64) -> Settings {
         mutant: None,
         not_tested: vec![],
         incomplete: None,
+        has_whole_log: false,
+        longest_log: None,
         endings: vec![],
         thresholds: Thresholds::default(),
     }

@@ -8,8 +8,16 @@ use super::{Property, Record, Verdict};
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::ExactlyOnce);
-    let Some(log) = record.known_log() else { return verdict };
     let changes = changes(record);
+    // A cluster that has lost nearly everything tells no log, but its nodes still say where their logs end.
+    if let Some(end) = record.settings.longest_log {
+        for (change, index) in changes.values().filter_map(|change| Some((change, *change.acknowledged.last()?))) {
+            verdict.expect(index <= end, &change.operations(), || {
+                format!("{} was acknowledged at {index}, and no node has a log beyond {end}", change.op)
+            });
+        }
+    }
+    let Some(log) = record.known_log() else { return verdict };
     for change in changes.values() {
         let op = change.op;
         let operations = change.operations();

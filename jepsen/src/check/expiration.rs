@@ -42,9 +42,10 @@ impl Removals {
 
     /// Checks the state at the end of the log.
     pub(super) fn leave(&mut self, state: &State, record: &Record) {
-        // Only the client that writes the last pass, which expires after all others, waits for removals.
+        // Only the client that writes the last pass, which expires after all others, waits for removals. In an incomplete run,
+        // that client may have failed.
         let mut audit = record.operations.iter().filter(|operation| operation.workload == Workload::Audit);
-        if audit.any(|operation| operation.request.write().is_some()) {
+        if record.settings.incomplete.is_none() && audit.any(|operation| operation.request.write().is_some()) {
             let left = state.list(ENDING, None);
             self.verdict.expect(left.is_empty(), &[], || format!("never removed: {left:?}"));
         }

@@ -59,8 +59,14 @@ pub struct Settings {
     pub mutant: Option<String>,
     /// What was not tested, because this machine does not allow it.
     pub not_tested: Vec<String>,
-    /// Why the record is incomplete, if it is, such as an unknown final state. The log may then lack entries.
+    /// Why the record is incomplete, if it is, such as an unknown final state of a node.
     pub incomplete: Option<String>,
+    /// Whether the log is whole even if the record is incomplete, since a quorum has told it.
+    #[serde(default)]
+    pub has_whole_log: bool,
+    /// The last index in the longest log of any node after the run, if all nodes have reported theirs.
+    #[serde(default)]
+    pub longest_log: Option<u64>,
     /// Incidents of nodes and edges: unexpected exits, panics, diverged data, and fenced nodes.
     #[serde(default)]
     pub endings: Vec<Incident>,
@@ -141,7 +147,7 @@ impl Record {
 
     /// The log, if it is complete. Nothing may be concluded from what an incomplete log lacks.
     pub(super) fn known_log(&self) -> Option<&[LogEntry]> {
-        self.settings.incomplete.is_none().then_some(self.log.as_slice())
+        (self.settings.incomplete.is_none() || self.settings.has_whole_log).then_some(self.log.as_slice())
     }
 
     /// Reads a run from its folder.

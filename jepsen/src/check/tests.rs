@@ -1,8 +1,8 @@
 //! Unit tests of the checkers: each test builds a few operations that break one property and no other.
 
 use super::{
-    Property, Record, Validity, Verdict, atomicity, availability, floor_changes, floors, idempotency, qualifiers,
-    real_time_order, replay, verify, write_order,
+    Property, Record, Validity, Verdict, atomicity, availability, exactly_once, floor_changes, floors, idempotency,
+    qualifiers, real_time_order, replay, verify, write_order,
 };
 use crate::history::{
     Answer, Failure, Floor, Floors, FloorsInForce, LogEntry, Mode, Operation, Outcome, ReadMetadata, Relationship,
@@ -417,6 +417,36 @@ fn a_run_whose_end_is_not_known_is_checked_without_its_log() {
     // What needs no log is still checked.
     record.operations.iter_mut().find(|o| o.request.mode() == Some(Mode::Full)).unwrap().outcome = fail("INTERNAL");
     assert_eq!(verify(&record).valid, Validity::Invalid);
+}
+
+#[test]
+fn the_log_of_a_quorum_is_checked_although_one_node_is_missing_at_the_end() {
+    let mut record = synthetic_record::clean(1, 25);
+    record.settings.incomplete = Some("node 3 does not start".to_owned());
+    record.settings.has_whole_log = true;
+    let run_result = verify(&record);
+    assert_eq!(run_result.valid, Validity::Unknown, "{run_result:?}");
+    for property in [Property::Answers, Property::Watch, Property::Trail, Property::ExactlyOnce, Property::Sources] {
+        assert!(run_result.of(property).unwrap().opportunities > 0, "{property:?}");
+    }
+    record.log.truncate(record.log.len() / 2);
+    assert!(verify(&record).of(Property::ExactlyOnce).unwrap().violations > 0);
+}
+
+#[test]
+fn acknowledged_writes_beyond_the_longest_log_are_lost_although_no_log_can_be_read() {
+    let write = |index: u64| {
+        let op = format!("w{index}");
+        let write = Write { op, only_if: vec![], updates: vec![], idempotency_key: None, undoes: None };
+        operation(index, Workload::Retry, Request::Write(write), Outcome::Ok(Answer::written(index)))
+    };
+    let mut record = record([2, 3, 200].map(write).into(), vec![]);
+    record.settings.incomplete = Some("the cluster does not come to rest".to_owned());
+    for (longest_log, expected) in [(None, (0, 0)), (Some(200), (3, 0)), (Some(199), (3, 1)), (Some(2), (3, 2))] {
+        record.settings.longest_log = longest_log;
+        let verdict = exactly_once::check(&record);
+        assert_eq!((verdict.opportunities, verdict.violations), expected, "{longest_log:?}");
+    }
 }
 
 #[test]

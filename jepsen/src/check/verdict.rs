@@ -185,14 +185,7 @@ impl Property {
     pub fn needs_log(self) -> bool {
         matches!(
             self,
-            Self::Answers
-                | Self::Versions
-                | Self::Edges
-                | Self::Sources
-                | Self::Watch
-                | Self::Trail
-                | Self::ExactlyOnce
-                | Self::Backups
+            Self::Answers | Self::Versions | Self::Edges | Self::Sources | Self::Watch | Self::Trail | Self::Backups
         )
     }
 

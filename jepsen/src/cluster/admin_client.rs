@@ -1,6 +1,7 @@
 //! The harness's client for administrative calls: node status, leadership transfer, membership, regions with local
 //! reads, floors (minimum consistency levels of object types) and schema versions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tonic::{Code, Request, Status};
@@ -123,7 +124,7 @@ fn from_wire(floor: &own::Floor) -> Option<(String, Floor)> {
 // What a node reports of itself.
 
 /// The status that a node reports.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     /// Its id in the cluster.
     pub id: u64,
@@ -146,8 +147,8 @@ pub struct NodeStatus {
     pub purged: u64,
     /// The oldest index that it can read.
     pub oldest: u64,
-    /// The client addresses of all members.
-    pub addresses: Vec<String>,
+    /// The ids of all members, by their client addresses.
+    pub members: BTreeMap<String, u64>,
     pub version: String,
     /// The lineage of its cluster.
     pub lineage: u64,
@@ -183,7 +184,7 @@ impl Client {
             snapshot: status.snapshot_index,
             purged: status.purged_index,
             oldest: status.oldest_index,
-            addresses: status.members.into_iter().map(|member| member.client_address).collect(),
+            members: status.members.into_iter().map(|member| (member.client_address, member.node_id)).collect(),
             version: status.version,
             lineage: u64::from_str_radix(&status.lineage, 16).unwrap_or_default(),
             local_reads: status.local_reads.map(|reported| LeaseStatus {

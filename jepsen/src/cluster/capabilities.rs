@@ -74,7 +74,7 @@ impl Capabilities {
     }
 }
 
-fn namespaces() -> Result<(), String> {
+pub(super) fn namespaces() -> Result<(), String> {
     // The owner of this entry is the user who runs this process.
     if std::fs::metadata("/proc/self").map_or(true, |process| process.uid() != 0) {
         return Err("this is not root".to_owned());

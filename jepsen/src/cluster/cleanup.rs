@@ -79,12 +79,6 @@ pub fn sweep() -> Vec<String> {
             removed.push(format!("namespace {name}"));
         }
     }
-    for entry in fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if is_left(&name, PREFIX) && run(&format!("ip link delete {name}")).is_ok() {
-            removed.push(format!("interface {name}"));
-        }
-    }
     for entry in fs::read_dir("/var/tmp").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if is_left(&name, &format!("{PROGRAM}-")) {

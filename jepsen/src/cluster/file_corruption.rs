@@ -69,6 +69,8 @@ impl Corruption {
         files.sort();
         let (_, path, length) = files.swap_remove(random.random_range(0..files.len()));
         let whole = data.with_extension("whole");
+        // An earlier damage that failed halfway has left its copy. Usually there is none.
+        let _ = fs::remove_dir_all(&whole);
         if run(&format!("cp -a {} {}", data.display(), whole.display())).is_err() {
             // There is no room for the copy.
             fs::remove_dir_all(&whole)?;

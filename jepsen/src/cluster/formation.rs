@@ -324,8 +324,7 @@ impl Cluster {
 
     /// The leader of the newest term, by the nodes that answer.
     pub async fn leader(&self) -> Option<usize> {
-        let statuses = self.statuses().await;
-        statuses.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term).map(|(n, _)| *n)
+        newest_leader(&self.statuses().await).map(|(number, _)| *number)
     }
 
     /// Whether any nodes are far apart.
@@ -371,6 +370,42 @@ impl Cluster {
         })
         .await
     }
+
+    /// Waits until a quorum has applied the whole log. Returns the nodes that have. No client may write meanwhile.
+    pub async fn settled_quorum(&self) -> Result<Vec<(usize, NodeStatus)>, ClusterError> {
+        eventually("a quorum has applied the whole log", async || {
+            let statuses = self.statuses().await;
+            let applied: Vec<(usize, u64)> = statuses.iter().map(|(n, status)| (*n, status.applied)).collect();
+            quorum_at_the_end(statuses, self.voters)
+                .ok_or_else(|| tonic::Status::unavailable(format!("applied: {applied:?}")))
+        })
+        .await
+    }
+
+    /// The id that a node has as a member, by what the leader knows: the node itself need not answer.
+    pub async fn member_id(&self, number: usize) -> Option<u64> {
+        let deadline = Instant::now() + SETTLE_LIMIT;
+        loop {
+            let statuses = self.statuses().await;
+            let id = newest_leader(&statuses).and_then(|(_, status)| status.members.get(&self.addresses[number - 1]));
+            if id.is_some() || Instant::now() >= deadline {
+                return id.copied();
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+fn newest_leader(statuses: &[(usize, NodeStatus)]) -> Option<&(usize, NodeStatus)> {
+    statuses.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term)
+}
+
+/// The nodes that have applied the whole log of the leader, in its term, if a majority of the `voters` is among them. No other
+/// leader can then have committed more.
+fn quorum_at_the_end(mut statuses: Vec<(usize, NodeStatus)>, voters: usize) -> Option<Vec<(usize, NodeStatus)>> {
+    let (term, end) = newest_leader(&statuses).map(|(_, status)| (status.term, status.last_logged))?;
+    statuses.retain(|(_, status)| status.term == term && status.applied == end && !status.is_fenced);
+    (2 * statuses.iter().filter(|(node, _)| *node <= voters).count() > voters).then_some(statuses)
 }
 
 impl Drop for Cluster {
@@ -413,4 +448,27 @@ fn free_ports(hosts: usize) -> u16 {
     };
     let start = 10_000 + (std::process::id() % 100) as u16 * 64;
     (0..100).map(|step| start + step * 32).find(is_free).unwrap_or(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_final_only_if_a_quorum_has_applied_all_that_its_leader_has() {
+        // Each node with its term and its applied index. Node 1 leads, with a log up to 9; node 4 is a learner.
+        let settled = |nodes: &[(usize, u64, u64)]| {
+            let status = |&(node, term, applied): &(usize, u64, u64)| {
+                (node, NodeStatus { term, applied, last_logged: 9, leads: node == 1, ..NodeStatus::default() })
+            };
+            let quorum = quorum_at_the_end(nodes.iter().map(status).collect(), 3)?;
+            Some(quorum.into_iter().map(|(node, _)| node).collect::<Vec<_>>())
+        };
+        assert_eq!(settled(&[(1, 5, 9), (3, 5, 9), (4, 5, 9)]), Some(vec![1, 3, 4]), "node 2 does not answer");
+        assert_eq!(settled(&[(1, 5, 9), (2, 0, 0), (3, 5, 9)]), Some(vec![1, 3]), "node 2 has never joined");
+        assert_eq!(settled(&[(1, 5, 9), (4, 5, 9)]), None, "a learner makes no quorum");
+        assert_eq!(settled(&[(1, 5, 9), (2, 6, 9), (3, 6, 9)]), None, "the leader is deposed");
+        assert_eq!(settled(&[(1, 5, 8), (2, 5, 8), (3, 5, 8)]), None, "the last entry may be committed");
+        assert_eq!(settled(&[(2, 5, 9), (3, 5, 9)]), None, "no node leads");
+    }
 }

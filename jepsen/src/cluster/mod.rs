@@ -43,7 +43,7 @@ pub use disk::Disk;
 pub use edges_and_connectors::Stored;
 pub use file_corruption::{Corruption, damage_tables};
 pub use formation::{Cluster, ClusterError};
-pub use network::Network;
+pub use network::{Network, enter_own_network};
 pub use node::Node;
 pub use packet_delay::{Delay, PacketCounts};
 pub use plan::{Plan, SourceLocation};

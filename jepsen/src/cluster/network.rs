@@ -3,15 +3,31 @@
 //!
 //! The receiver drops packets, by the address of the node that sent them. Rules are set by entering the namespace, not
 //! over the network. Clients, which use the bridge's own address, are never cut off.
+//!
+//! The bridge is in a namespace that the harness has [entered](enter_own_network), where the machine's firewall does not apply.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sched::{CloneFlags, unshare};
+
+use super::capabilities::namespaces;
 use super::cleanup::Names;
 use super::command::{SystemError, inside, run, run_with};
 use super::formation::PEER_PORT;
 use super::packet_delay::{self, Delay, Distance, PacketCounts, Queues};
 use super::regions::Regions;
+
+/// Moves this thread, and the threads and processes that it starts later, into a new network namespace, if nodes can have
+/// namespaces here. The machine's own firewall may drop bridged packets, as Docker's rules do.
+pub fn enter_own_network() -> Result<(), SystemError> {
+    if namespaces().is_err() {
+        return Ok(());
+    }
+    let failed = |error: nix::Error| SystemError { command: "unshare".to_owned(), complaint: error.to_string() };
+    unshare(CloneFlags::CLONE_NEWNET).map_err(failed)?;
+    run("ip link set lo up").map(drop)
+}
 
 /// The network of one run. Dropping it removes it.
 #[derive(Debug)]
@@ -174,5 +190,55 @@ impl Drop for Network {
             let _ = run(&format!("ip link delete {}", self.names.cable(node)));
         }
         let _ = run(&format!("ip link delete {}", self.names.bridge()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::net::{TcpListener, TcpStream};
+
+    use nix::sched::setns;
+
+    use super::*;
+    use crate::cluster::Capabilities;
+
+    /// A thread has a namespace of its own, so that the test's thread stays where it is.
+    fn in_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+        std::thread::scope(|scope| scope.spawn(work).join().unwrap())
+    }
+
+    fn second_node_is_reached_from_the_first() {
+        enter_own_network().unwrap();
+        let network = Network::create(2, false, &Regions::default()).unwrap();
+        let enter = |node| {
+            let namespace = File::open(format!("/run/netns/{}", network.namespace(node))).unwrap();
+            setns(namespace, CloneFlags::CLONE_NEWNET).unwrap();
+        };
+        let listener = in_thread(|| {
+            enter(2);
+            TcpListener::bind((network.address(2), 0)).unwrap()
+        });
+        in_thread(|| {
+            enter(1);
+            TcpStream::connect_timeout(&listener.local_addr().unwrap(), Duration::from_secs(30)).unwrap();
+        });
+    }
+
+    #[test]
+    fn nodes_reach_each_other_on_a_machine_that_forwards_nothing_and_its_firewall_stays() {
+        // Without root, nodes have no network of their own.
+        if let Err(why) = Capabilities::find().queues {
+            eprintln!("not tested here: {why}");
+            return;
+        }
+        in_thread(|| {
+            // This new namespace stands for the machine.
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            run("iptables -w -P FORWARD DROP").unwrap();
+            let rules = run("iptables -w -S").unwrap();
+            in_thread(second_node_is_reached_from_the_first);
+            assert_eq!(run("iptables -w -S").unwrap(), rules);
+        });
     }
 }

@@ -21,7 +21,9 @@ use super::slow_disk::SlowDisk;
 pub struct Node {
     process: Option<Child>,
     paused: bool,
-    /// Its files are damaged for good: it must not be started again.
+    /// How many processes were started. The system reuses the ids of processes, so those cannot tell them apart.
+    starts: u32,
+    /// Its files are damaged for good: it must not be started with them.
     retired: bool,
     binary: PathBuf,
     /// The program that it changes to when it is upgraded, or goes back.
@@ -57,6 +59,7 @@ impl Node {
         Ok(Self {
             process: None,
             paused: false,
+            starts: 0,
             retired: false,
             binary: parts.binary.to_owned(),
             other_binary: None,
@@ -127,6 +130,7 @@ impl Node {
         command.args(&self.arguments);
         // The process ends when this pipe closes, so none is left behind, however this program ends.
         self.process = Some(command.stdin(Stdio::piped()).stdout(out).stderr(log).spawn()?);
+        self.starts += 1;
         Ok(())
     }
 
@@ -135,10 +139,10 @@ impl Node {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// Its process id, its resident memory in KiB, and how many files it has open. `None` when it does not run.
+    /// The number of its start, its resident memory in KiB, and how many files it has open. `None` when it does not run.
     pub fn footprint(&self) -> Option<(u32, u64, u64)> {
         let process = self.process.as_ref()?.id();
-        resource_usage::of(process).map(|(resident_kib, files)| (process, resident_kib, files))
+        resource_usage::of(process).map(|(resident_kib, files)| (self.starts, resident_kib, files))
     }
 
     /// Kills the process (`kill -9`) and waits for its end. Returns whether it ran until then.
@@ -156,13 +160,21 @@ impl Node {
         ran
     }
 
-    /// Kills the process for good: it cannot be started again.
+    /// Kills the process, which cannot be started again until [`Node::remove_data`].
     pub fn retire(&mut self) {
         self.kill();
         self.retired = true;
     }
 
-    /// Whether [`Node::retire`] was called.
+    /// Kills the process and removes its data, so that the next start is that of a new node.
+    pub fn remove_data(&mut self) -> std::io::Result<()> {
+        self.kill();
+        fs::remove_dir_all(&self.data)?;
+        self.retired = false;
+        Ok(())
+    }
+
+    /// Whether it is [retired](Node::retire).
     pub fn is_retired(&self) -> bool {
         self.retired
     }
@@ -247,9 +259,9 @@ impl Drop for Node {
 
 #[cfg(test)]
 impl Node {
-    /// One that does not run, with its logs in this folder.
+    /// One that does not run, with its logs in this folder. Once started, it runs until it is killed.
     pub(crate) fn for_test(logs: &Path) -> Self {
-        let binary = Path::new("/bin/true");
+        let binary = Path::new("/bin/cat");
         let data = logs.join("data");
         let namespace = None;
         let mutant = None;

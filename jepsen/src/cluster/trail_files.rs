@@ -106,16 +106,16 @@ fn last_index(folder: &Path) -> Option<u64> {
 }
 
 impl Cluster {
-    /// The trails of all nodes, which have applied the log `through` an index, once they have the change at `newest`. There are
+    /// The trails of these nodes, which have applied the log `through` an index, once they have the change at `newest`. There are
     /// none beside an earlier program.
-    pub async fn trails(&self, newest: u64, through: u64) -> io::Result<Vec<Trail>> {
+    pub async fn trails(&self, nodes: &[usize], newest: u64, through: u64) -> io::Result<Vec<Trail>> {
         if self.plan.earlier.is_some() {
             return Ok(Vec::new());
         }
         let began = Instant::now();
         let mut reader = LineReader::default();
         let mut trails = Vec::new();
-        for node in 1..=self.size() {
+        for node in nodes.iter().copied() {
             let folder = folder(self.node(node).lock().await.data());
             while last_index(&folder).is_none_or(|last| last < newest) && began.elapsed() < CATCH_UP {
                 tokio::time::sleep(LOOK_EVERY).await;

@@ -43,7 +43,7 @@ pub struct ResourceUsage {
     pub time: u64,
     /// Which node, counted from 1.
     pub node: usize,
-    /// The process id, which differs after each start.
+    /// Which of the node's processes, counted from 1 by its starts.
     pub process: u32,
     /// Memory that is resident, in KiB.
     pub resident_kib: u64,

@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::injection::Injection;
+use super::members::replace_node;
 use super::processes::answers;
 use crate::cluster::{Corruption, Disk, Node, NodeStatus, SlowDisk};
 use crate::history::{Expectation, FaultRecord, Mode, Outcome, Request};
@@ -155,7 +156,7 @@ pub(super) async fn others(stage: &RunContext, but: usize, within: Duration) -> 
 }
 
 /// Starts a node with damaged files; it serves with them if it does not refuse. Then repairs the files, and keeps what
-/// the node may have promised meanwhile. The fault had an effect if the node noticed.
+/// the node may have promised meanwhile; or else replaces the node. The fault had an effect if the node noticed.
 pub(super) async fn bit_flip(stage: &RunContext, victim: usize, lasts: Duration, luck: u64) -> Injection {
     if others(stage, victim, WELL).await.is_none() {
         return Injection::none("the others were not well");
@@ -164,20 +165,17 @@ pub(super) async fn bit_flip(stage: &RunContext, victim: usize, lasts: Duration,
     let ran = node.kill();
     let logged = node.log_length();
     let data = node.data().to_owned();
-    let rot = Corruption::strike(&data, &mut StdRng::seed_from_u64(luck));
     let mut complaints = Vec::new();
-    let mut harm = String::new();
-    let rot = match rot {
+    let rot = match Corruption::strike(&data, &mut StdRng::seed_from_u64(luck)) {
         Ok(rot) => rot,
         Err(error) => {
             // It is unknown how much was damaged.
             node.retire();
-            return unmended(victim, &error.to_string());
+            drop(node);
+            return replace_retired(stage, victim, &error.to_string()).await;
         }
     };
-    if let Some(rot) = &rot {
-        harm = rot.describe(&data);
-    }
+    let harm = rot.as_ref().map(|rot| rot.describe(&data)).unwrap_or_default();
     complaints.extend(node.start().err().map(|error| error.to_string()));
     let began = Instant::now();
     while node.runs() && began.elapsed() < lasts && !stage.stop.is_cancelled() {
@@ -187,21 +185,11 @@ pub(super) async fn bit_flip(stage: &RunContext, victim: usize, lasts: Duration,
     node.kill();
     let words = node.log_after(logged);
     let was_harmed = rot.is_some();
-    if let Some(rot) = rot {
-        // If these lines of the log ever change, a node forgets what it promised, and the checkers notice.
-        let of_a_member = ["startup done", "this node leads", "this node follows", "no leader is known"];
-        let took_part = of_a_member.iter().any(|line| words.contains(line));
-        match rot.undo(took_part) {
-            Ok(true) => {}
-            Ok(false) => {
-                node.retire();
-                return unmended(victim, &format!("{harm}, and the file went on without its end"));
-            }
-            Err(error) => {
-                node.retire();
-                return unmended(victim, &format!("{harm}: {error}"));
-            }
-        }
+    if let Some(rot) = rot
+        && let Err(why) = undo_or_retire(&mut node, rot, &words)
+    {
+        drop(node);
+        return replace_retired(stage, victim, &format!("{harm}: {why}")).await;
     }
     let healed = node.log_length();
     complaints.extend(node.start().err().map(|error| error.to_string()));
@@ -221,9 +209,35 @@ pub(super) async fn bit_flip(stage: &RunContext, victim: usize, lasts: Duration,
     Injection { nodes: vec![victim], effective: Some(ran && was_harmed && noticed), detail }
 }
 
-/// A node with lasting damage may forget things without a bug: it stays away, and the end of the run is unknown.
-fn unmended(victim: usize, what: &str) -> Injection {
-    Injection { nodes: vec![victim], effective: Some(false), detail: json!({ "harmed for good": what }) }
+/// Undoes the damage of a node that has logged these `words` with it. If that is impossible, retires the node: with lasting
+/// damage, it may forget things without a bug.
+fn undo_or_retire(node: &mut Node, rot: Corruption, words: &str) -> Result<(), String> {
+    // If these lines of the log ever change, a node forgets what it promised, and the checkers notice.
+    let of_a_member = ["startup done", "this node leads", "this node follows", "no leader is known"];
+    let why = match rot.undo(of_a_member.iter().any(|line| words.contains(line))) {
+        Ok(true) => return Ok(()),
+        Ok(false) => "the node has written to the file since".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    node.retire();
+    Err(why)
+}
+
+/// Replaces a retired node, as an operator would. If that fails, the run can no longer be valid, and its load ends. The caller
+/// holds no lock, since that of the members comes first.
+async fn replace_retired(stage: &RunContext, victim: usize, harm: &str) -> Injection {
+    let _members = stage.cluster.membership_lock().lock().await;
+    let mut node = stage.cluster.node(victim).lock().await;
+    let replaced = match stage.cluster.member_id(victim).await {
+        Some(id) => replace_node(stage, victim, id, &mut node).await,
+        None => Err("no leader knows its id".to_owned()),
+    };
+    if let Err(why) = &replaced {
+        eprintln!("this run can no longer be valid: node {victim} is damaged ({harm}), and cannot be replaced ({why})");
+        stage.stop.cancel();
+    }
+    let detail = json!({ "harm": harm, "replaced": replaced.is_ok(), "complaint": replaced.err() });
+    Injection { nodes: vec![victim], effective: Some(false), detail }
 }
 
 /// The last lines of a node's log, without stack frames.
@@ -291,4 +305,38 @@ async fn purged_by_leader(stage: &RunContext, had: u64) -> Option<u64> {
         let _ = stage.cluster.client(*leader).transfer(successor.id).await;
     }
     Some(status.purged)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_wrote_to_its_truncated_file_starts_again_but_only_without_its_data() {
+        let logs = std::env::temp_dir().join(format!("quorate-bit-flip-{}", std::process::id()));
+        let mut node = Node::for_test(&logs);
+        let (data, whole) = (node.data().to_owned(), [7_u8; 512]);
+        let file = data.join("SYNCED");
+        let mut truncations = 0;
+        for seed in 0..12 {
+            fs::create_dir_all(&data).unwrap();
+            fs::write(&file, whole).unwrap();
+            let rot = Corruption::strike(&data, &mut StdRng::seed_from_u64(seed)).unwrap().unwrap();
+            let is_truncated = fs::read(&file).unwrap().len() < whole.len();
+            fs::write(&file, whole).unwrap();
+            assert_eq!(undo_or_retire(&mut node, rot, "startup done").is_err(), is_truncated);
+            if is_truncated {
+                truncations += 1;
+                assert!(node.start().is_err());
+                node.remove_data().unwrap();
+                assert!(!data.exists());
+            }
+            node.start().unwrap();
+            assert!(node.kill() && !node.is_retired());
+        }
+        assert!(truncations > 0);
+        fs::remove_dir_all(logs).unwrap();
+    }
 }

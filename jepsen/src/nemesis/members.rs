@@ -108,8 +108,7 @@ pub(super) async fn replace_node(stage: &RunContext, number: usize, id: u64, nod
             Err(_) => tokio::time::sleep(AGAIN).await,
         }
     }
-    node.kill();
-    std::fs::remove_dir_all(node.data()).map_err(|error| error.to_string())?;
+    node.remove_data().map_err(|error| error.to_string())?;
     node.start().map_err(|error| error.to_string())?;
     let began = Instant::now();
     loop {

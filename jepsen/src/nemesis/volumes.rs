@@ -129,7 +129,7 @@ pub(super) async fn copy(stage: &RunContext, victim: usize, lasts: Duration) -> 
     }
     let statuses = stage.cluster.statuses().await;
     // The original takes its place back at once, so only the log shows a short move.
-    let has_moved = statuses.iter().any(|(_, status)| status.addresses.contains(&spare.address))
+    let has_moved = statuses.iter().any(|(_, status)| status.members.contains_key(&spare.address))
         || spare.process.log_after(logged).contains(MOVED);
     expectations.push(Expectation::always("no member moves to the address of the copy", !has_moved));
     drop(spare);

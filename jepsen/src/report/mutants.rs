@@ -250,7 +250,9 @@ mod tests {
         let skipped = MutantRow { skipped: Some("no network".to_owned()), ..row(&[]) };
         assert!(!table(skipped, control(&[])).is_in_order());
         // Without the log, only what needs none is a detection.
-        for (property, expected) in [(Property::ExactlyOnce, false), (Property::Registers, true)] {
+        for (property, expected) in
+            [(Property::Watch, false), (Property::ExactlyOnce, true), (Property::Registers, true)]
+        {
             let mut row = MutantRow { meant: vec![property], ..row(&[&[property]]) };
             row.runs[0].incomplete = Some("late".to_owned());
             assert_eq!(table(row, control(&[])).is_in_order(), expected, "{property:?}");
