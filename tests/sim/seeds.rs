@@ -20,6 +20,8 @@ const SEEDS: u64 = 200;
 const LIVENESS_SEEDS: usize = 40;
 const STABILITY_SEEDS: usize = 20;
 const AT_ONCE: usize = 2;
+/// The least time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 /// The processor time after which a run counts as one that spins.
 const MAX_PROCESSOR_TIME: Duration = Duration::from_secs(120);
 /// The time after which a run counts as one that waits forever, however busy the machine is.
@@ -272,6 +274,8 @@ pub fn parent() -> ExitCode {
     let seeds = Mutex::new(seeds);
     let failed = Mutex::new(Vec::new());
     let totals = Mutex::new(BTreeMap::new());
+    // How many seeds have ended, and when that was last printed.
+    let progress = Mutex::new((0_usize, begun));
     std::thread::scope(|scope| {
         for _ in 0..AT_ONCE {
             scope.spawn(|| {
@@ -285,6 +289,13 @@ pub fn parent() -> ExitCode {
                             if said.text.is_empty() { format!("seed {seed} died") } else { said.text.clone() }
                         );
                         failed.lock().push(said);
+                    }
+                    let mut progress = progress.lock();
+                    progress.0 += 1;
+                    if progress.1.elapsed() >= PROGRESS_EVERY {
+                        progress.1 = Instant::now();
+                        let (ended, failures) = (progress.0, failed.lock().len());
+                        println!("{ended} of {count} seeds in {} s, {failures} failed", begun.elapsed().as_secs());
                     }
                 }
             });
