@@ -3,6 +3,7 @@
 //! is the number of a full resync from the provider.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -115,6 +116,14 @@ impl RowId {
     }
 }
 
+/// The result of a search with several pages. Each page reports the number of all matches, so without this, each would scan all.
+#[derive(Debug)]
+pub(super) struct PagedSearch {
+    pub(super) kinds: Vec<ResourceKind>,
+    pub(super) filter: String,
+    pub(super) ids: Arc<[String]>,
+}
+
 /// Everything that the provider has sent.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
@@ -134,6 +143,8 @@ pub(super) struct Directory {
     index: BTreeSet<(String, String)>,
     /// Subjects of deleted users. The cluster knows them as this source's suspensions that no user accounts for.
     pub(super) deleted_subjects: BTreeSet<String>,
+    /// The last such search, until an attribute or a membership changes.
+    pub(super) paged_search: Option<PagedSearch>,
     changed: BTreeSet<RowId>,
 }
 
@@ -263,6 +274,7 @@ impl Directory {
     }
 
     fn unlist(&mut self, id: &str) -> Option<Resource> {
+        self.paged_search = None;
         let resource = self.resources.remove(id)?;
         for key in resource.keys() {
             self.index.remove(&(key, id.to_owned()));
@@ -276,6 +288,7 @@ impl Directory {
     /// Adds a membership, or gives it another round.
     pub(super) fn join(&mut self, group: &str, member: &str, round: u64) {
         if self.members.entry(group.to_owned()).or_default().insert(member.to_owned(), round) != Some(round) {
+            self.paged_search = None;
             self.groups.entry(member.to_owned()).or_default().insert(group.to_owned());
             self.changed.insert(RowId::membership(group, member));
         }
@@ -284,6 +297,7 @@ impl Directory {
     pub(super) fn leave(&mut self, group: &str, member: &str) {
         let Some(members) = self.members.get_mut(group) else { return };
         if members.remove(member).is_some() {
+            self.paged_search = None;
             if members.is_empty() {
                 self.members.remove(group);
             }

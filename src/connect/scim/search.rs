@@ -1,13 +1,14 @@
 //! Searches the SCIM connector's users and groups, and returns them with the attributes that a request asks for (RFC
 //! 7644, section 3.4). The filters that identity providers usually send use an index; only other filters scan all
-//! users, or all members.
+//! users, or all members, once for all their pages.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use super::attributes::{ENTERPRISE, ResourceKind};
-use super::directory::Resource;
+use super::directory::{PagedSearch, Resource};
 use super::filter::{Filter, Path};
 use super::message::{MAX_PAGE_RESOURCES, ScimError, ScimResponse, elements, field};
 use super::operations::{Operations, etag};
@@ -28,14 +29,34 @@ impl Operations<'_> {
         let start = parameters.number("startIndex")?.unwrap_or(1).max(1);
         let count = parameters.number("count")?.unwrap_or(DEFAULT_PAGE_RESOURCES).min(MAX_PAGE_RESOURCES);
         let filter = field(&parameters.0, "filter").and_then(Value::as_str);
-        let found = filter.map(|text| self.matching(kinds, text)).transpose()?;
+        let found = filter.map(|text| self.matching_for_page(kinds, text, start, count)).transpose()?;
         let lists: Vec<&[String]> = match &found {
-            Some(found) => vec![found.as_slice()],
+            Some(found) => vec![&found[..]],
             None => kinds.iter().map(|kind| self.directory.ids(*kind)).collect(),
         };
         let total = lists.iter().map(|ids| ids.len()).sum();
         let page = lists.into_iter().flatten().skip(start - 1).take(count);
         Ok(ScimResponse::list(page.filter_map(|id| self.answer(id, parameters).body).collect(), start, total))
+    }
+
+    /// Like [`Self::matching`], but further pages use the result of an earlier one while the directory is unchanged.
+    fn matching_for_page(
+        &mut self,
+        kinds: &[ResourceKind],
+        text: &str,
+        start: usize,
+        count: usize,
+    ) -> Result<Arc<[String]>, ScimError> {
+        let earlier = self.directory.paged_search.as_ref();
+        if let Some(search) = earlier.filter(|search| start > 1 && search.kinds == kinds && search.filter == text) {
+            return Ok(Arc::clone(&search.ids));
+        }
+        let ids: Arc<[String]> = self.matching(kinds, text)?.into();
+        if ids.len() > count.max(1) {
+            let search = PagedSearch { kinds: kinds.to_vec(), filter: text.to_owned(), ids: Arc::clone(&ids) };
+            self.directory.paged_search = Some(search);
+        }
+        Ok(ids)
     }
 
     /// The ids of the resources that match the filter `text`. Among several kinds, it need only fit one.

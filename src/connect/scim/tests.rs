@@ -2,6 +2,7 @@
 //! request, the rows recorded as changed must include every change, and must be enough to restore the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_convert::to_stored_tuple;
 use quorate_wire::quorate::v1::{self as wire, row_change};
@@ -691,4 +692,25 @@ fn the_preview_shows_relationships_for_okta_and_entra_and_warns_of_names() {
         "{given:?}"
     );
     assert!(seen.notes[0].contains("is suspended") && seen.notes[2].contains("reads displayName"), "{:?}", seen.notes);
+}
+
+#[test]
+fn the_pages_of_a_filter_share_one_scan_until_the_directory_changes() {
+    let mut provider = Provider::with_team();
+    let page = |provider: &mut Provider, start: usize| {
+        let list = provider.get(&format!("/Users?filter=active eq true&count=1&startIndex={start}"));
+        let scan = provider.directory.paged_search.as_ref().map(|search| Arc::clone(&search.ids));
+        ((list["totalResults"].clone(), list["Resources"][0]["id"].clone()), scan.expect("it has several pages"))
+    };
+    let (_, scan) = page(&mut provider, 1);
+    assert_eq!(provider.get("/Users?filter=externalId eq \"bob\"")["totalResults"], 1);
+    let (second, same_scan) = page(&mut provider, 2);
+    assert_eq!((second, Arc::ptr_eq(&scan, &same_scan)), ((json!(3), json!("bob")), true));
+    provider.patch("/Users/ada", &json!([{ "op": "replace", "path": "active", "value": false }]));
+    assert_eq!(page(&mut provider, 2).0, (json!(2), json!("eve")));
+    provider.directory.join("red", "eve", 0);
+    assert!(provider.directory.paged_search.is_none());
+    page(&mut provider, 1);
+    provider.directory.leave("red", "eve");
+    assert!(provider.directory.paged_search.is_none());
 }
