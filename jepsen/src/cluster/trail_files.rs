@@ -106,8 +106,8 @@ fn last_index(folder: &Path) -> Option<u64> {
 }
 
 impl Cluster {
-    /// The trails of these nodes, which have applied the log `through` an index, once they have the change at `newest`. There are
-    /// none beside an earlier program.
+    /// The trails of these nodes, which have applied the log `through` an index, once they have the change at `newest`.
+    /// There are none beside an earlier program.
     pub async fn trails(&self, nodes: &[usize], newest: u64, through: u64) -> io::Result<Vec<Trail>> {
         if self.plan.earlier.is_some() {
             return Ok(Vec::new());
