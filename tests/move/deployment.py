@@ -6,6 +6,7 @@ import re
 import signal
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -154,5 +155,7 @@ def move(store: Store, kill_at: str = "", hooks: dict[str, Callable[[], object]]
                         command.send_signal(signal.SIGCONT)
             if line.startswith("switching"):
                 store.route(store.two)
-                os.write(command.stdin.fileno(), b"\n")
+                # A run that was overtaken has ended without starting its switch.
+                with suppress(BrokenPipeError):
+                    os.write(command.stdin.fileno(), b"\n")
     return command.returncode

@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::deadline::deadline;
 use crate::monitoring::observe;
-use crate::problems::{Observer, find_problems, is_outage, notices, source_problems};
+use crate::problems::{Observer, ProblemKind, find_problems, is_outage, notices, source_problems};
 use crate::quorum::confirmed_leader;
 use crate::to_status;
 
@@ -262,6 +262,10 @@ pub(crate) async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewR
     }
     let sources = admin.source_summary();
     problems.extend(source_problems(&sources));
+    problems.extend(admin.long_paused_stores().into_iter().map(|name| {
+        let message = format!("a move has paused the writes of the store {name}: finish or abandon the move");
+        ProblemKind::StorePaused.about_cluster(message)
+    }));
     let notices = notices(&asked, &sources);
     Ok(wire::OverviewResponse { asked: Some(asked), members, problems, notices })
 }

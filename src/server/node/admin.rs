@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreName, StoreRecord, limits};
 use quorate_raft::{Fence, LogExport, Replica, disk_warning_bytes, spawn_for_call};
 use quorate_runtime::security::{Keyring, Validity};
 use quorate_runtime::sharing::{Client, ClientUse, heaviest_clients};
@@ -109,6 +109,10 @@ impl ClusterAdmin for Admin {
 
     fn source_summary(&self) -> SourceSummary {
         self.replica().map(|replica| replica.source_summary()).unwrap_or_default()
+    }
+
+    fn long_paused_stores(&self) -> Vec<StoreName> {
+        self.replica().map(|replica| replica.long_paused_stores()).unwrap_or_default()
     }
 
     fn settings(&self) -> String {

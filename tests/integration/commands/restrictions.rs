@@ -481,7 +481,10 @@ async fn a_migration_follows_new_models_and_names_the_copy_of_a_deleted_store() 
     source.done(&write("now.fga")).await;
     source.done(&format!("relationship touch doc:1#viewer@user:tom doc:1#banned@user:tom --store {id}")).await;
     let copy = format!("migrate from-openfga --from {} --from-key {KEY}", source.address());
-    assert_eq!(target.done(&copy).await.err, "");
+    let left_behind = "not copied: the history\n\
+                       not copied: idempotency keys: a write that is retried at the copy runs again\n\
+                       not copied: relationship counters, if the store has any\n";
+    assert_eq!(target.done(&copy).await.err, left_behind);
     target.done(&write("next.fga")).await;
     let other = target.run(KEY, &copy).await;
     assert!(other.code == Some(1) && other.err.contains("not the latest one of the source"), "{other:?}");
