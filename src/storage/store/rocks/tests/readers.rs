@@ -9,10 +9,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
-use super::super::{Collector, RocksBatch, RocksStore, StoreOptions};
+use super::super::options::Family;
+use super::super::{Collector, RocksBatch, RocksStore, StoreOptions, keys};
 use super::{flush, fresh, open, options};
 use crate::store::conformance::{STORE, key, object, rev, subjects_of, write};
-use crate::store::{StateBatch, StateStore, StorageTier, StoreError, SubjectRow, TupleReader};
+use crate::store::{ScanOrder, StateBatch, StateStore, StorageTier, StoreError, SubjectRow, TupleReader};
 
 /// More consecutive deletions than any reader skips.
 const GONE: usize = 300;
@@ -240,4 +241,25 @@ fn a_miss_of_the_cache_costs_one_seek() {
         set_perf_stats(PerfStatsLevel::Disable);
         assert_eq!((seeks, blocks), (1, 0));
     }
+}
+
+#[test]
+fn only_a_reader_that_may_wait_skips_many_deletions() {
+    let (store, _dir) = fresh();
+    write(&store, 1, &[&tuple("a"), &tuple("z")]);
+    // As the collector leaves them, until a compaction.
+    let generation = store.generation();
+    for number in 0..GONE {
+        let gone = keys::tuple_key(STORE, ScanOrder::ByResource, &key(&tuple(&format!("m{number:03}"))), rev(1));
+        generation.db().delete_cf(generation.handle(Family::TuplesByResource), gone).unwrap();
+    }
+    let view = store.view(STORE, rev(1)).unwrap();
+    let in_memory = view.reader(StorageTier::Memory);
+    let viewer = RelationName::new("viewer").unwrap();
+    let listed = in_memory.subjects(&object("doc:a"), &viewer, &mut |_| ControlFlow::Continue(()));
+    assert!(matches!(listed, Err(StoreError::NotInMemory)), "a part of the list is not the list");
+    assert!(matches!(in_memory.lookup(&key(&tuple("b"))), Err(StoreError::NotInMemory)));
+    assert!(in_memory.lookup(&key(&tuple("z"))).unwrap().is_some());
+    assert_eq!(subjects_of(&*view.tuples(), "doc:a", "viewer").len(), 2);
+    assert!(view.tuples().lookup(&key(&tuple("b"))).unwrap().is_none());
 }
