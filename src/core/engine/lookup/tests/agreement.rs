@@ -42,12 +42,13 @@ impl World<'_> {
             .collect();
         for (resource, permission) in &spots {
             for (subject_type, subject_relation) in &kinds {
-                self.subjects_agree(SubjectQuery {
+                let query = SubjectQuery {
                     resource: resource.clone(),
                     permission: permission.clone(),
                     subject_type: subject_type.clone(),
                     subject_relation: subject_relation.clone(),
-                })?;
+                };
+                self.subjects_agree(&query)?;
             }
         }
         Ok(())
@@ -166,8 +167,8 @@ impl World<'_> {
         Ok((all, lookup.is_of_known_objects()))
     }
 
-    fn subjects_agree(&self, query: SubjectQuery) -> Result<(), String> {
-        let SubjectQuery { resource, permission, subject_type, subject_relation } = &query;
+    fn subjects_agree(&self, query: &SubjectQuery) -> Result<(), String> {
+        let SubjectQuery { resource, permission, subject_type, subject_relation } = query;
         let mut expected = BTreeMap::new();
         // A subject that no tuple names has what everyone has; if that has no answer, a lookup has none either.
         let unnamed = ObjectRef::new(subject_type.as_str(), "unnamed").expect("valid");
@@ -181,21 +182,28 @@ impl World<'_> {
         }
         let kind = subject_relation.as_ref().map(|name| format!("#{name}")).unwrap_or_default();
         let text = format!("subjects {resource}#{permission}@{subject_type}{kind}");
-        let found = match self.subjects(&query, BY_CHECKS) {
+        [BY_CHECKS, BY_CIRCUIT].into_iter().try_for_each(|method| self.subjects_are(query, method, &expected, &text))
+    }
+
+    /// Beside a wildcard, the size of the batches can decide whether a subject that it stands for is also listed by name.
+    fn subjects_are(
+        &self,
+        query: &SubjectQuery,
+        method: Method,
+        expected: &Decisions,
+        text: &str,
+    ) -> Result<(), String> {
+        let found = match self.subjects(query, method) {
             // A graph alone cannot name all holders of an attribute, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             found => found.map_err(|error| format!("{text}: {error}"))?,
         };
-        let by_circuit = self.subjects(&query, BY_CIRCUIT);
-        if by_circuit.as_ref().ok() != Some(&found) {
-            return Err(format!("{text}: {found:?} by checks, {by_circuit:?} by a circuit"));
-        }
         let listed: BTreeMap<&ObjectId, &FoundSubject> = found.iter().map(|found| (&found.id, found)).collect();
         if listed.len() != found.len() || listed.keys().any(|id| !id.is_wildcard() && !expected.contains_key(*id)) {
             return Err(format!("{text}: strange or repeated subjects in {found:?}"));
         }
         let everyone = listed.get(&ObjectId::wildcard());
-        for (id, decision) in &expected {
+        for (id, decision) in expected {
             let by_name = listed.get(id).map(|found| &found.decision);
             let excluded = everyone.and_then(|everyone| everyone.excluded.iter().find(|excluded| excluded.id == *id));
             let agrees = match (by_name, everyone, excluded) {
@@ -204,7 +212,7 @@ impl World<'_> {
                 (None, Some(_), Some(_)) => matches!(decision, Decision::Conditional { .. }),
                 (None, Some(everyone), None) => same_kind(&everyone.decision, decision),
                 // A wildcard of the type grants usersets of it too, and they are not listed for it.
-                (None, None, _) => *decision == Decision::Denied || subject_relation.is_some(),
+                (None, None, _) => *decision == Decision::Denied || query.subject_relation.is_some(),
             };
             if !agrees {
                 return Err(format!("{text}: found {found:?}, the check says {decision:?} of {id}"));
