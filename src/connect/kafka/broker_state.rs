@@ -141,10 +141,21 @@ impl BrokerState {
         (name.clone(), self.topics.get(name).map(|topic| topic.id.clone()).unwrap_or_default(), *partition)
     }
 
-    /// Checks that the topics, which begin at `first`, have all rows.
-    pub(super) fn validate(&self, first: &Offsets, excused: &ExcusedLoss) -> Result<(), ConnectorError> {
-        let excused = |partition| excused.0.get(&self.by_id(partition)).copied().unwrap_or_default();
-        let Some(((name, partition), first)) = first.iter().find(|&(partition, first)| *first > excused(partition))
+    /// Checks that the topics lack only the `excused` messages, and those before `consumed`, which the cluster has stored.
+    pub(super) fn validate(
+        &self,
+        excused: &ExcusedLoss,
+        consumed: Option<&TopicsPosition>,
+    ) -> Result<(), ConnectorError> {
+        let may_begin_at = |partition: &(String, usize)| {
+            let (name, at) = partition;
+            let consumed =
+                consumed.filter(|position| position.topics.get(name).is_some_and(|(id, _)| self.has_topic(name, id)));
+            let next = consumed.and_then(|position| position.next(name, *at));
+            excused.0.get(&self.by_id(partition)).copied().max(next).unwrap_or_default()
+        };
+        let Some(((name, partition), first)) =
+            self.first.iter().find(|&(partition, first)| *first > may_begin_at(partition))
         else {
             return Ok(());
         };
@@ -156,9 +167,9 @@ impl BrokerState {
     }
 
     /// Whether the topics still have their beginning, so that they can be read again.
-    pub(super) async fn has_all_rows(&self, excused: &ExcusedLoss) -> Result<bool, ConnectorError> {
+    pub(super) async fn has_all_rows(&self) -> Result<bool, ConnectorError> {
         let first = self.broker.offsets(&self.topics, PartitionEnd::First).await?;
-        Ok(self.validate(&first, excused).is_ok())
+        Ok(first.values().all(|first| *first <= 0))
     }
 
     /// The offsets at which to continue from `position`.

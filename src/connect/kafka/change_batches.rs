@@ -39,6 +39,8 @@ pub(super) struct Batch {
     pub(super) renewed: Vec<(TableName, RowVersion)>,
     /// Those of the renewed tables that only seem to be empty, because a snapshot had none of their rows.
     pub(super) unseen: BTreeSet<TableName>,
+    /// The tables with rows of a snapshot in this batch, if their topics have several partitions.
+    pub(super) in_snapshot: BTreeSet<TableName>,
     /// The rows whose last event is a deletion that may be ignored as a repetition.
     pub(super) old_deletions: BTreeSet<(String, String)>,
     /// When the database committed the last change, in milliseconds since 1970.
@@ -67,6 +69,8 @@ pub(super) struct BatchBuilder {
     deferred: PendingChanges,
     /// The topics whose last row of the current snapshot has arrived.
     complete_topics: BTreeSet<String>,
+    /// The topics with several partitions.
+    pub(super) partitioned: BTreeSet<String>,
 }
 
 impl BatchBuilder {
@@ -86,6 +90,7 @@ impl BatchBuilder {
             defers_deletions: false,
             deferred: PendingChanges::default(),
             complete_topics: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
         }
     }
 
@@ -276,6 +281,12 @@ impl BatchBuilder {
     fn snapshot(&mut self, topic: &str, origin: &Origin, version: RowVersion) {
         if matches!(origin.snapshot, SnapshotMarker::No | SnapshotMarker::Part) {
             return;
+        }
+        if let Some(table) = self.tables.name(topic)
+            && self.partitioned.contains(topic)
+            && !self.batch.in_snapshot.contains(table)
+        {
+            self.batch.in_snapshot.insert(table.clone());
         }
         let read_at = origin.position.unwrap_or_default();
         let snapshots = &mut self.position.snapshots;

@@ -39,7 +39,7 @@ pub struct KafkaConnector {
     pub reconcile: bool,
     /// Stop once everything is stored that existed at the start.
     pub once: bool,
-    /// Read the topics, even if their beginning is missing at the start.
+    /// Read the topics, even if their beginning is missing at the start, or expires after it was read.
     pub is_full: bool,
     /// Read all topics again once a day, to compare them with the cluster.
     pub compares: bool,
@@ -133,8 +133,10 @@ impl Connector for Attempts {
             ingester.source.losses = found.losses(&tables.topics(), &position, &truncations, rows(&ingester) > 0);
         }
         let mut builder = BatchBuilder::new(tables, position);
+        builder.partitioned =
+            found.topics.iter().filter(|(_, topic)| topic.partitions > 1).map(|(name, _)| name.clone()).collect();
         if let Some(reason) = reason {
-            found.validate(&found.first, excused)?;
+            found.validate(excused, job.is_full.then_some(&ingester.position))?;
             listener(ConnectorEvent::Reading { reason });
             if !super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, listener, stop).await? {
                 ingester.lease.release().await;
@@ -173,7 +175,7 @@ impl Connector for Attempts {
             }
         };
         match ended {
-            Err(ConnectorError::Stuck(message)) if !found.has_all_rows(excused).await? => {
+            Err(ConnectorError::Stuck(message)) if !job.is_full && !found.has_all_rows().await? => {
                 Err(ConnectorError::Later(format!(
                     "{message}. If the source stays here, have Debezium read the tables again, and start once with --full"
                 )))
@@ -197,7 +199,8 @@ impl KafkaConnector {
         let mut had_news = false;
         let mut compared_at = Some(ingester.lease.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
         while !stop.is_cancelled() {
-            if self.once && ingester.position.complete_to >= since && ingester.sweeping.is_none() {
+            let has_removals = ingester.sweeping.is_some() || ingester.source.late.are_expected();
+            if self.once && ingester.position.complete_to >= since && !has_removals {
                 break;
             }
             let batch = builder.take();
@@ -224,7 +227,7 @@ impl KafkaConnector {
             // The messages are stored as complete up to that time, so there must not be another topic or partition.
             self.validate_topics(found, &reader, &builder).await?;
             if self.compares && !self.once && ingester.sweeping.is_none() && is_old(compared_at, now()) {
-                if found.has_all_rows(&ExcusedLoss::default()).await? {
+                if found.has_all_rows().await? {
                     let message = "all topics are read again, to compare them with the cluster once a day";
                     return Err(ConnectorError::Altered(message.to_owned()));
                 }

@@ -177,11 +177,13 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if held.cause.is_empty() {
             return Ok(());
         }
-        // Rows that no table of a mapping can have, such as those of JSON lines, are left to the sweep.
+        // Rows that no table of a mapping can have, such as those of JSON lines, are left to the sweep. So are late rows.
         if may_remove_rows(held.others.len() as u64, all) {
-            let is_of_table =
-                |(table, _): &RowId| TableName::parse(table).is_some_and(|name| name.to_string() == *table);
-            let removed: Vec<RowId> = held.others.extract_if(.., is_of_table).collect();
+            let late = &self.source.late.removals;
+            let is_gone = |(table, _): &RowId| {
+                TableName::parse(table).is_some_and(|name| name.to_string() == *table) && !late.contains_key(table)
+            };
+            let removed: Vec<RowId> = held.others.extract_if(.., is_gone).collect();
             self.lease.findings.differences += removed.len() as u64;
             self.remove_unseen(&removed).await?;
         }

@@ -8,8 +8,10 @@ use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
 use super::held_rows::{HeldRows, IncompleteRead, Losses};
+use super::late_rows::LateRows;
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
+use super::skipped_deletions::SkippedDeletions;
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -20,9 +22,6 @@ use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
 use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
-
-/// How many rows with a skipped deletion are remembered.
-const MAX_SKIPPED_ROWS: usize = 8;
 
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
@@ -43,9 +42,10 @@ pub(super) struct Topics {
     /// During a reload that may not find all restrictions.
     pub(super) incomplete: Option<IncompleteRead>,
     pub(super) held: Option<HeldRows>,
-    /// These two are stored with each position.
+    /// These three are stored with each position.
     pub(super) losses: Losses,
-    pub(super) skipped: BTreeSet<(String, u32)>,
+    pub(super) skipped: SkippedDeletions,
+    pub(super) late: LateRows,
 }
 
 impl Topics {
@@ -69,6 +69,7 @@ impl Topics {
             held: None,
             losses: position.losses.clone(),
             skipped: position.skipped.clone(),
+            late: LateRows::new(position.delayed.clone()),
         }
     }
 
@@ -80,31 +81,22 @@ impl Topics {
         if let Some(held) = &mut self.held {
             held.release(table, key);
         }
-        if !self.skipped.is_empty() {
-            self.skipped.remove(&skipped_row(table, key));
-        }
+        self.skipped.settle_row(table, key);
+    }
+
+    pub(super) fn holds(&self, row: &wire::SourceRow) -> bool {
+        self.held.as_ref().is_some_and(|held| held.contains(row))
     }
 
     /// What an operator must look at, although all duties succeed.
     fn pending_work(&self) -> Option<String> {
-        let skipped = |(table, _): &(String, u32)| {
-            format!(
-                "a deletion in {table} was skipped as a repetition, and its row still exists. That passes while Debezium \
-                 repeats events after a restart. If the database has moved to a server with an earlier clock, revocations are \
-                 lost: have Debezium take a snapshot of all tables"
-            )
-        };
-        self.held.as_ref().map(|held| held.trouble(&self.name)).or_else(|| self.skipped.first().map(skipped))
+        self.held.as_ref().map(|held| held.trouble(&self.name)).or_else(|| self.skipped.trouble())
     }
 }
 
 pub(super) fn row_digest(table: &str, key: &str) -> u128 {
     let hash = blake3::Hasher::new().update(table.as_bytes()).update(&[0]).update(key.as_bytes()).finalize();
     u128::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
-}
-
-fn skipped_row(table: &str, key: &str) -> (String, u32) {
-    (table.to_owned(), row_digest(table, key) as u32)
 }
 
 pub(super) fn time_text(position: &TopicsPosition) -> String {
@@ -130,10 +122,12 @@ impl Source for Topics {
         let trouble = if trouble.is_empty() { self.pending_work().unwrap_or_default() } else { trouble };
         let mut stored = position.clone();
         stored.losses.clone_from(&self.losses);
-        stored.skipped.clone_from(&self.skipped);
+        stored.skipped = self.skipped.to_stored();
+        stored.delayed.clone_from(&self.late.removals);
         let progress =
             wire::SourceProgress { position: time_text(position), committed_at, behind: self.behind, trouble };
-        let complete_to = if self.is_whole && is_reliable { position.complete_to } else { 0 };
+        let complete_to =
+            if self.is_whole && is_reliable && !self.late.are_expected() { position.complete_to } else { 0 };
         PositionUpdate {
             position: stored.to_bytes(),
             complete_to,
@@ -158,6 +152,7 @@ impl Source for Topics {
 impl<C: ConnectorApi> TopicIngester<'_, C> {
     /// Stores a batch, or does other work that is due. `is_awaited` if a client waits for the time of the position.
     pub(super) async fn work(&mut self, batch: Batch, is_awaited: bool) -> Result<(), ConnectorError> {
+        self.source.late.note_batch(batch.position.time, &batch.in_snapshot);
         if batch.messages > 0 || !batch.beside.is_empty() {
             self.batch(batch, false).await?;
         } else if (is_awaited && batch.position.complete_to > self.position.complete_to)
@@ -168,8 +163,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if self.has_retries() {
             self.retry().await?;
         }
+        self.remove_delayed().await?;
         self.review_held().await?;
-        if self.source.held.is_none() && self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
+        let may_sweep = self.source.held.is_none() && !self.source.late.are_expected();
+        if may_sweep && self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
             self.sweep().await?;
         }
         if self.sweeping.is_none() && !self.source.losses.is_empty() {
@@ -182,7 +179,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
 
     /// Stores a batch with the position after it, or as a part of all rows.
     pub(super) async fn batch(&mut self, batch: Batch, is_part: bool) -> Result<(), ConnectorError> {
-        let Batch { changes, beside, renewed, unseen, old_deletions, committed, position, bound, .. } = batch;
+        let Batch { changes, beside, renewed, unseen, in_snapshot, old_deletions, committed, position, bound, .. } =
+            batch;
         let rows = changes.len();
         self.source.bound.extend(bound);
         self.source.committed = committed.or(self.source.committed);
@@ -202,7 +200,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.changes(changes, |_| position.clone()).await?;
         } else {
             self.changes(changes, Position::next_step).await?;
-            self.renew(&renewed, &unseen).await?;
+            self.renew(&renewed, &unseen, &in_snapshot).await?;
             self.note_skipped(old_deletions).await?;
             self.store(Vec::new(), position).await?;
         }
@@ -213,23 +211,27 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     }
 
     /// Removes the rows that a snapshot or a truncation has outdated, except held rows. That a table is empty because a
-    /// snapshot had none of its rows is only a guess; so a reload holds the restrictions of these `unseen` tables.
+    /// snapshot had none of its rows is only a guess; so a reload holds the restrictions of these `unseen` tables. The
+    /// restrictions of the tables `in_snapshot` wait for late rows.
     async fn renew(
         &mut self,
         renewed: &[(TableName, RowVersion)],
         unseen: &BTreeSet<TableName>,
+        in_snapshot: &BTreeSet<TableName>,
     ) -> Result<(), ConnectorError> {
         let mut doubtful = None;
         for (table, version) in renewed {
-            let is_unseen = unseen.contains(table);
+            let (is_unseen, may_be_late) = (unseen.contains(table), in_snapshot.contains(table));
             let is_kept = |source: &Topics, row: &wire::SourceRow| {
-                source.held.as_ref().is_some_and(|held| held.contains(row))
-                    || (is_unseen && source.effects.of_row(row).restricts)
+                source.holds(row) || ((is_unseen || may_be_late) && source.effects.of_row(row).restricts)
             };
-            if self.empty_except(table, *version, is_kept).await? && is_unseen {
+            let has_kept = self.empty_except(table, *version, is_kept).await?;
+            if has_kept && is_unseen {
                 doubtful = Some(table);
+            } else if has_kept && may_be_late {
+                self.source.late.delay_removal(table, *version);
             }
-            self.source.skipped.retain(|(of, _)| *of != table.to_string());
+            self.source.skipped.settle_table(&table.to_string());
         }
         match doubtful {
             Some(table) => Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {table}"))),
@@ -244,9 +246,9 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             tables.entry(table).or_default().push(key);
         }
         for (table, keys) in tables {
-            let stored = self.stored_rows(&table, &keys).await?;
-            let room = MAX_SKIPPED_ROWS.saturating_sub(self.source.skipped.len());
-            self.source.skipped.extend(stored.keys().take(room).map(|key| skipped_row(&table, key)));
+            for key in self.stored_rows(&table, &keys).await?.keys() {
+                self.source.skipped.add(&table, key);
+            }
         }
         Ok(())
     }

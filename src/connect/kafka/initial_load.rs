@@ -18,8 +18,12 @@ use super::broker_state::BrokerState;
 use super::change_batches::{BatchBuilder, Message};
 use super::held_rows::{Loss, add_loss};
 use super::ingest::TopicIngester;
+use super::late_rows::{LateRows, QUIET_TIME_MS};
 use super::message::{DecodedMessage, Decoder, RowEvent, SnapshotMarker};
 use super::position::{Epochs, NO_EPOCH};
+use super::relation_effects::RelationEffects;
+use super::skipped_deletions::SkippedDeletions;
+use super::tables::Tables;
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -162,10 +166,16 @@ async fn begin<C: ConnectorApi>(
             position.set_epochs(name, at, Epochs { leader, message: NO_EPOCH });
         }
     }
-    ingester.source.skipped.clear();
+    ingester.source.skipped = SkippedDeletions::default();
+    ingester.source.late = LateRows::default();
     let stored = ingester.source.mark(&position).position;
     ingester.position = position;
     ingester.lease.begin_reconcile(stored).await
+}
+
+/// The topics in the order in which they are stored: bans before grants, and tables that have both in between.
+fn load_order(tables: &Tables, effects: &RelationEffects) -> Vec<String> {
+    tables.topics_by(|table| (!effects.can_restrict(table), effects.can_grant(table)))
 }
 
 /// Stores the rows of all topics. Returns false if it was stopped before the end.
@@ -180,8 +190,7 @@ pub(super) async fn read<C: ConnectorApi>(
     let BrokerState { broker, topics, first, .. } = found;
     let time = found.time;
     let effects = &ingester.source.effects;
-    // Bans before grants, and tables that have both in between.
-    let names = builder.tables.topics_by(|table| (!effects.can_restrict(table), effects.can_grant(table)));
+    let names = load_order(&builder.tables, effects);
     let mut restricting = topics.clone();
     restricting.retain(|name, _| builder.tables.name(name).is_some_and(|table| effects.can_restrict(table)));
     // These ends are read later than the others, so they include the ban that precedes any grant that is read.
@@ -225,6 +234,13 @@ pub(super) async fn read<C: ConnectorApi>(
         snapshots.loss(name).into_iter().for_each(|loss| add_loss(&mut losses, name, loss));
     }
     ingester.expect_losses(&losses, &builder.tables).await?;
+    let has_rows = ingester.lease.counts().applied > 0;
+    let may_be_late =
+        |name: &&String| has_rows && builder.partitioned.contains(*name) && snapshots.is_recent(name, time);
+    for table in restricting.keys().filter(may_be_late).filter_map(|name| builder.tables.name(name)) {
+        // No row has a lower version, so only the sweep is delayed.
+        ingester.source.late.delay_removal(table, RowVersion::default());
+    }
     let mut topic_offsets = BTreeMap::new();
     let mut emptied = BTreeMap::new();
     let mut last_truncation = None;
@@ -424,6 +440,12 @@ impl DebeziumSnapshots {
         Some(if last.topics.contains_key(topic) { Loss::UnfinishedSnapshot } else { Loss::NotInSnapshot })
     }
 
+    /// Whether a topic got a row of a snapshot so shortly before `now` that rows of other partitions may still arrive.
+    fn is_recent(&self, topic: &str, now: u64) -> bool {
+        let mut runs = self.runs.get(topic).into_iter().flat_map(BTreeMap::values);
+        runs.any(|(_, time)| now.saturating_sub(time.unsigned_abs()) < QUIET_TIME_MS)
+    }
+
     /// The position of a snapshot whose last rows are still to come, and the topics with rows of it.
     pub(super) fn unfinished(&self) -> Option<(u64, impl Iterator<Item = &String>)> {
         let begun = |known: &TableSnapshots| known.topics.values().min().copied();
@@ -434,7 +456,31 @@ impl DebeziumSnapshots {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use quorate_wire::quorate::v1 as wire;
+
     use super::*;
+    use crate::mapping::Mapping;
+
+    #[test]
+    fn looked_up_tables_are_stored_first_then_bans_then_memberships_then_grants() {
+        let text = r#"
+            source = "crm"
+            tables.a_grants.relationships = ["doc:1#viewer@user:{who}"]
+            tables.b_members.relationships = ["doc:1#member@user:{who}"]
+            tables.c_bans.relationships = ["doc:1#banned@user:{who -> e_users.login}"]
+            tables.d_grants.relationships = ["doc:1#viewer@user:{who -> f_guests.login}"]
+        "#;
+        let mapping = Arc::new(Mapping::parse(text).expect("valid"));
+        let effect = |(relation, grants, restricts): (&str, bool, bool)| {
+            let relation = Some(wire::SourceRelation { object_type: "doc".to_owned(), relation: relation.to_owned() });
+            wire::RelationEffect { relation, grants, restricts }
+        };
+        let effects = [("viewer", true, false), ("member", true, true), ("banned", false, true)].map(effect);
+        let order = load_order(&Tables::new(&mapping, ""), &RelationEffects::new(&mapping, &effects));
+        assert_eq!(order, ["e_users", "f_guests", "c_bans", "b_members", "a_grants", "d_grants"]);
+    }
 
     fn row(topic: &str, partition: usize, offset: i64, time: i64, marker: &str, position: u64) -> Message {
         let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
@@ -470,5 +516,6 @@ mod tests {
         assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned(), "b".to_owned()])), "the rest of a is late");
         snapshots.note(&row("a", 0, 3, 9_004, "last_in_data_collection", 500));
         assert_eq!(unfinished(&snapshots), None);
+        assert!(snapshots.is_recent("a", 10_000) && !snapshots.is_recent("a", 9_004 + QUIET_TIME_MS));
     }
 }

@@ -8,6 +8,8 @@ use quorate_core::model::limits;
 use serde::{Deserialize, Serialize};
 
 use super::held_rows::Losses;
+use super::late_rows::DelayedRemovals;
+use super::skipped_deletions::SkippedDeletions;
 use super::version_order::VersionOrder;
 use crate::ingest::Position;
 
@@ -47,9 +49,10 @@ pub(super) struct TopicsPosition {
     /// The losses whose reconcile has not ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) losses: Losses,
-    /// Some of the rows that still exist because their deletion counted as a repetition: the table, and a digest of the row.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) skipped: BTreeSet<(String, u32)>,
+    #[serde(default, skip_serializing_if = "SkippedDeletions::is_empty")]
+    pub(super) skipped: SkippedDeletions,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) delayed: DelayedRemovals,
 }
 
 /// Identifies the log that an offset belongs to: after an unclean election, other messages get the same offsets.

@@ -96,16 +96,23 @@ impl Bench {
         found
     }
 
-    /// Waits until the cluster has all that was sent, and compares.
-    async fn compare(&self, rows: &Rows, when: &str) {
-        let log = || std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
-        eventually(when, SETTLE_LIMIT, async || {
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default()
+    }
+
+    /// Waits until the cluster has all that was sent.
+    async fn await_stored(&self) {
+        eventually("all that was sent is stored", 2 * SETTLE_LIMIT, async || {
             let waited =
                 run_at(&self.cluster, 0, &["connect", "wait", "crm", "--time", "now", "--timeout", "15s"]).await;
-            if waited.code == Some(0) { Ok(()) } else { Err((waited, log())) }
+            if waited.code == Some(0) { Ok(()) } else { Err((waited, self.log())) }
         })
         .await;
-        assert_eq!(self.relationships().await, rows.relationships(), "{when}: {}", log());
+    }
+
+    async fn compare(&self, rows: &Rows, when: &str) {
+        self.await_stored().await;
+        assert_eq!(self.relationships().await, rows.relationships(), "{when}: {}", self.log());
     }
 }
 

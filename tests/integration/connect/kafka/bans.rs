@@ -2,7 +2,7 @@
 //! find it. `tests/connectors/kafka_cluster.py` does the same with three real brokers, and with an unclean election.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use krafka::Record;
@@ -70,6 +70,12 @@ impl Bench {
             if found == is_viewer { Ok(()) } else { Err(std::fs::read_to_string(self.home.path().join("log"))) }
         })
         .await;
+    }
+
+    /// Checks that `who` is still banned, unless this machine was so slow that the wait for late rows may have ended.
+    async fn assert_ban_waits(&self, who: &str, since: Instant) {
+        let is_banned = self.users("banned").await.iter().any(|banned| banned == who);
+        assert!(is_banned || since.elapsed() > Duration::from_secs(8), "the ban of {who} was lifted at once");
     }
 
     async fn confirm(&self) {
@@ -181,13 +187,32 @@ async fn full_excuses_one_expiry_and_lifts_no_ban() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_permanent_full_outlasts_the_expiry_of_messages_that_were_read() {
+    let mapping = format!("{MAPPING}[tables.notes]\nrelationships = [\"doc:note#viewer@user:{{who}}\"]");
+    let bench = Bench::with_grants(&mapping, 1, &["grants", "vetoes", "notes"]).await;
+    let mut connector = bench.spawn(bench.command(&["run", "--full"], ""));
+    bench.bans_at(&["following"]).await;
+    bench.send(row("vetoes", "bob")).await;
+    bench.send(row("grants", "ann")).await;
+    bench.await_viewer("ann", true).await;
+    bench.expire("vetoes");
+    // Causes a reload.
+    assert!(bench.broker.delete_topic("notes"));
+    assert_eq!(bench.bans_at(&["has lost its beginning: 1 rows"]).await, ["bob"]);
+    bench.send(Record::tombstone("grants", r#"{"who":"ann"}"#)).await;
+    bench.await_viewer("ann", false).await;
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_snapshot_that_has_read_a_table_to_its_end_lifts_its_bans() {
     let bench = Bench::with(SCHEMA, MAPPING, 1, &["crm.public.grants", "crm.public.vetoes"]).await;
     let read = async |table: &str, who: &str, marker: &str, position: i64| {
         let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
         let value = format!(r#"{{"op":"r","after":{{"who":"{who}"}},"source":{source}}}"#);
         let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"who":"{who}"}}"#));
-        bench.send(record.partition(0).timestamp(1_700_000_000_000 + position * 1_000)).await;
+        let time = 1_700_000_000_000 + position * 1_000 + i64::from(table == "grants");
+        bench.send(record.partition(i32::from(who == "joe")).timestamp(time)).await;
     };
     let snapshot = async |position: i64, bans: &[(&str, &str)], viewer: &str| {
         for (who, marker) in bans {
@@ -199,17 +224,46 @@ async fn only_a_snapshot_that_has_read_a_table_to_its_end_lifts_its_bans() {
     let last = "last_in_data_collection";
     let mut connector = bench.spawn(bench.command(&["run"], "crm"));
     bench.bans_at(&["following"]).await;
-    snapshot(100, &[("bob", "first"), ("ida", "true"), ("eve", last)], "ann").await;
+    snapshot(100, &[("bob", "first"), ("ida", "true"), ("joe", "true"), ("eve", last)], "ann").await;
+    let since = Instant::now();
     snapshot(200, &[("bob", "first"), ("eve", last)], "tom").await;
     bench.await_viewer("ann", false).await;
-    assert_eq!(bench.bans_at(&["following"]).await, ["bob", "eve"]);
+    // Joe's partition is late, and the connector restarts meanwhile.
+    stop(&mut connector).await;
+    bench.assert_ban_waits("joe", since).await;
+    connector = bench.spawn(bench.command(&["run"], "crm"));
+    read("vetoes", "joe", "true", 200).await;
+    bench.await_stored().await;
+    assert_eq!(bench.users("banned").await, ["bob", "eve", "joe"]);
     snapshot(300, &[], "ann").await;
-    assert_eq!(bench.bans_at(&["has no row of Debezium's last snapshot"]).await, ["bob", "eve"]);
+    assert_eq!(bench.bans_at(&["has no row of Debezium's last snapshot"]).await, ["bob", "eve", "joe"]);
     stop(&mut connector).await;
     read("vetoes", "bob", "first", 400).await;
     connector = bench.spawn(bench.command(&["run"], "crm"));
-    assert_eq!(bench.bans_at(&["has an unfinished snapshot: 1 rows"]).await, ["bob", "eve"]);
+    assert_eq!(bench.bans_at(&["has an unfinished snapshot: 2 rows"]).await, ["bob", "eve", "joe"]);
     stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_right_after_a_snapshot_waits_for_late_bans() {
+    let bench = Bench::with(SCHEMA, MAPPING, 1, &["crm.public.grants", "crm.public.vetoes"]).await;
+    join_all((0..40).map(|at| bench.send(row("crm.public.grants", &format!("u{at}"))))).await;
+    bench.send(row("crm.public.vetoes", "joe").timestamp(1_700_000_000_000)).await;
+    assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
+    // A timestamp from the future keeps the snapshot recent on a slow machine.
+    let value = r#"{"op":"r","after":{"who":"eve"},"source":{"snapshot":"last_in_data_collection","lsn":100}}"#;
+    bench.send(Record::new("crm.public.vetoes", value).key(r#"{"who":"eve"}"#).timestamp(4_000_000_000_000)).await;
+    let since = Instant::now();
+    let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], "crm"));
+    eventually("the reload", 2 * SETTLE_LIMIT, async || {
+        let log = bench.log();
+        if log.contains("following changes") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    bench.send(row("crm.public.grants", "ann")).await;
+    bench.await_viewer("ann", true).await;
+    stop(&mut connector).await;
+    bench.assert_ban_waits("joe", since).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

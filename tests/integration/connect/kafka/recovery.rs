@@ -98,6 +98,24 @@ async fn a_deletion_on_a_server_with_an_earlier_clock_is_reported_unlike_a_repea
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_skipped_deletions_are_reported_until_the_last_row_comes_again() {
+    const ROWS: u32 = 200;
+    let bench = Bench::new(&["crm.public.passes"]).await;
+    let mut connector = bench.spawn(bench.command(&["run"], "crm"));
+    let is_reported = async |op: char, ids: std::ops::Range<u32>, position: u64| {
+        let record = |id| event(false, op, id, "\"tom\"", position + 16 * u64::from(id), 10);
+        join_all(ids.map(|id| bench.send(record(id)))).await;
+        bench.await_stored().await;
+        run_at(&bench.cluster, 0, &["connect", "sources", "list"]).await.err.contains("an earlier clock")
+    };
+    assert!(!is_reported('c', 0..ROWS, 90_000).await);
+    assert!(is_reported('d', 0..ROWS, 1_000).await);
+    assert!(is_reported('c', 1..ROWS, 90_000).await);
+    assert!(!is_reported('c', 0..1, 90_000).await);
+    stop(&mut connector).await;
+}
+
 fn pass(id: u32, person: &str) -> Record {
     Record::new("passes", format!(r#"{{"id":{id},"person":{person}}}"#)).key(id.to_string())
 }
