@@ -2,8 +2,9 @@
 //! relationships) would create from sample rows, and validates them against the store's schema.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_cli_common::store_schema;
@@ -14,6 +15,7 @@ use quorate_connect::{kafka, postgres, scim};
 use quorate_core::model::Tuple;
 use quorate_core::schema::Schema;
 use quorate_validation::text_format::relationship_syntax::{RelationshipText, relationship_to_wire};
+use quorate_wire::authzed::v1::ReadSchemaRequest;
 use serde_json::json;
 
 use super::scim::ScimArgs;
@@ -95,6 +97,22 @@ pub(super) async fn for_store(
         Err(failure) if mapping.has_values() => Err(failure.hint(NEEDED)),
         Err(_) => Ok((Arc::new(mapping), None)),
     }
+}
+
+/// Waits until a node answers a read of the schema, if only with a refusal.
+pub(super) async fn await_cluster(connection: &ConnectionArgs) -> Result<(), Failure> {
+    const PAUSE: Duration = Duration::from_secs(2);
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let mut is_noted = false;
+    while let Err(error) = cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await
+        && error.is_transient()
+    {
+        if !std::mem::replace(&mut is_noted, true) {
+            note(format_args!("waiting for the cluster, to read the schema: {error}"));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Prints the relationships of the sample rows. Returns false if one of them is invalid.

@@ -24,7 +24,7 @@ use quorate_validation::text_format::relationship_syntax::{NamingRules, parse_tu
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::check::for_store;
+use super::check::{await_cluster, for_store};
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, host_name, invalid_mapping, missing};
 use crate::ConnectorClient;
@@ -97,7 +97,6 @@ fn parse_takeover(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Exit, Failure> {
     let (mapping, location) = args.source.read()?;
     let location = location.ok_or_else(missing)?;
-    let (mapping, schema) = for_store(connection, mapping).await?;
     let metrics = Arc::new(ConnectorMetrics::new(mapping.source()));
     if let Some(at) = args.metrics {
         tokio::spawn(Arc::clone(&metrics).serve(listen_for_metrics(at).await?));
@@ -111,6 +110,15 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     if args.exit_with_parent {
         stop_without_parent(stop.clone(), || ());
     }
+    let has_arrays = matches!(location, Location::Postgres(_) | Location::Kafka(_));
+    let reading = async {
+        if has_arrays && mapping.has_context_columns() {
+            await_cluster(connection).await?;
+        }
+        for_store(connection, mapping).await
+    };
+    let Some(read) = stop.run_until_cancelled(reading).await else { return Ok(Exit::Done) };
+    let (mapping, schema) = read?;
     let screen = ProgressDisplay::new();
     let on_event = |news: ConnectorEvent| {
         metrics.observe(&news);

@@ -141,6 +141,12 @@ impl Mapping {
         self.tables.iter().flat_map(|table| &table.entries).any(|entry| self.value_type(entry).is_some())
     }
 
+    /// Whether it gives a caveat values from columns. Only the schema says whether an array is a list or a text there.
+    pub fn has_context_columns(&self) -> bool {
+        let caveats = self.tables.iter().flat_map(|table| &table.entries).filter_map(|entry| entry.caveat.as_ref());
+        caveats.flat_map(|caveat| &caveat.context).any(|(_, value)| matches!(value, ContextValue::Template { .. }))
+    }
+
     fn value_type(&self, entry: &Entry) -> Option<AttributeType> {
         let TupleTemplate { resource_type, relation, subject_type, .. } = &entry.relationship;
         let value = ValueType::of_name(subject_type.as_str()).filter(|of| !self.own_types.contains(of))?;
