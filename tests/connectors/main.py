@@ -25,8 +25,11 @@ POSTGRES: Cases = {f"postgres-{name}": partial(postgres_faults.run, fault) for n
 KAFKA: Cases = {f"kafka-{name}": partial(kafka_faults.run, fault) for name, fault in kafka_faults.FAULTS.items()}
 ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": providers.run}
 FAULTS = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
+FAULTS["move-to-a-full-server"] = postgres_faults.move_to_a_full_server_is_reported
+FAULTS["late-cluster"] = postgres_faults.array_keeps_its_text_if_the_cluster_starts_later
 HEALTHY: Cases = {f"healthy-{name}": partial(postgres_conditions.run, it) for name, it in postgres_conditions.CONDITIONS.items()}
 HEALTHY["stand-in"] = postgres_conditions.a_stand_in_keeps_no_slot
+HEALTHY["lock-and-lease"] = postgres_conditions.a_lock_and_a_lease_exclude_each_other
 CASES = FAULTS | HEALTHY | kafka_cluster.CASES
 
 

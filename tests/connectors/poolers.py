@@ -36,7 +36,8 @@ def pgpool(database: Database) -> str:
         "pid_file_name": folder / "pgpool.pid",
         "pool_passwd": folder / "pool_passwd",
         "sr_check_user": "postgres",
-        "num_init_children": 8,
+        "num_init_children": 9,
+        "reserved_connections": 1,
     }
     settings |= dict.fromkeys(["socket_dir", "unix_socket_directories", "pcp_socket_dir", "wd_ipc_socket_dir", "logdir"], folder)
     for n in 0, 1:

@@ -133,7 +133,8 @@ def full_slots(deployment: Deployment) -> Iterator[None]:
             def is_full(server: Postgres = server, client: list[str] = client) -> bool:
                 stack.enter_context(running(client))
                 lasting = "backend_type = 'client backend' AND usename <> 'postgres' AND backend_start < now() - interval '2s'"
-                return int(server.sql(f"SELECT count(*) FROM pg_stat_activity WHERE {lasting}")) >= 20 - 3
+                # Clients that are being refused hold the reserved connections for a moment.
+                return int(server.try_sql(f"SELECT count(*) FROM pg_stat_activity WHERE {lasting}").stdout or 0) >= 20 - 3
 
             wait_for("no connection is left", is_full, PATIENCE, 0.1)
         yield
@@ -166,6 +167,20 @@ def busy_pool_with_a_second_process(deployment: Deployment) -> Iterator[None]:
 
 
 @contextmanager
+def full_pgpool(deployment: Deployment) -> Iterator[None]:
+    """Pgpool-II refuses clients as a full server does, although the server has free connections."""
+    database = deployment.database
+    with ExitStack() as stack:
+
+        def is_full() -> bool:
+            stack.enter_context(running([*database.old.psql()[:-1], database.targets["pages"]]))
+            return "SQLSTATE 53300" in deployment.site.cluster.log("pages").read_text()
+
+        wait_for("the output is refused", is_full, PATIENCE, 0.5)
+        yield
+
+
+@contextmanager
 def stopped(server: Postgres) -> Iterator[None]:
     command = server.processes["server"].args
     assert isinstance(command, list)
@@ -192,6 +207,7 @@ CONDITIONS = {
     "pool-of-one-session": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("single")),
     "transaction-pooler": Condition(busy_pool_with_a_second_process, sources=(), target=behind_pgbouncer("shared")),
     "pgpool": Condition(sources=(), target=poolers.pgpool),
+    "full-pgpool": Condition(full_pgpool, sources=(), outputs=["pages"], target=poolers.pgpool),
     "primary-restarts": Condition(
         lambda deployment: stopped(deployment.primary),
         DOWN | {"on_standby": "does not receive the log"},
@@ -237,6 +253,30 @@ def run(condition: Condition, site: Site) -> None:
     for source in deployment.sources:
         warnings = site.cluster.log(source.name).read_text().count("cascading replication")
         assert warnings == (source.name == "on_standby"), f"{source.name} warns {warnings} times of a standby"
+
+
+def a_lock_and_a_lease_exclude_each_other(site: Site) -> None:
+    """One process of an output connects to the server itself, and another one through a pool of shared sessions."""
+    database = Database(site, sources=())
+    pooled = f"{poolers.pgbouncer(database)}/shared"
+    await_healthy([database.output("pages", database.url, "direct")], True)
+    site.cluster.processes["direct"].send_signal(signal.SIGSTOP)
+    database.output("pages", pooled, "pooled")
+    lapsed = "SELECT 1 FROM quorate_pages.position WHERE written_at < now() - interval '25s'"
+    wait_for("a lease would have lapsed, and nobody has written", lambda: database.sql(lapsed), 60, 1)
+    assert database.metric("pooled", "standby")
+    site.cluster.kill("direct")
+    database.share("delete")
+    await_healthy([database.output_subject("pages", "pooled")], False)
+
+    with lock(database, ["quorate_pages.page_view_rows", "quorate_pages.members"]):
+        database.share("touch")
+        wait_for("the lease's transaction waits", lambda: database.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), PATIENCE, 1)
+        database.output("pages", database.url, "direct")
+        wait_for("the direct process is a standby", lambda: database.metric("direct", "standby"), 60, 1)
+    wait_for("the direct process takes over", lambda: database.metric("pooled", "standby"), PATIENCE, 1)
+    database.share("delete")
+    await_healthy([database.output_subject("pages", "direct")], False)
 
 
 def a_stand_in_keeps_no_slot(site: Site) -> None:

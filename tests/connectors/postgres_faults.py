@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from harness.network import fetch, free_ports
 from harness.postgres import Postgres
 from harness.processes import wait_for
+from proxy import Proxy
 from rule import MAX_SILENCE, NAME, NEW, OLD, PATIENCE, BrokenRule, Site, Subject, await_healthy, check_rule
 
 DELETE = "DELETE FROM {0} WHERE who = 'tom'"
@@ -266,6 +267,38 @@ def mutant_is_caught(site: Site) -> None:
         except BrokenRule:
             return
     raise AssertionError("a connector that ignores the check of the catalog obeys the rule")
+
+
+def move_to_a_full_server_is_reported(site: Site) -> None:
+    """The name and the old connection stay, and the new server refuses the output."""
+    database = Database(site, sources=())
+    proxy = Proxy(site.stack, (OLD, database.old.port))
+    output = database.output("pages", f"postgresql://quorate@127.0.0.1:{proxy.port}/postgres")
+    await_healthy([output], True)
+    database.promote_a_standby()
+    database.sql("ALTER ROLE quorate CONNECTION LIMIT 0")
+    proxy.target = (NEW, database.primary.port)
+    database.share("delete")
+    check_rule([output])
+    database.sql("ALTER ROLE quorate CONNECTION LIMIT -1")
+    await_healthy([output], False)
+
+
+def array_keeps_its_text_if_the_cluster_starts_later(site: Site) -> None:
+    database = Database(site, sources=["tagged"])
+    database.sql("ALTER TABLE tagged ADD tags text[] DEFAULT '{a,b}'")
+    schema = """definition user {}\ncaveat both(tags string) { tags == "{a,b}" }
+        definition page { relation viewer: user }
+        definition tagged { relation viewer: user with both\n permission view = viewer }"""
+    site.command("schema", "write", site.write("schema.zed", schema))
+    flags = site.source_flags("tagged", database.url)
+    entry = '{ relationship = "tagged:plan#viewer@user:{who}", caveat = "both", context = { tags = "{tags}" } }'
+    site.write("tagged.toml", f'source = "tagged"\ntables.tagged.relationships = [{entry}]')
+    site.cluster.stop(0)
+    site.start("tagged", "run", *flags)
+    wait_for("the connector misses the cluster", lambda: site.cluster.log("tagged").read_text(), PATIENCE, 0.5)
+    site.cluster.start(0)
+    wait_for("Tom is allowed", lambda: site.allows("tagged"), 60, 1)
 
 
 def harmless_faults_cause_no_outage(site: Site) -> None:

@@ -194,10 +194,10 @@ async fn write_to_database<F: Future<Output = Result<(), ConnectorError>>>(
     write: impl FnOnce(PositionTable) -> F,
 ) -> Result<(), ConnectorError> {
     let locked = PositionTable::lock(address, name, last_commit.clone()).await?;
-    let session = locked.session();
+    let (session, free_connections) = (locked.session(), locked.free_connections());
     tokio::select! {
         ended = write(locked) => ended,
-        moved = session.lost(address, run.metrics.health(), run.listener) => Err(moved),
+        moved = session.lost(address, free_connections, run.metrics.health(), run.listener) => Err(moved),
     }
 }
 

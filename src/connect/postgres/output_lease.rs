@@ -4,6 +4,9 @@
 //! last saw. So of two processes that both think that they are active, the first commit ends the other one.
 //!
 //! Liveness: the active process commits every few seconds, and the others wait until `written_at` is older than the lease.
+//!
+//! A process with a session of its own needs no lease, and has priority: while it holds the [`writer_key`], no transaction
+//! under a lease begins. It gets that lock only between two such transactions.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,8 +26,14 @@ impl LastCommit {
     }
 }
 
+/// The lock that a process holds for its whole session, and that transactions under a lease share. Version 1.2 never took it.
+pub(super) fn writer_key(schema: &str) -> String {
+    format!("hashtextextended({}, 2)", literal(schema))
+}
+
 pub(super) struct OutputLease {
     key: String,
+    writer_key: String,
     table: String,
     /// The transaction that wrote the position; `None` while there is no position.
     version: Option<String>,
@@ -35,12 +44,18 @@ impl OutputLease {
     pub(super) fn new(schema: &str, last_commit: LastCommit) -> Self {
         // Not the key of the session's lock, which version 1.2 may have left in a session of the pool.
         let key = format!("hashtextextended({}, 1)", literal(schema));
-        Self { key, table: format!("{}.position", identifier(schema)), version: None, last_commit }
+        let table = format!("{}.position", identifier(schema));
+        Self { key, writer_key: writer_key(schema), table, version: None, last_commit }
     }
 
-    /// Takes the lock for this transaction, unless another transaction has it.
+    /// Takes the lock for this transaction, unless another process writes.
     pub(super) async fn try_lock(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
-        connection.is_true(&format!("pg_try_advisory_xact_lock({})", self.key)).await
+        Ok(self.try_exclude_sessions(connection).await?
+            && connection.is_true(&format!("pg_try_advisory_xact_lock({})", self.key)).await?)
+    }
+
+    async fn try_exclude_sessions(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
+        connection.is_true(&format!("pg_try_advisory_xact_lock_shared({})", self.writer_key)).await
     }
 
     /// Takes the lease, unless another process has committed recently.
@@ -58,6 +73,9 @@ impl OutputLease {
 
     /// Takes the lock for this transaction. Fails if another process has written meanwhile.
     pub(super) async fn verify(&self, connection: &mut Connection) -> Result<(), PostgresError> {
+        if !self.try_exclude_sessions(connection).await? {
+            return Err(PostgresError::Superseded);
+        }
         let sql =
             format!("SELECT FROM pg_advisory_xact_lock({}); SELECT xmin FROM {} FOR UPDATE", self.key, self.table);
         let found = connection.query(&sql).await?.into_iter().flatten().flatten().next();

@@ -9,10 +9,10 @@ use super::address::Address;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
 use super::output_functions::closing_statements;
-use super::output_lease::{LastCommit, OutputLease};
+use super::output_lease::{LastCommit, OutputLease, writer_key};
 use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
-use super::session::Session;
+use super::session::{FreeConnections, Session};
 use super::statement::Values;
 use crate::error::ConnectorError;
 
@@ -54,6 +54,7 @@ pub struct OutputPosition {
 pub(crate) struct PositionTable {
     connection: Connection,
     session: Session,
+    free_connections: FreeConnections,
     /// Replaces the lock of the session, if a pooler shares the session.
     lease: Option<OutputLease>,
     /// The statements that set up each transaction under the lease.
@@ -125,6 +126,7 @@ impl PositionTable {
         Ok(Self {
             connection,
             session,
+            free_connections: FreeConnections::default(),
             lease,
             local_settings,
             relies_on_policies,
@@ -137,6 +139,10 @@ impl PositionTable {
 
     pub(crate) fn session(&self) -> Session {
         self.session.clone()
+    }
+
+    pub(crate) fn free_connections(&self) -> FreeConnections {
+        self.free_connections.clone()
     }
 
     /// The position up to which everything was written.
@@ -242,6 +248,8 @@ impl PositionTable {
         self.reached = Some(reached);
         if let Some(lease) = &mut self.lease {
             lease.note_commit(version);
+        } else if self.connection.announced_process == self.session.process {
+            self.free_connections.answer(&mut self.connection).await;
         }
         Ok(())
     }
@@ -287,7 +295,7 @@ impl PositionTable {
     }
 }
 
-/// Takes the lock of `schema` until the session ends, unless another session has it.
+/// Takes the locks of `schema` until the session ends, unless another process writes.
 async fn try_lock_session(connection: &mut Connection, schema: &str) -> Result<bool, PostgresError> {
     // A process that lost its network must not keep its lock for minutes, not even while its session waits for another lock.
     connection.query("SET tcp_user_timeout = '20s'").await?;
@@ -297,7 +305,8 @@ async fn try_lock_session(connection: &mut Connection, schema: &str) -> Result<b
         Ok(_) | Err(PostgresError::Refused { .. }) => {}
         Err(error) => return Err(error),
     }
-    connection.is_true(&format!("pg_try_advisory_lock(hashtextextended({}, 0))", literal(schema))).await
+    Ok(connection.is_true(&format!("pg_try_advisory_lock(hashtextextended({}, 0))", literal(schema))).await?
+        && connection.is_true(&format!("pg_try_advisory_lock({})", writer_key(schema))).await?)
 }
 
 /// The position of the output `name`, without locking its schema; `None` if it never wrote anything.

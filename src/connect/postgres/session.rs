@@ -1,11 +1,12 @@
 //! Tells whether an address still leads to the PostgreSQL server of a long-lived connection. After a failover, the old server
 //! may stay up, or a proxy may keep the connection open, so only a new connection can show that.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::address::Address;
 use super::connection::Connection;
-use super::error::PostgresError;
+use super::error::{PostgresError, TOO_MANY_CONNECTIONS};
 use super::quoting::literal;
 use super::server_choice::Endpoint;
 use crate::error::ConnectorError;
@@ -18,6 +19,47 @@ const SERVER: &str = "extract(epoch FROM pg_postmaster_start_time()) || ' ' || c
 const POOLER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often two connections take turns to reveal a pooler that shares sessions. In a busy pool, one turn may reveal nothing.
 const SHARING_TURNS: usize = 10;
+
+/// Whether the server, the database and the role are all clearly below their limits of connections.
+const HAS_FREE_CONNECTIONS: &str = "NOT EXISTS (SELECT FROM pg_database d, pg_roles r, LATERAL (VALUES \
+    (current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int \
+    - coalesce(current_setting('reserved_connections', true)::int, 0), NULL::oid, NULL::oid), \
+    (d.datconnlimit, d.oid, NULL), (r.rolconnlimit, NULL, r.oid)) v (slots, of_database, of_role) \
+    WHERE d.datname = current_database() AND r.rolname = session_user AND slots >= 0 \
+    AND slots * 0.9 <= 1 + (SELECT count(*) FROM pg_stat_get_activity(NULL) a \
+    WHERE a.datid = coalesce(of_database, a.datid) AND a.usesysid = coalesce(of_role, a.usesysid)))";
+
+/// Whether an output's server has free connections. If so, it was another server that refused one. The output's own connection
+/// answers after each commit, for as long as somebody asks; `None` while nobody does.
+#[derive(Clone, Default)]
+pub(crate) struct FreeConnections(Arc<Mutex<Option<bool>>>);
+
+impl FreeConnections {
+    fn state(&self) -> MutexGuard<'_, Option<bool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks, or stops asking. Returns the last answer, and false until there is one.
+    fn ask(&self, is_asking: bool) -> bool {
+        let mut state = self.state();
+        let has_free = is_asking && *state == Some(true);
+        *state = is_asking.then_some(has_free);
+        has_free
+    }
+
+    /// Must run outside a transaction, since the queries may fail.
+    pub(super) async fn answer(&self, connection: &mut Connection) {
+        if self.state().is_none() {
+            return;
+        }
+        // Pgpool-II passes for the server, but has a limit of its own.
+        let has_free = connection.is_true(HAS_FREE_CONNECTIONS).await.unwrap_or(false)
+            && connection.query("SHOW pool_version").await.is_err();
+        if let Some(state) = self.state().as_mut() {
+            *state = has_free;
+        }
+    }
+}
 
 /// Identifies the server process behind a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +113,13 @@ impl Session {
     }
 
     /// Returns when `address` no longer leads to this session of an output.
-    pub(crate) async fn lost(self, address: &Address, health: &Health, listener: EventListener<'_>) -> ConnectorError {
+    pub(crate) async fn lost(
+        self,
+        address: &Address,
+        free: FreeConnections,
+        health: &Health,
+        listener: EventListener<'_>,
+    ) -> ConnectorError {
         let is_same = || async {
             let asking = async {
                 let mut other = second_connection(address).await?;
@@ -80,6 +128,12 @@ impl Session {
                 is_seen
             };
             let is_seen: Result<bool, PostgresError> = asking.await;
+            if free.ask(is_seen.as_ref().is_err_and(|error| error.is(TOO_MANY_CONNECTIONS))) {
+                return Err(PostgresError::Setup(format!(
+                    "{address} refuses more connections, although the output's server has free ones: it may lead to another \
+                     server now. Free a connection there"
+                )));
+            }
             // The output's own commits show that its server works, and DNS shows a moved name.
             if let Err(error) = &is_seen
                 && error.may_be_congestion()
