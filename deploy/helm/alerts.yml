@@ -197,7 +197,7 @@ groups:
           summary: "Writes to {{ $labels.instance }} are answered before every enforcement point uses them."
           runbook_url: docs/runbook.md#writes-wait-for-enforcement-points
       - alert: QuoratePointSlotsUsedUp
-        expr: max by (cluster, namespace) (quorate_problems{warning="POINT_SLOTS_USED_UP"}) > 0
+        expr: max by (cluster, namespace) (quorate_problems{code="POINT_SLOTS_USED_UP"}) > 0
         for: 2m
         labels: { severity: ticket }
         annotations:

@@ -65,6 +65,8 @@ pub enum ProblemKind {
     SourceUnavailable,
     /// A move has paused the writes of a store for longer than a move takes.
     StorePaused,
+    /// The cluster or an API key has as many enforcement points as it may, so new edges are refused.
+    PointSlotsUsedUp,
     /// The connector of a source has ended in order. This and the following are only notices.
     SourceStopped,
     /// Rows of a source cannot be applied.
@@ -102,6 +104,9 @@ impl ProblemKind {
             Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
             Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
             Self::StorePaused => ("STORE_PAUSED", "a-store-is-paused", true),
+            Self::PointSlotsUsedUp => {
+                (WarningKind::PointSlotsUsedUp.code(), WarningKind::PointSlotsUsedUp.runbook(), false)
+            }
             Self::SourceStopped => ("SOURCE_STOPPED", "a-source-has-stalled", false),
             Self::RowsFailed => ("ROWS_FAILED", "a-source-has-stalled", false),
             Self::BackupIdle => ("BACKUP_IDLE", "a-backup-is-behind", false),
@@ -199,6 +204,7 @@ pub fn find_problems(
         found.retain(|problem| !is_outage(problem));
     }
     let commits = confirmed_leader.is_some() || (has_leader && answering > voters / 2);
+    found.extend(point_slots_problem(&answers));
     for row in &rows {
         found.extend(row.node_status.into_iter().flat_map(warnings_of));
         found.extend(member_problem(row, observer, commits));
@@ -251,9 +257,24 @@ pub fn mixed_clusters(endpoints: &[StatusResponse]) -> Option<Problem> {
     })
 }
 
-/// What a node warns of. One of an earlier version names no kinds, and one of a later version may name unknown ones.
+/// The position of a node's warning that the slots for enforcement points are used up.
+fn point_slots_warning(node_status: &StatusResponse) -> Option<usize> {
+    node_status.warning_codes.iter().position(|code| code == WarningKind::PointSlotsUsedUp.code())
+}
+
+/// Used-up slots are one problem of the cluster, however many nodes warn of them. The leader knows most about them.
+fn point_slots_problem(answers: &[&StatusResponse]) -> Option<Problem> {
+    let warnings =
+        answers.iter().filter_map(|it| Some((it.state() == State::Leader, it.warnings.get(point_slots_warning(it)?)?)));
+    warnings.max().map(|(_, text)| ProblemKind::PointSlotsUsedUp.about_cluster(text.as_str()))
+}
+
+/// What a node warns of about itself. One of an earlier version names no kinds, and one of a later version may name
+/// unknown ones.
 pub fn warnings_of(node_status: &StatusResponse) -> impl Iterator<Item = Problem> {
-    node_status.warnings.iter().enumerate().map(move |(at, text)| {
+    let own =
+        node_status.warnings.iter().enumerate().filter(move |(at, _)| Some(*at) != point_slots_warning(node_status));
+    own.map(move |(at, text)| {
         let problem = ProblemKind::NodeWarns.about_node(node_status.node_id, format_args!("warns: {text}"));
         let warning = node_status.warning_codes.get(at).cloned().unwrap_or_default();
         match WarningKind::ALL.into_iter().find(|kind| kind.code() == warning) {
@@ -522,7 +543,8 @@ mod tests {
             SourceUnconfirmed => SourceIncomplete,
             SourceIncomplete => SourceUnavailable,
             SourceUnavailable => StorePaused,
-            StorePaused => SourceStopped,
+            StorePaused => PointSlotsUsedUp,
+            PointSlotsUsedUp => SourceStopped,
             SourceStopped => RowsFailed,
             RowsFailed => BackupIdle,
             BackupIdle => return None,

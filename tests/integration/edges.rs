@@ -2,6 +2,7 @@
 //! until it is enforced everywhere) is acknowledged, no edge allows the revoked access, whatever happens to the edge or
 //! the leader.
 
+mod added_relations;
 mod attributes;
 mod audit;
 mod awaited_nodes;
@@ -20,6 +21,7 @@ mod rejected;
 mod rules;
 mod shadow;
 mod silent_nodes;
+mod slots;
 mod suspensions;
 mod tls;
 mod tokens;
