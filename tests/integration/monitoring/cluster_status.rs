@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use vt100::{Color, Parser};
 
-use crate::harness::{Cluster, Fault, KEY, Ran, binary, eventually, fully, run_at, within};
+use crate::harness::{Cluster, Fault, KEY, Ran, Settings, binary, eventually, fully, run_at, within};
 
 const ROWS: NonZeroU16 = NonZeroU16::new(24).unwrap();
 const COLUMNS: NonZeroU16 = NonZeroU16::new(120).unwrap();
@@ -251,6 +251,45 @@ async fn status_check_reports_problems_by_exit_code_and_json() {
     let unchecked = run_at(&cluster, leader, &["cluster", "status"]).await;
     assert_eq!(unchecked.code, Some(0), "who does not ask for it is not told by the exit code: {unchecked:?}");
     assert!(unchecked.err.contains("1 of 3 voters answer"), "{unchecked:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_through_a_forwarded_port_reports_only_a_real_outage() {
+    // Nothing listens at the advertised addresses, as outside a private network.
+    let mut cluster = Cluster::form_each(3, Settings::default(), |_, node| {
+        let (_, port) = node.client_address.rsplit_once(':').expect("an address");
+        node.flags.push(format!("--client-advertise=127.0.0.2:{port}"));
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let [asked, other] = cluster.others(&[leader])[..] else { panic!("three nodes") };
+    const STATUS: [&str; 3] = ["cluster", "status", "--json"];
+    let ran = eventually("the others are only out of reach", PATIENCE, async || {
+        let ran = run_at(&cluster, asked, &STATUS).await;
+        if problems(&ran) == ["NOT_REACHED", "NOT_REACHED"] { Ok(ran) } else { Err(ran) }
+    });
+    let member = ran.await.json()["members"][other].clone();
+    assert!(member["reached"] == false && member["status"]["applied_index"].is_number(), "{member}");
+    let live = Live::start(&cluster.nodes[asked].client_address, "400ms");
+    live.until("the live view knows the leader", |live| {
+        let text = live.text();
+        text.contains(" leads") && text.contains("cannot reach it") && !text.contains("no answer")
+    })
+    .await;
+
+    // The node waits for a member that hangs, and for longer than the interval.
+    cluster.nodes[other].inflict(Fault::Pause);
+    live.until("only the member that hangs is silent", |live| {
+        let is = |index: usize, state: &str| live.row(index + 1).is_some_and(|row| row[1] == state);
+        is(other, "no") && live.text().matches("no answer").count() == 1 && !is(leader, "no")
+    })
+    .await;
+
+    cluster.nodes[leader].kill();
+    cluster.nodes[other].kill();
+    let ran = run_at(&cluster, asked, &STATUS).await;
+    assert_eq!(problems(&ran), ["NO_MAJORITY", "NO_LEADER", "NO_ANSWER", "NO_ANSWER"], "at once: {ran:?}");
+    live.until("the live view shows the outage", |live| live.text().contains("no majority")).await;
 }
 
 async fn overview(cluster: &Cluster, index: usize, with_last_hour: bool) -> OverviewResponse {
