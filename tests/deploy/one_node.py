@@ -68,9 +68,7 @@ def run_service(binary: str, service: dict[str, Any], config: dict[str, Any], pr
 
 
 def check_health_checks_of_other_containers(product: Product) -> None:
-    """The checks that deploying.md gives for a test server and an edge, with the variables that such a container has."""
-    page = Path("docs/operate/deploying.md").read_text()
-    for_test_server, for_edge = (yaml.safe_load(found) for found in re.findall(r"`healthcheck: ({ test: .*?})`", page))
+    """The image's check beside a test server and an edge, with the variables that deploying.md gives such a container."""
     binary, (node, peer, edge, test_server) = product.binary, (f"127.0.0.1:{number}" for number in free_ports(4))
     with tempfile.TemporaryDirectory() as folder, Processes(Path(folder), "container") as processes:
         env = processes.environment | {"QUORATE_ENDPOINT": node, "QUORATE_KEY": "key"}
@@ -80,13 +78,20 @@ def check_health_checks_of_other_containers(product: Product) -> None:
         Path(folder, "schema.zed").write_text(SCHEMA)
         succeed(binary, "cluster", "init", env=env)
         succeed(binary, "schema", "write", f"{folder}/schema.zed", env=env)
-        for check, address, command in (
-            (for_test_server, test_server, ["serve-testing", "--client-listen"]),
-            (for_edge, edge, ["edge", "run", "--permission", "document", "--listen"]),
+        succeed("deploy/make-certificates", f"{folder}/tls", "edge=127.0.0.1")
+        certificate, key = (f"{folder}/tls/edge/node.{kind}" for kind in ("pem", "key"))
+        Path(folder, "edge.toml").write_text(f'listen = "{edge}"\ntls_certificate = "{certificate}"\ntls_key = "{key}"\n')
+        probe, edge_run = [binary, *probe_of_image()], ["edge", "run", "--permission", "document"]
+        for variable, value, command in (
+            ("QUORATE_CLIENT_LISTEN", test_server, ["serve-testing"]),
+            ("QUORATE_EDGE_LISTEN", edge, edge_run),
+            ("QUORATE_EDGE_CONFIG", f"{folder}/edge.toml", edge_run),
         ):
-            assert check["test"][:2] == ["CMD", "quorate"], check
-            probe = [binary, *(re.sub(r"127\.0\.0\.1:\d+", address, word) for word in check["test"][2:])]
-            processes.spawn("other", [binary, *command, address], env=env)
-            wait_for(f"{command[0]} is healthy", lambda probe=probe: run(*probe, env=env)[0] == 0, pause=0.2)
+            assert variable in Path("docs/operate/deploying.md").read_text()
+            own = env | {variable: value}
+            processes.spawn("other", [binary, *command], env=own)
+            wait_for(f"{command[0]} is healthy by {variable}", lambda own=own: run(*probe, env=own)[0] == 0, pause=0.2)
+            # A node that has stopped must not pass for healthy because an edge runs beside it.
+            assert command != edge_run or run(*probe, env=own | {"QUORATE_CLIENT_LISTEN": test_server})[0] != 0
             processes.stop("other")
-            assert run(*probe, env=env)[0] != 0, f"{command[0]} is gone, but the check passes"
+            assert run(*probe, env=own)[0] != 0, f"{command[0]} is gone, but the check passes"

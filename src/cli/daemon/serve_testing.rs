@@ -49,7 +49,7 @@ const FEWEST_STORES: usize = 16;
 #[command(after_help = EXAMPLES)]
 pub struct ServeTestingArgs {
     /// Address to listen on for gRPC (port 0: any free port)
-    #[arg(long, value_name = "HOST:PORT", default_value_t = DEFAULT)]
+    #[arg(long, env = "QUORATE_CLIENT_LISTEN", value_name = "HOST:PORT", default_value_t = DEFAULT)]
     client_listen: SocketAddr,
     /// Address to listen on for JSON over HTTP (port 0: any free port) [default: none]
     #[arg(long, value_name = "HOST:PORT")]

@@ -1,4 +1,4 @@
-//! Connects to the node on this machine, using its own configuration. Its certificate has the name that other machines
+//! Connects to the node or edge on this machine, using its own configuration. Its certificate has the name that other machines
 //! use, and is not verified: an attacker who can listen on its address here could do worse than fake its health.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use http::StatusCode;
 use hyper_util::rt::TokioIo;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_io::{HttpClient, unverified_client_config};
+use quorate_io::{HttpClient, TlsFiles, unverified_client_config};
 use quorate_runtime::config::{ConfigError, NodeConfig, NodeOverrides, variable};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -18,16 +18,23 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use super::local_edge;
+
 /// The variable with the node's configuration file, as for `quorate serve`.
 const CONFIG: &str = "QUORATE_CONFIG";
 
-/// Asks the node that runs with the configuration in `file`, or by default in the one that the environment names.
+/// Asks the node that runs with the configuration in `file`, or by default in the one that the environment names. If the
+/// environment is that of an edge and not that of a node, asks the edge.
 pub(super) async fn ask(file: Option<&Path>) -> Result<HealthCheckResponse, Failure> {
     let file = file.map(Path::to_owned).or_else(|| variable(CONFIG).map(PathBuf::from));
+    if file.is_none() && variable("QUORATE_CLIENT_LISTEN").is_none() && local_edge::is_configured() {
+        let (listen, tls) = local_edge::listener()?;
+        return ask_port("edge", listen, tls).await;
+    }
     let usage = |error: ConfigError| Failure::usage(error.to_string());
     let lower = file.as_deref().map(NodeOverrides::from_file).transpose().map_err(usage)?.unwrap_or_default();
     let config = NodeOverrides::from_environment().map_err(usage)?.over(lower).with_defaults();
-    match ask_client_port(&config).await {
+    match ask_port("node", config.client.listen, config.client.tls()).await {
         // With mTLS, the probe presents the node's files. The node may have refused them, and a restart would then break it.
         Err(failure) if config.client.tls().is_some_and(|files| files.ca.is_some()) => {
             const HINT: &str = "with client.tls_ca, a running node can also be asked at metrics.listen, if that is set";
@@ -41,9 +48,10 @@ fn unreachable(why: impl Into<String>) -> Failure {
     Failure::with_exit(Exit::Unreachable, why)
 }
 
-async fn ask_client_port(config: &NodeConfig) -> Result<HealthCheckResponse, Failure> {
-    let answer = HealthClient::new(connect(config).await?).check(HealthCheckRequest::default()).await;
-    Ok(answer.map_err(|status| unreachable(format!("the node did not answer: {}", status.message())))?.into_inner())
+/// Asks the process that listens at `listen`. Messages call it by its `role`.
+async fn ask_port(role: &str, listen: SocketAddr, tls: Option<TlsFiles>) -> Result<HealthCheckResponse, Failure> {
+    let answer = HealthClient::new(connect(role, listen, tls).await?).check(HealthCheckRequest::default()).await;
+    Ok(answer.map_err(|status| unreachable(format!("the {role} did not answer: {}", status.message())))?.into_inner())
 }
 
 async fn ask_metrics_port(config: &NodeConfig) -> Option<HealthCheckResponse> {
@@ -57,12 +65,13 @@ async fn ask_metrics_port(config: &NodeConfig) -> Option<HealthCheckResponse> {
     Some(HealthCheckResponse { status: status.into() })
 }
 
-async fn connect(config: &NodeConfig) -> Result<Channel, Failure> {
-    let address = reachable(config.client.listen);
-    let failed = |error: &dyn std::fmt::Display| unreachable(format!("the node at {address} does not answer: {error}"));
+async fn connect(role: &str, listen: SocketAddr, tls: Option<TlsFiles>) -> Result<Channel, Failure> {
+    let address = reachable(listen);
+    let failed =
+        |error: &dyn std::fmt::Display| unreachable(format!("the {role} at {address} does not answer: {error}"));
     // The connector decides about TLS; this address is only for messages.
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| failed(&error))?;
-    let connected = match config.client.tls() {
+    let connected = match tls {
         None => endpoint.connect().await,
         Some(files) => {
             let identity = files.ca.is_some().then_some((files.certificate.as_path(), files.key.as_path()));

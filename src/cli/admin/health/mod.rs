@@ -1,5 +1,6 @@
 //! `quorate health`: asks one node, and reports the result as an exit code for container probes.
 
+mod local_edge;
 mod local_node;
 
 use std::path::PathBuf;
@@ -16,13 +17,14 @@ use tonic_health::pb::health_check_response::ServingStatus;
 const EXAMPLES: &str = "\
 Examples:
   quorate health                                           the node at --endpoint
-  quorate health --local                                   the node on this machine or in this container
+  quorate health --local                                   the node or edge on this machine or in this container
   quorate health --local --config /etc/quorate.toml
   quorate health --live                                    whether the node runs, even if it is not ready
 
 No key is needed. With a key, and without --local, the command also shows the node's warnings. --local uses the address \
 from the node's configuration and does not verify its certificate, since nothing secret is sent and nothing leaves this \
-machine.
+machine. --local asks an edge instead if QUORATE_EDGE_LISTEN, QUORATE_EDGE_CONFIG or QUORATE_EDGE_QUESTIONS is set, and \
+neither QUORATE_CONFIG nor QUORATE_CLIENT_LISTEN is.
 
 Exit codes: 0 ready (with --live: it answers), 1 not ready, 2 no node answered, or the command line is wrong.";
 
@@ -38,7 +40,7 @@ pub struct HealthArgs {
     /// Only check that the node answers, not that it is ready for requests
     #[arg(long)]
     live: bool,
-    /// Check the node on this machine, at the address in its configuration file or QUORATE_ variables
+    /// Check the node, test server or edge on this machine, at the address in its configuration file or QUORATE_ variables
     #[arg(long)]
     local: bool,
     /// Configuration file of that node
