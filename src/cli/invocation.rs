@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::file_permissions::denied_user;
 use quorate_cli_common::interrupt::report_on_interrupt;
 use quorate_cli_common::output::{note, note_failure, print_file_warnings_with, without_secrets};
 use quorate_runtime::config::{variable, without_empty_variables};
@@ -73,6 +74,9 @@ impl Invocation {
         match args::run(self.cli).await {
             Ok(exit) => exit.into(),
             Err(failure) => {
+                // A failure with a reason is the server's, which has a user of its own.
+                let user = denied_user(failure.message()).filter(|_| failure.reason().is_none());
+                let failure = user.into_iter().fold(failure, Failure::and);
                 report(&failure, self.json);
                 failure.exit().into()
             }

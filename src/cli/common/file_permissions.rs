@@ -1,5 +1,5 @@
 //! Creates files that only their owner may read, whatever the umask is: a store's data shows who may do what.
-//! Also advises on a node's data directory that belongs to another user.
+//! Also advises on files that belong to another user.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -29,6 +29,14 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     atomic_file::replace(path, Path::new(&fresh), bytes, Access::OwnerOnly, Durability::Content)
+}
+
+/// Names the user of this process, if `message` passes on that the system has denied it access. In a container, that user has
+/// only a number, which is not the one of the person who reads the message.
+pub fn denied_user(message: &str) -> Option<String> {
+    // RocksDB and other libraries pass on only the system's words.
+    let own = message.contains("Permission denied").then(|| fs::metadata("/proc/self"))?.ok()?;
+    Some(format!("this process runs with user id {} and group id {}, which need access", own.uid(), own.gid()))
 }
 
 // The owner of a node's data directory: whoever works on it as root leaves files that the node may not be able to use, since
@@ -85,6 +93,15 @@ mod tests {
         fs::set_permissions(&path, Permissions::from_mode(0o666)).expect("it is ours");
         create(&path).expect("it takes its place");
         assert_eq!((mode(), fs::read_to_string(&path).expect("text").as_str()), (OWNER_ONLY, ""));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_denied_access_names_the_user_of_the_process() {
+        let own = tempfile::tempfile().unwrap().metadata().unwrap().uid();
+        let said = denied_user(&format!("cannot create /backup: {}", io::Error::from_raw_os_error(13))).unwrap();
+        assert!(said.contains(&format!("user id {own} ")), "{said}");
+        assert_eq!(denied_user(&io::Error::from_raw_os_error(2).to_string()), None);
     }
 
     #[test]

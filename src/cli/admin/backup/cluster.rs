@@ -10,6 +10,7 @@ use quorate_backup::{
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::file_permissions::denied_user;
 use quorate_cli_common::output::note;
 use quorate_core::model::{Lineage, millis};
 use quorate_io::{REFUSAL_HEADER, refused_files};
@@ -145,7 +146,7 @@ impl Cluster for Nodes {
     }
 
     fn note(&self, line: &str) {
-        note(line);
+        note(denied_user(line).map_or_else(|| line.to_owned(), |user| format!("{line}; {user}")));
     }
 
     fn random(&self) -> u64 {
