@@ -26,7 +26,9 @@ use object_store::{ListResult, ObjectMeta, ObjectStore, ObjectStoreExt as _, Put
 use quorate_core::mutant::Mutant;
 use tokio::time::{sleep, timeout};
 
+use crate::address::Cloud;
 use crate::manifest::is_name;
+use crate::versioning::Versioning;
 use crate::{
     Address, BackupError, BackupWriter, Entry, ErrorKind, Listing, Manifest, Predecessors, PublicKeys, Segment,
     StateInfo, bucket,
@@ -41,7 +43,7 @@ const ENCRYPTED: &str = "encrypted";
 const ENCRYPTED_TEXT: &str = "backups here are encrypted; quorate writes no unencrypted one while this exists\n";
 /// The largest object that is read into memory: the manifest of some 200,000 files, or the largest log entry.
 const MAX_OBJECT_BYTES: u64 = 64 << 20;
-const CONCURRENT_BACKUPS: usize = 8;
+pub(crate) const CONCURRENT_BACKUPS: usize = 8;
 /// A request is sent again if it has no answer after this long, and a second more for each megabyte.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The assumed size of a listing of one day's log, from which the listing's deadline follows.
@@ -57,9 +59,14 @@ pub(crate) fn is_of_empty_volume(name: &str) -> bool {
 pub struct Archive {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) address: Address,
+    pub(crate) versioning: Arc<Versioning>,
 }
 
 impl Archive {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, address: Address) -> Self {
+        Self { store, address, versioning: Arc::default() }
+    }
+
     /// Whether the backups at `address` are an archive. Other directories have backups that share files, or none.
     pub fn is_at(address: &Address) -> bool {
         match address {
@@ -116,7 +123,7 @@ impl Archive {
                 Arc::new(directory.map_err(|error| BackupError::cannot("open", address, error))?.with_fsync(true))
             }
         };
-        Ok(Self { store, address: address.clone() })
+        Ok(Self::new(store, address.clone()))
     }
 
     async fn has_marker(&self) -> Result<bool, BackupError> {
@@ -193,36 +200,40 @@ impl Archive {
 
     /// Lists all objects, and reads the manifests.
     pub async fn listing(&self) -> Result<Listing, BackupError> {
-        self.listing_with(Vec::new()).await
+        let entries = stream::iter(self.names().await?).map(|name| self.entry(name)).buffered(CONCURRENT_BACKUPS);
+        let entries: Vec<Option<Entry>> = entries.collect().await;
+        Ok(self.listing_of(entries.into_iter().flatten().collect()))
     }
 
-    /// The same, but believes the `known` entries whose prefixes still exist.
-    pub(crate) async fn listing_with(&self, known: Vec<Entry>) -> Result<Listing, BackupError> {
-        let mut known = BTreeMap::from_iter(known.into_iter().map(|entry| (entry.name.clone(), entry)));
-        let names = self.names().await?.into_iter().map(|name| (known.remove(&name), name));
-        let read = async |(known, name): (Option<Entry>, String)| match known {
-            Some(entry) => Some(entry),
-            None => self.entry(&name).await.unwrap_or_else(|error| {
-                if Mutant::UnreadableIsAbsent.is_on() {
-                    return None;
-                }
-                Some(Entry::new(name, Err(error), Vec::new()))
-            }),
-        };
-        let entries: Vec<Option<Entry>> = stream::iter(names).map(read).buffered(CONCURRENT_BACKUPS).collect().await;
-        let mut entries = Vec::from_iter(entries.into_iter().flatten());
-        entries.sort_by_key(|entry| (entry.cluster, entry.index, entry.intact_manifest().map(|it| it.state.sequence)));
-        Ok(Listing { location: self.address.to_string(), entries })
+    pub(crate) fn listing_of(&self, mut entries: Vec<Entry>) -> Listing {
+        let key =
+            |it: &Entry| (it.cluster, it.index, it.intact_manifest().map(|it| it.state.sequence), it.name.clone());
+        entries.sort_by_cached_key(key);
+        Listing { location: self.address.to_string(), entries }
     }
 
-    /// `None` for a prefix without objects, which a bucket with versions still lists after their removal.
-    async fn entry(&self, name: &str) -> Result<Option<Entry>, BackupError> {
-        // The manifest first: once it exists, the list has all of its files.
+    /// A backup with all of its objects, or with the error that has kept them from being read. `None` for a prefix without
+    /// objects, which a bucket with versions still lists after their removal.
+    pub(crate) async fn entry(&self, name: String) -> Option<Entry> {
+        self.read_entry(&name).await.unwrap_or_else(|error| {
+            if Mutant::UnreadableIsAbsent.is_on() {
+                return None;
+            }
+            Some(Entry::new(name, Err(error), Vec::new()))
+        })
+    }
+
+    pub(crate) async fn manifest(&self, name: &str) -> Result<Option<Manifest>, BackupError> {
         let path = manifest_path(name);
         let decode = |bytes: Vec<u8>| Manifest::decode(name, &bytes).map_err(|what| self.damaged(&path, &what));
-        let manifest = match self.get(&path, 0).await {
+        self.get(&path, 0).await?.map(decode).transpose()
+    }
+
+    async fn read_entry(&self, name: &str) -> Result<Option<Entry>, BackupError> {
+        // The manifest first: once it exists, the list has all of its files.
+        let manifest = match self.manifest(name).await {
             Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
-            read => read.and_then(|bytes| bytes.map(decode).transpose()),
+            read => read,
         };
         let objects = self.objects(name).await?;
         if objects.is_empty() && matches!(manifest, Ok(None)) {
@@ -297,12 +308,25 @@ impl Archive {
         }
     }
 
+    /// Succeeds if the object has this content afterwards. A locked bucket refuses an upload that is repeated after a lost
+    /// response.
     pub(crate) async fn put(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        use object_store::Error::{AlreadyExists, PermissionDenied, Precondition};
         let (location, size, payload) = (path.into(), bytes.len() as u64, PutPayload::from(bytes));
-        self.hedged_request(size, || self.store.put(&location, payload.clone()))
-            .await
-            .map(drop)
-            .map_err(self.failed("write", path))
+        let error = match self.hedged_request(size, || self.store.put(&location, payload.clone())).await {
+            Ok(upload) => {
+                self.versioning.observe(&upload);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if matches!(error, PermissionDenied { .. } | AlreadyExists { .. } | Precondition { .. })
+            && let Ok(Some(stored)) = self.get(path, size).await
+            && stored.iter().eq(payload.iter().flatten())
+        {
+            return Ok(());
+        }
+        Err(self.failed("write", path)(error))
     }
 
     /// Sends a request that may be repeated and carries about so many bytes, and returns the first answer. One that misses its
@@ -340,14 +364,21 @@ impl Archive {
         path: &str,
     ) -> impl FnOnce(object_store::Error) -> BackupError + use<> {
         let url = self.url(path);
-        let hint = match &self.address {
-            Address::Bucket(bucket) => Some(bucket.cloud.hint().to_owned()),
+        let cloud = match &self.address {
+            Address::Bucket(bucket) => Some(bucket.cloud),
             Address::Directory(_) => None,
         };
-        move |error| BackupError {
-            hint,
-            kind: ErrorKind::Unavailable,
-            ..BackupError::cannot(doing, url, with_cause(&error))
+        move |error| {
+            let cause = match &error {
+                // The library would begin with "Generic LocalFileSystem error".
+                object_store::Error::Generic { source, .. } if cloud.is_none() => with_cause(source.as_ref()),
+                error => with_cause(error),
+            };
+            BackupError {
+                hint: cloud.map(Cloud::hint),
+                kind: ErrorKind::Unavailable,
+                ..BackupError::cannot(doing, url, cause)
+            }
         }
     }
 

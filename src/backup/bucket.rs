@@ -21,6 +21,7 @@ use rand::seq::SliceRandom as _;
 
 use crate::BackupError;
 use crate::address::{Bucket, Cloud};
+use crate::credentials::unsupported_by_google;
 
 /// The time limit of a request, which carries one part of a file at most.
 const TIMEOUT: &str = "120s";
@@ -28,20 +29,6 @@ const RETRIES: usize = 10;
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// No request is repeated after this long. Its signature lasts five minutes at least.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(240);
-
-impl Cloud {
-    /// What to look at if a request fails.
-    pub(crate) fn hint(self) -> &'static str {
-        match self {
-            Self::Amazon => {
-                "the bucket must exist; see AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than \
-                 Amazon's, AWS_ENDPOINT_URL, AWS_CA_BUNDLE and AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
-            }
-            Self::Google => "the bucket must exist; see GOOGLE_APPLICATION_CREDENTIALS",
-            Self::Azure => "the container must exist; see AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
-        }
-    }
-}
 
 impl Bucket {
     /// The server or account that the environment names, unless the name of the bucket is unique without it.
@@ -117,7 +104,10 @@ pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, BackupErr
             .build()
             .map(|client| within(bucket, client)),
     };
-    client.map_err(|error| failed(error.to_string()))
+    client.map_err(|error| {
+        let unsupported = (bucket.cloud == Cloud::Google).then(unsupported_by_google).flatten();
+        failed(unsupported.unwrap_or_else(|| error.to_string()))
+    })
 }
 
 /// Makes the library's HTTP clients, for buckets and for credentials. They trust these CAs beside the system's.

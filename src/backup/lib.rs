@@ -10,6 +10,7 @@ mod address;
 mod archive;
 mod bucket;
 mod continuous;
+mod credentials;
 mod download;
 mod error;
 mod keys;
@@ -26,6 +27,7 @@ mod simulation;
 mod temporary_directory;
 #[cfg(test)]
 mod tests;
+mod versioning;
 mod writer;
 
 pub use address::{Address, Bucket};

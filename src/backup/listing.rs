@@ -35,6 +35,8 @@ pub struct Entry {
     /// The segments of its log, in order of their beginnings.
     pub segments: Vec<Segment>,
     pub(crate) miss: Option<Miss>,
+    /// Whether only its manifest was read, so that nothing is known of its files and its log.
+    pub(crate) is_outline: bool,
 }
 
 impl Entry {
@@ -48,7 +50,7 @@ impl Entry {
         let index = parts.next().and_then(|part| part.parse().ok()).unwrap_or_default();
         let is_stale = matches!(&manifest, Ok(Some(manifest)) if manifest.state.stale);
         segments.sort_by_key(|segment| (segment.after, segment.until_ms, segment.end));
-        Self { name, cluster, index, manifest, is_stale, damage: None, segments, miss: None }
+        Self { name, cluster, index, manifest, is_stale, damage: None, segments, miss: None, is_outline: false }
     }
 
     pub fn intact_manifest(&self) -> Option<&Manifest> {

@@ -127,15 +127,21 @@ impl BackupWriter {
             cipher.finish().map_err(|error| BackupError::cannot("encrypt", &upload.name, error))?;
         }
         let rest = upload.take_unsent();
+        let (clear, stored) = (Content::of(&upload.clear), Content::of(&upload.stored));
+        let file = StoredFile { name: upload.name, clear, stored };
         match upload.parts {
             None => self.archive.put(&upload.path, rest).await?,
             Some(mut parts) => {
                 parts.put(rest.into());
-                parts.finish().await.map_err(self.archive.failed("write", &upload.path))?;
+                // A completion that is repeated after a lost response is refused, although the object is there.
+                if let Err(error) = parts.finish().await
+                    && self.archive.check(&self.manifest, &file).await.is_err()
+                {
+                    return Err(self.archive.failed("write", &upload.path)(error));
+                }
             }
         }
-        let (clear, stored) = (Content::of(&upload.clear), Content::of(&upload.stored));
-        self.manifest.files.push(StoredFile { name: upload.name, clear, stored });
+        self.manifest.files.push(file);
         Ok(())
     }
 

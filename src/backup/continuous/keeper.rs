@@ -17,6 +17,7 @@ use quorate_core::model::Backoff;
 use quorate_core::mutant::Mutant;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::catalog::is_conclusive;
 use super::shipping::{DIVERGED, LogCursor};
 use super::{Cluster, Complaints, FullBackupStatus, LogRead, Progress, Route, Schedule};
 use crate::restore::MAX_SKEW_MS;
@@ -104,6 +105,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     fn shipped(&self, progress: Progress) {
         self.works_for(MAX_STALL);
         self.has_shipped.set(true);
+        self.route.archive.take_versioning_warning().iter().for_each(|warning| self.note(warning));
         if Mutant::StatusIsNotChecked.is_on() {
             self.progress.set(Some(progress));
             return;
@@ -132,10 +134,10 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     }
 
     async fn run_until_refused(&self, cursor: &mut Option<LogCursor>) -> Result<std::convert::Infallible, BackupError> {
-        let first_check = async |_| self.assess(&self.route.archive.listing().await?, None).await;
-        let mut finding = self.retried("read the backups", READ_BACKOFF, first_check).await?;
+        let mut finding = self.retried("read the backups", READ_BACKOFF, async |_| self.first_check().await).await?;
         let (mut pauses, mut not_before) = (WRITE_BACKOFF, Instant::now());
         loop {
+            let is_continued = matches!(finding, Finding::Sound(..));
             let due = match finding {
                 Finding::Sound(name, taken_ms, end) => {
                     self.note(&format!("going on after entry {}, in the log of {name}", end.index));
@@ -154,7 +156,12 @@ impl<'a, C: Cluster> Keeper<'a, C> {
             let (own, began) = (cursor.as_ref().expect("there is a log now"), Instant::now());
             // The next full backup waits for retention, which would otherwise never end where it takes longer than a period.
             let until_due = async {
-                if let Err(error) = self.schedule.remove_expired(&self.route).await {
+                let removed = if is_continued {
+                    self.schedule.remove_overdue(&self.route).await
+                } else {
+                    self.schedule.remove_expired(&self.route).await
+                };
+                if let Err(error) = removed {
                     self.note(&format!("warning: old backups stay for now: {error}"));
                 }
                 sleep_until(due).await;
@@ -177,7 +184,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     /// Ships the log and checks the location, until a check finds something else than this log in good order.
     async fn tend(&self, cursor: &LogCursor, is_being_replaced: bool) -> Result<Finding, BackupError> {
         let checks = async {
-            let (mut known, mut verified, mut complaints) = (Vec::new(), BTreeSet::new(), Complaints::default());
+            let (mut verified, mut complaints) = (BTreeSet::new(), Complaints::default());
             let mut pause = if is_being_replaced { CHECK_INTERVAL } else { Duration::ZERO };
             loop {
                 if Mutant::StatusIsNotChecked.is_on() {
@@ -185,7 +192,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
                 }
                 sleep(pause).await;
                 pause = CHECK_INTERVAL;
-                match self.check(cursor, &mut known, &mut verified).await {
+                match self.check(cursor, &mut verified).await {
                     Ok(Finding::Sound(name, ..)) if name == cursor.backup || is_being_replaced => {}
                     Ok(Finding::Degraded(_)) if is_being_replaced => {}
                     Err(error) if error.kind != ErrorKind::OtherCluster => {
@@ -203,26 +210,28 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         }
     }
 
-    /// Earlier backups no longer change, and their logs are long: they are taken from `known`, unless the plan needs them.
-    async fn check(
-        &self,
-        cursor: &LogCursor,
-        known: &mut Vec<Entry>,
-        verified: &mut VerifiedSegments,
-    ) -> Result<Finding, BackupError> {
-        let shipped = cursor.end.get();
-        let mut listing = self.route.archive.listing_with(std::mem::take(known)).await?;
-        let is_own = |plan: Plan| {
-            let has_own_log = plan.segments.iter().all(|segment| *segment.backup == cursor.backup);
-            plan.full.name == cursor.backup && has_own_log && plan.end.index >= shipped.index
-        };
-        if !Planner::new(&listing).plan(Target::Latest).is_ok_and(is_own) {
+    /// Finds the log to continue. The log before the last one counts too: the two overlap, and either may be further.
+    async fn first_check(&self) -> Result<Finding, BackupError> {
+        let mut listing = self.route.catalog.listing(2).await?;
+        listing.require_readable()?;
+        if !is_conclusive(&listing, self.route.id, 0) {
             listing = self.route.archive.listing().await?;
         }
+        self.assess(&listing, None).await
+    }
+
+    /// Lists only the last full backup and its log, unless those lack something that was shipped.
+    async fn check(&self, cursor: &LogCursor, verified: &mut VerifiedSegments) -> Result<Finding, BackupError> {
+        let shipped = cursor.end.get();
+        let mut listing = self.route.catalog.listing(1).await?;
+        listing.require_readable()?;
         self.verify_segments(&mut listing, verified).await?;
+        if !is_conclusive(&listing, self.route.id, shipped.index) {
+            listing = self.route.archive.listing().await?;
+            self.verify_segments(&mut listing, verified).await?;
+        }
         let finding = self.assess(&listing, Some((cursor, shipped))).await?;
         self.forget_former_name(&listing).await;
-        known.extend(listing.entries.into_iter().filter(|it| it.name != cursor.backup && it.usable().is_some()));
         Ok(finding)
     }
 
@@ -258,7 +267,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         let planner = Planner::new(listing);
         let own =
             planner.ranked().iter().filter(|one| one.entry.cluster == id && !one.is_abandoned).map(|one| one.entry);
-        let last = own.clone().rfind(|entry| entry.is_continuous() && !entry.is_unfinished());
+        let last = planner.last_continuous(id);
         let broken = |plan: Option<&Plan>, why: Option<String>| {
             self.progress.set(Some(plan.map_or_else(Progress::default, progress_of)));
             Ok(Finding::Broken(why))
@@ -375,7 +384,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
 
     /// Returns the end of its log. Only a first attempt keeps the lease: a standby may do better than a second one.
     async fn write_full_backup(&self, is_first_attempt: bool) -> Result<LogCursor, BackupError> {
-        let Route { cluster, id, archive, keys } = self.route;
+        let Route { cluster, id, archive, keys, .. } = self.route;
         archive.create().await?;
         let listing = archive.listing().await?;
         listing.admit(id, &self.ancestry)?;

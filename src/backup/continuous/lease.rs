@@ -13,13 +13,15 @@ use quorate_core::mutant::Mutant;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::keeper::Keeper;
-use super::{Cluster, Complaints, LocationStatus, Overview, Progress, Report, Route, Schedule};
+use super::{Catalog, Cluster, Complaints, LocationStatus, Overview, Progress, Report, Route, Schedule};
 use crate::{Archive, BackupError, ErrorKind, PublicKeys};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The active process counts as gone after this long without a report.
 const MAX_SILENCE: Duration = Duration::from_secs(6);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a standby reads the new manifests, so that its takeover need not.
+const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a process that was asked to stop takes at most for the last entries.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for listing the location and getting a snapshot, during which nothing is shipped. It doubles after each turn without
@@ -35,7 +37,9 @@ pub async fn run_continuously(
     schedule: Schedule,
     stop: impl Future<Output = ()>,
 ) -> Result<(), BackupError> {
-    let process = Process { cluster, archive, location: archive.address().status_name(), number: cluster.random() };
+    let catalog = &Catalog::new(archive);
+    let process =
+        Process { cluster, archive, catalog, location: archive.address().status_name(), number: cluster.random() };
     let (mut stop, mut grace) = (pin!(stop), FIRST_GRACE);
     loop {
         let Overview { cluster: id, ancestry, .. } = tokio::select! {
@@ -44,7 +48,7 @@ pub async fn run_continuously(
             overview = process.take_turn(keys) => overview?,
         };
         cluster.note(&format!("backing up cluster {id} to {}", process.location));
-        let keeper = Keeper::new(Route { cluster, id, archive, keys }, ancestry, schedule, grace);
+        let keeper = Keeper::new(Route { cluster, id, archive, catalog, keys }, ancestry, schedule, grace);
         let mut cursor = None;
         let refusal = tokio::select! {
             biased;
@@ -88,12 +92,15 @@ struct Standby {
     /// The last report of the active process, and when it was first seen.
     heard: Option<(LocationStatus, Instant)>,
     has_same_location: bool,
+    /// When it last read the manifests.
+    listed: Option<Instant>,
 }
 
 /// This process, as the cluster knows it.
 struct Process<'a, C> {
     cluster: &'a C,
     archive: &'a Archive,
+    catalog: &'a Catalog<'a>,
     location: String,
     number: u64,
 }
@@ -129,10 +136,10 @@ impl<C: Cluster> Process<'_, C> {
     async fn try_turn(&self, keys: &PublicKeys, standby: &mut Standby) -> Result<Option<Overview>, BackupError> {
         let overview = self.cluster.overview().await?;
         if standby.admitted != Some(overview.cluster) {
-            let listing = self.archive.listing().await?;
+            let listing = self.catalog.listing(0).await?;
             listing.admit(overview.cluster, &overview.ancestry)?;
             self.archive.admit(&listing, keys).await?;
-            *standby = Standby { admitted: Some(overview.cluster), ..Standby::default() };
+            *standby = Standby { admitted: Some(overview.cluster), listed: Some(Instant::now()), ..Standby::default() };
         }
         let mut report = self.report(overview.cluster);
         if let Some(active) = self.status(&overview).filter(|status| !status.is_stopped) {
@@ -144,6 +151,13 @@ impl<C: Cluster> Process<'_, C> {
                 }
                 Some((before, _)) if before.index < active.index && !standby.has_same_location => {
                     standby.has_same_location = self.confirm_location(overview.cluster).await?;
+                }
+                Some((before, _)) if before.index < active.index => {
+                    if standby.listed.is_none_or(|listed| listed.elapsed() >= CATALOG_INTERVAL) {
+                        standby.listed = Some(Instant::now());
+                        // The takeover reads what is missing.
+                        let _ = timeout(LOOK_INTERVAL, self.catalog.listing(0)).await;
+                    }
                 }
                 Some(_) => {}
             }

@@ -1,7 +1,9 @@
 //! The process of a continuous backup, which takes full backups and uploads the Raft log after them. `lease` decides
 //! whether the process is active or a standby, `keeper` is the active process's main loop, `shipping` copies the log,
-//! and `retention` removes old backups. These modules reach the cluster only through the trait [`Cluster`].
+//! `catalog` lists the recent backups, and `retention` removes old ones. These modules reach the cluster only through the trait
+//! [`Cluster`].
 
+mod catalog;
 mod keeper;
 mod lease;
 mod retention;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use quorate_core::model::Lineage;
 use tokio::time::Instant;
 
+use self::catalog::Catalog;
 pub use self::lease::run_continuously;
 pub use self::retention::Schedule;
 use crate::{Ancestry, Archive, BackupError, BackupWriter, Position, PublicKeys, StateInfo};
@@ -133,6 +136,7 @@ struct Route<'a, C> {
     cluster: &'a C,
     id: Lineage,
     archive: &'a Archive,
+    catalog: &'a Catalog<'a>,
     keys: &'a PublicKeys,
 }
 

@@ -87,6 +87,12 @@ impl Schedule {
         expired
     }
 
+    /// Like [`Schedule::remove_expired`], but lists no log unless the manifests show that something has expired.
+    pub(super) async fn remove_overdue(self, route: &Route<'_, impl Cluster>) -> Result<(), BackupError> {
+        let (outlines, now_ms) = (route.catalog.listing(0).await?, route.cluster.overview().await?.now_ms);
+        if self.expired(&outlines, now_ms).names.is_empty() { Ok(()) } else { self.remove_expired(route).await }
+    }
+
     /// What cannot be removed now, since the bucket locks it, is tried again after the next full backup.
     pub(super) async fn remove_expired(self, route: &Route<'_, impl Cluster>) -> Result<(), BackupError> {
         let Route { cluster, archive, .. } = *route;

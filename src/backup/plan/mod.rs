@@ -188,6 +188,12 @@ impl<'a> Planner<'a> {
         self.ranked.iter().filter(move |one| one.entry.cluster == cluster)
     }
 
+    /// The last finished backup with a log in the current history of `cluster`.
+    pub(crate) fn last_continuous(&self, cluster: Lineage) -> Option<&'a Entry> {
+        let mut own = self.of(cluster).filter(|one| !one.is_abandoned).map(|one| one.entry);
+        own.rfind(|entry| entry.is_continuous() && !entry.is_unfinished())
+    }
+
     /// The backups that a restore can begin with, the best first: the latest of a continuous backup, then the single ones.
     fn starts(&self, cluster: Lineage) -> impl Iterator<Item = &Ranked<'a>> {
         let of_kind =

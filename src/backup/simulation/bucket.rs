@@ -27,6 +27,8 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Weather {
     pub(super) failing_percent: u64,
     pub(super) refuses_manifests: bool,
+    pub(super) refuses_overwrites: bool,
+    pub(super) keeps_versions: bool,
 }
 
 /// The content just before and just after a process removed objects.
@@ -45,6 +47,11 @@ pub(super) struct Bucket {
     /// The paths in order of their uploads.
     pub(super) uploads: Mutex<Vec<Path>>,
     pub(super) removals: Mutex<Vec<Removal>>,
+    /// The prefixes that were listed, and the paths that were read.
+    pub(super) lists: Mutex<Vec<String>>,
+    pub(super) reads: Mutex<Vec<String>>,
+    /// What the processes have told the operator.
+    pub(super) notes: Mutex<Vec<String>>,
 }
 
 /// The faults that affect one connection.
@@ -62,7 +69,7 @@ pub(super) struct Connection {
 }
 
 pub(super) fn archive(store: impl ObjectStore) -> Archive {
-    Archive { store: Arc::new(store), address: Address::parse("az://simulated@account/backups".as_ref()).unwrap() }
+    Archive::new(Arc::new(store), Address::parse("az://simulated@account/backups".as_ref()).unwrap())
 }
 
 fn failure() -> Error {
@@ -110,8 +117,13 @@ impl fmt::Display for Connection {
 impl ObjectStore for Connection {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let put = async {
+            let Weather { refuses_overwrites, keeps_versions, .. } = *self.bucket.weather.lock();
+            if refuses_overwrites && self.bucket.objects.head(path).await.is_ok() {
+                return Err(Error::PermissionDenied { path: path.to_string(), source: "the object is locked".into() });
+            }
             self.bucket.uploads.lock().push(path.clone());
-            self.bucket.objects.put_opts(path, payload, options).await
+            let upload = self.bucket.objects.put_opts(path, payload, options).await?;
+            Ok(PutResult { version: keeps_versions.then(|| "1".to_owned()), ..upload })
         };
         self.request(put).await
     }
@@ -121,6 +133,7 @@ impl ObjectStore for Connection {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.bucket.reads.lock().push(path.to_string());
         if self.bucket.weather.lock().refuses_manifests && path.filename() == Some("manifest") {
             return Err(failure());
         }
@@ -134,6 +147,7 @@ impl ObjectStore for Connection {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.bucket.lists.lock().extend(prefix.map(Path::to_string));
         let (own, prefix) = (self.clone(), prefix.cloned());
         let list = async move { own.request(async { Ok(own.bucket.objects.list(prefix.as_ref())) }).await };
         stream::once(list).try_flatten().boxed()

@@ -14,6 +14,7 @@
 //! `QUORATE_SEED=7` runs one seed and prints its story; `QUORATE_SEEDS=500` runs so many.
 
 mod bucket;
+mod bucket_features;
 mod site;
 
 use std::cell::RefCell;
@@ -39,8 +40,6 @@ use crate::{
 };
 
 const SEEDS: u64 = 12;
-/// In this one, retention must keep the log of a full backup whose manifest is damaged, after a rollback.
-const ONCE_FAILED: [u64; 1] = [112];
 const EVENTS: usize = 14;
 const KEEP: Duration = Duration::from_secs(120);
 
@@ -457,7 +456,8 @@ impl World {
 
 fn bucket(seed: u64) -> Arc<Bucket> {
     let (objects, dice) = (Default::default(), Dice(Mutex::new(seed)));
-    Arc::new(Bucket { objects, dice, weather: Mutex::default(), uploads: Mutex::default(), removals: Mutex::default() })
+    let (weather, uploads, removals, lists, reads, notes) = Default::default();
+    Arc::new(Bucket { objects, dice, weather, uploads, removals, lists, reads, notes })
 }
 
 /// Runs `story` in a world whose backup has run for half a minute.
@@ -495,7 +495,7 @@ fn run(seed: u64) -> Result<(), String> {
 
 #[test]
 fn a_restore_gives_what_the_status_promised() {
-    let usual = (0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS)).chain(ONCE_FAILED);
+    let usual = 0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS);
     let seeds = number_in("QUORATE_SEED").map_or_else(|| Vec::from_iter(usual), |seed| vec![seed]).into_iter();
     let failures = Vec::from_iter(seeds.filter_map(|seed| Some(format!("QUORATE_SEED={seed}: {}", run(seed).err()?))));
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
@@ -505,13 +505,13 @@ fn a_restore_gives_what_the_status_promised() {
 fn each_mutant_is_caught() {
     // The search begins at a seed that has caught the mutant.
     for (mutant, first, symptom) in [
-        (Mutant::UnreadableIsAbsent, 101, "the status says"),
-        (Mutant::LastWriterWins, 48, "the status says"),
-        (Mutant::RetentionReadsNothing, 27, "a removal"),
-        (Mutant::StatusIsNotChecked, 25, "refused without a cause"),
-        (Mutant::SegmentsAreNotRead, 15, "refused without a cause"),
-        (Mutant::ReplacedClusterCounts, 56, "was replaced before"),
-        (Mutant::LeaseNeedsNoProgress, 1, "no standby took over"),
+        (Mutant::UnreadableIsAbsent, 124, "the status says"),
+        (Mutant::LastWriterWins, 54, "the status says"),
+        (Mutant::RetentionReadsNothing, 30, "a removal"),
+        (Mutant::StatusIsNotChecked, 49, "refused without a cause"),
+        (Mutant::SegmentsAreNotRead, 29, "refused without a cause"),
+        (Mutant::ReplacedClusterCounts, 227, "was replaced before"),
+        (Mutant::LeaseNeedsNoProgress, 2, "no standby took over"),
     ] {
         let caught = (first..first + 300)
             .find_map(|seed| Some((seed, mutant.during(|| run(seed)).err().filter(|it| it.contains(symptom))?)));

@@ -210,6 +210,7 @@ impl Cluster for Machine {
     }
 
     fn note(&self, line: &str) {
+        self.connection.bucket.notes.lock().push(line.to_owned());
         say(self.site.borrow().epoch, format_args!("{}: {line}", self.name));
     }
 

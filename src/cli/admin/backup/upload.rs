@@ -76,6 +76,7 @@ async fn send_files(
             Err(failure) if failure.reason() == Some("UNAVAILABLE") && attempt < ATTEMPTS => note(failure.message()),
             Err(failure) => return Err(failure),
             Ok(()) => {
+                archive.take_versioning_warning().into_iter().for_each(note);
                 let node_id = manifest.state.node_id;
                 match confirmed {
                     Some(true) => {}
