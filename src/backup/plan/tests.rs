@@ -153,3 +153,15 @@ fn a_full_backup_expires_when_a_later_one_covers_the_retention_period() {
         "the last of a cluster stays"
     );
 }
+
+#[test]
+fn retention_keeps_a_log_that_a_damaged_manifest_has_put_before_an_abandoned_backup() {
+    let damage = BackupError::damaged("an object", "it does not match its hash");
+    let before_rollback = [old(1, 50, 1, 1, &[95]), old(1, 100, 2, 2, &[150])];
+    let mut entries = followed(&before_rollback, Entry { damage: Some(damage.clone()), ..old(1, 120, 4, 4, &[]) }, &[]);
+    let schedule = Schedule { keep: Duration::ZERO, full_every: Duration::from_millis(DAY) };
+    let expired = |entries: &[Entry]| schedule.expired(&listing(entries), 9 * DAY).names.len();
+    assert_eq!(expired(&entries), 1, "the abandoned backup covers the first one");
+    entries.push(Entry { manifest: Err(damage), ..old(1, 90, 3, 3, &[300]) });
+    assert_eq!((latest(&entries), expired(&entries)), (Ok((1, 50, 300)), 0));
+}
