@@ -35,6 +35,10 @@ const MAX_GROWTH: usize = 20 * FREE_OBJECTS;
 pub(crate) trait Walk: Send + 'static {
     fn objects(&self) -> usize;
     fn bytes(&self) -> usize;
+    /// Whether repeating the walk would take long.
+    fn is_long(&self) -> bool {
+        self.objects() >= FREE_OBJECTS
+    }
     /// Frees the memory; later batches repeat the walk.
     fn forget(&mut self, plan: &Plan);
     /// Takes over the walk of the previous page.
@@ -42,6 +46,11 @@ pub(crate) trait Walk: Send + 'static {
 }
 
 impl Walk for ResourceLookup {
+    /// A walk through all objects of a type remembers none of them.
+    fn is_long(&self) -> bool {
+        self.seen_objects() as u64 + self.position() >= FREE_OBJECTS as u64
+    }
+
     fn objects(&self) -> usize {
         self.seen_objects()
     }
@@ -109,7 +118,7 @@ impl WalkMemory {
 
     /// Keeps the walk of a long list for the page after `cursor`, unless a lookup is waiting for memory.
     pub(crate) fn pause(&self, client: &Client, cursor: String, walk: impl Walk) {
-        if walk.objects() >= FREE_OBJECTS && self.limit.lacking() == 0 && walk.bytes() <= self.bytes / 2 {
+        if walk.is_long() && self.limit.lacking() == 0 && walk.bytes() <= self.bytes / 2 {
             let claim = self.limit.force_claim(client.clone(), walk.bytes());
             self.paused.keep(cursor, Box::new(walk), claim, self.bytes / 2);
         }

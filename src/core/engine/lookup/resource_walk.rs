@@ -198,6 +198,10 @@ impl ResourceWalk {
         self.candidates.pop_front()
     }
 
+    pub(super) fn put_back(&mut self, candidate: Candidate) {
+        self.candidates.push_front(candidate);
+    }
+
     pub(super) fn walked_at(&self) -> TimestampMs {
         self.walked_at
     }

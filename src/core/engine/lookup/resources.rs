@@ -126,7 +126,12 @@ impl ResourceLookup {
         self.walk.seen_objects() + self.circuit.seen_objects()
     }
 
-    /// The memory of those objects.
+    /// The number of candidates that the walk has found.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The memory of the objects that it remembers.
     pub fn memory_bytes(&self) -> usize {
         self.walk.memory_bytes() + self.circuit.memory_bytes()
     }
@@ -162,6 +167,8 @@ impl ResourceLookup {
         let mut checks = SubjectChecks::new(plan, view, subject, check_context)?;
         walk.examine_calls(plan, (subject, *kind), &mut checks, spent)?;
         let source = Source { plan, view, check_context, subject, kind: *kind };
+        // The checks of a batch share their results, so the circuit must not use up a batch in which there are checks.
+        let mut uses_circuit = circuit.has_credit();
         while !spent.batch_is_spent(walk.seen_objects() + circuit.seen_objects()) && found.len() < limit {
             let Some(Candidate { object, certain }) = walk.take() else {
                 if walk.step(plan, view, spent)? {
@@ -173,18 +180,25 @@ impl ResourceLookup {
             if *position <= *skip {
                 continue;
             }
-            let decision = if certain.at(check_context.now.latest) {
-                Decision::Allowed
-            } else if circuit.has_credit()
-                && let batch = (Batch { spent, seen_objects: walk.seen_objects() })
-                && let Some(decision) = circuit.decide_resource(&source, (*wanted, &object), batch)
-            {
-                decision
-            } else {
-                let outcome = checks.decide(*wanted, &object, spent.budget())?;
-                circuit.checked(outcome.work());
-                spent.checked(outcome.work())?;
-                outcome.decision
+            let mut known = certain.at(check_context.now.latest).then_some(Decision::Allowed);
+            if known.is_none() && uses_circuit {
+                let batch = Batch { spent, seen_objects: walk.seen_objects() };
+                known = circuit.decide_resource(&source, (*wanted, &object), batch);
+                if known.is_none() && circuit.was_interrupted() {
+                    *position -= 1;
+                    walk.put_back(Candidate { object, certain });
+                    return Ok(true);
+                }
+            }
+            let decision = match known {
+                Some(decision) => decision,
+                None => {
+                    uses_circuit = false;
+                    let outcome = checks.decide(*wanted, &object, spent.budget())?;
+                    circuit.checked(outcome.work());
+                    spent.checked(outcome.work())?;
+                    outcome.decision
+                }
             };
             match decision {
                 Decision::Denied => {}

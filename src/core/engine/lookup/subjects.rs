@@ -169,7 +169,8 @@ impl SubjectLookup {
     /// Takes over the walk of the lookup that returned the previous page, instead of repeating it.
     pub fn continuing(self, previous: Self) -> Self {
         let now = self.check_context.now.at_least(previous.check_context.now);
-        Self { check_context: CheckContext { now, ..self.check_context }, spent: self.spent, ..previous }
+        let check_context = CheckContext { now, ..self.check_context };
+        Self { check_context, after: self.after, spent: self.spent, ..previous }
     }
 
     /// The next results; an empty list may be followed by more. `None` at the end. After an error there is no more.

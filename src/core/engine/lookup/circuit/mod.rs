@@ -8,8 +8,8 @@
 //! after another. A lookup of resources has one subject, so it only keeps the value of each gate.
 //!
 //! Invariants:
-//! - A circuit gives the decision that a check would give, or none. A check decides what depends on a failing caveat, on an
-//!   exclusion in a cycle with itself, or on a time that is too near an expiration.
+//! - If both a circuit and a check decide, their decisions are the same. A circuit has no limit on depth. It leaves to a check what
+//!   depends on a failing caveat, on an exclusion in a cycle with itself, or on a time that is too near an expiration.
 //! - Checks pay for the circuit: it does at most half of the work that expensive checks have done, or would have done. So a short
 //!   list or a first page builds no circuit, or a small part of one.
 //! - A circuit never fails a lookup. If it cannot be read, or becomes too large, the checks go on alone.
@@ -78,6 +78,11 @@ impl LookupCircuit {
     /// Whether the checks have paid for more work. If not, there is no decision.
     pub(super) fn has_credit(&self) -> bool {
         self.credit >= 0 && !self.is_abandoned
+    }
+
+    /// Whether there was no decision for lack of credit, or because the batch was spent.
+    pub(super) fn was_interrupted(&self) -> bool {
+        !self.has_credit() || self.state.as_ref().is_some_and(|state| state.draft.is_some())
     }
 
     /// Whether the subject of `source` has `member` of `object`; `None` if a check must decide.

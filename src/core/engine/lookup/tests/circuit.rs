@@ -1,6 +1,6 @@
 //! Tests the circuit of a lookup with shapes that the random companies lack, and how it meets pages, memory and time.
 
-use super::{all_subjects, subject_lookup};
+use super::{all_subjects, resource_lookup, subject_lookup};
 use crate::engine::lookup::*;
 use crate::engine::testbed::{Fixture, and, any, computed, groups, in_graph, minus, qualified};
 use crate::model::TimestampMs;
@@ -89,6 +89,23 @@ fn a_first_page_reads_no_whole_circuit_and_a_long_list_is_charged_for_one() {
         long.0 < by_checks.0 / 2 && long.1 > by_checks.1 + PEOPLE && long.2 > by_checks.2 + 40 * PEOPLE,
         "{sizes:?}"
     );
+}
+
+/// One check reads all teams, and the other documents use its result. A batch may remember far less than a circuit would.
+#[test]
+fn a_short_list_of_resources_costs_no_more_than_its_checks() {
+    let fixture = company(|n| {
+        let links = [format!("doc:d{n}#viewer@group:g0#member"), format!("doc:d{n}#org@group:org")];
+        in_org(n).into_iter().chain(links).collect()
+    });
+    let [by_checks, by_default] = [i64::MIN, -1].map(|circuit_credit| {
+        let bounds = LookupBudget { circuit_credit, ..LookupBudget::default() };
+        let mut lookup = resource_lookup(&fixture, "doc#view@user:a0", &fixture.check_context, 0, 0, bounds).unwrap();
+        let turn = BatchContext { until_seen: Some(3 * TEAMS), ..BatchContext::default() };
+        let found = lookup.next_batch(&fixture.plan, &*fixture.view, &turn, usize::MAX).unwrap().unwrap();
+        (found.len(), lookup.work())
+    });
+    assert_eq!((by_default, by_checks.0), (by_checks, TEAMS + 1));
 }
 
 /// The limits suffice for the walk, but not for a circuit beside it.
