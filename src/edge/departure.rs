@@ -27,7 +27,7 @@ pub(crate) async fn leave(shared: &Shared, scope: FollowScope, first: usize, pre
         }
     }
     // An edge registers only with a state. A follower may have got a lease while this edge was stopping.
-    if shared.state.load().is_none() || !shared.downstream.has_no_leaseholder() {
+    if shared.state.load().is_none() || !shared.downstream.is_alone() {
         return;
     }
     let count = shared.cluster.endpoints.nodes.len();

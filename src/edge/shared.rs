@@ -232,7 +232,7 @@ impl Shared {
         self.leaves_on_stop && *self.leaves_for_good.get_or_init(|| {
             // First: without a lease of its own, the edge grants none to an edge that begins to follow now.
             self.point.load().fenced();
-            let is_alone = self.downstream.count() == 0 && self.downstream.has_no_leaseholder();
+            let is_alone = self.downstream.count() == 0 && self.downstream.is_alone();
             if !is_alone {
                 tracing::warn!(target: LOG_TARGET, "other edges follow this edge, so it keeps its copy and its slot");
             }

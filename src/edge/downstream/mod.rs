@@ -60,9 +60,14 @@ impl Downstream {
         self.registry().count()
     }
 
-    /// Whether no follower can allow anything.
+    /// Whether no follower has a lease.
     pub(crate) fn has_no_leaseholder(&self) -> bool {
         self.registry().relay.is_alone(clock::now())
+    }
+
+    /// The same, also for followers that answer without a lease.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.registry().is_alone(clock::now())
     }
 
     /// Notes that the entry at `registered_at` registered this edge, with leases of length `lease`.

@@ -35,6 +35,8 @@ pub(super) struct DownstreamEdge {
 pub(super) struct Registry {
     pub(super) relay: Relay,
     members: BTreeMap<u64, DownstreamEdge>,
+    /// Until when each follower with a `max_staleness` may answer without this edge. Outlasts the follower's registration.
+    unleased_until: BTreeMap<u64, Duration>,
     /// The length of this edge's leases.
     lease: Duration,
 }
@@ -58,6 +60,23 @@ impl Registry {
 
     pub(super) fn count(&self) -> usize {
         self.members.len()
+    }
+
+    /// Whether no follower can answer from this edge's data, with or without a lease.
+    pub(super) fn is_alone(&self, now: Duration) -> bool {
+        self.relay.is_alone(now) && self.unleased_until.values().all(|until| *until <= now)
+    }
+
+    /// Notes that a follower may have got a current state.
+    fn note_contact(&mut self, instance: u64, now: Duration) {
+        let Some(max_staleness) = self.members.get(&instance).and_then(|member| member.max_staleness) else { return };
+        let mut until = now.saturating_add(max_staleness).saturating_add(self.lease);
+        if self.unleased_until.len() > limits::POINTS {
+            // This follower stands for one more.
+            until = until.max(self.unleased_until.pop_first().map_or(until, |(_, other)| other));
+        }
+        let known = self.unleased_until.entry(instance).or_default();
+        *known = until.max(*known);
     }
 
     /// Removes followers that were silent for too long.
@@ -109,6 +128,7 @@ impl Registry {
         let at = self.relay.register(instance, point.newest(), self.lease, now);
         let at = at.ok_or_else(|| Error::new(ErrorCode::Unavailable, NOT_YET))?;
         self.members.insert(instance, member);
+        self.note_contact(instance, now);
         Ok(at)
     }
 
@@ -128,6 +148,7 @@ impl Registry {
         shared: &Shared,
         now: Duration,
     ) -> Option<LeaseGranted> {
+        self.note_contact(instance, now);
         if shared.is_outdated() {
             // Followers of earlier builds do not look at the age of their state.
             return None;
@@ -155,6 +176,7 @@ impl Registry {
     pub(super) fn forget(&mut self, instance: u64, now: Duration) {
         self.relay.forget(instance, now);
         self.members.remove(&instance);
+        self.unleased_until.remove(&instance);
     }
 
     /// The followers as operators see them, sorted by name.
@@ -181,5 +203,30 @@ impl Registry {
         let mut all: Vec<PointStatus> = self.members.iter().map(status).collect();
         all.sort_by(|a, b| (&a.name, a.instance).cmp(&(&b.name, b.instance)));
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_that_needs_no_lease_counts_until_its_state_is_too_old_or_it_leaves() {
+        let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
+        let follower = DownstreamEdge {
+            name: PointName::new("shop").expect("valid"),
+            version: String::new(),
+            questions: Arc::new([]),
+            key: "key".into(),
+            max_staleness: Some(hour),
+            is_shadow: false,
+            clock_jump_ms: 0,
+        };
+        let mut registry = Registry { members: BTreeMap::from([(7, follower)]), lease: second, ..Registry::default() };
+        registry.note_contact(7, Duration::ZERO);
+        registry.fenced(second);
+        assert_eq!((registry.count(), registry.is_alone(hour), registry.is_alone(2 * hour)), (0, false, true));
+        registry.forget(7, hour);
+        assert!(registry.is_alone(hour));
     }
 }
