@@ -167,7 +167,9 @@ async fn begin<C: ConnectorApi>(
         }
     }
     ingester.source.skipped = SkippedDeletions::default();
-    ingester.source.late = LateRows::default();
+    // Rows that were late before are still expected. No row has a lower version than this one, so only the sweep is delayed.
+    let expected = ingester.source.late.removals.keys().map(|table| (table.clone(), (0, 0)));
+    ingester.source.late = LateRows::new(expected.collect());
     let stored = ingester.source.mark(&position).position;
     ingester.position = position;
     ingester.lease.begin_reconcile(stored).await
