@@ -139,8 +139,8 @@ enum SheddingPolicy {
     Bounded,
     /// It is a change, or the next step of something that has begun, and may wait until its deadline.
     UntilDeadline,
-    /// The same for a stream that has sent results. Such steps take turns with their client's new calls, as if they had a key of
-    /// their own. Otherwise, a few long exports would be a standing queue, for which those calls are shed.
+    /// The same for an export, or a stream that has sent results. Such steps take turns with their client's new calls, as if they
+    /// had a key of their own. Otherwise, a few long exports would be a standing queue, for which those calls are shed.
     BesideNewCalls,
 }
 
@@ -232,18 +232,13 @@ impl EvaluationPool {
 
     /// Runs the next step of a stream that was admitted before. That is never refused: a stream takes one step at a time, and the
     /// number of streams has limits of its own.
-    pub(crate) async fn resume_evaluation<T, W>(
-        &self,
-        deadline: Instant,
-        has_results: bool,
-        work: W,
-    ) -> Result<T, Error>
+    pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, is_long: bool, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         let permit = self.admitted.force_claim(Client::current(), 1);
-        let policy = if has_results { SheddingPolicy::BesideNewCalls } else { SheddingPolicy::UntilDeadline };
+        let policy = if is_long { SheddingPolicy::BesideNewCalls } else { SheddingPolicy::UntilDeadline };
         self.answer(permit, deadline, policy, work).await
     }
 

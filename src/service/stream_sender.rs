@@ -40,6 +40,7 @@ pub(crate) struct StreamSender<T> {
     unread: UnreadAnswer,
     /// The size of the last item; the next will probably be as large.
     last_bytes: AtomicUsize,
+    is_bulk: bool,
 }
 
 /// The reading end of a stream. It ends after the last item, or after an error.
@@ -103,7 +104,12 @@ impl<T: StreamItem> StreamSender<T> {
         let (reader, unread) = (Arc::new(Mutex::new(reader)), limits.unread.of_call());
         let queue = Arc::downgrade(&reader);
         let receiver = StreamReceiver { items: reader, unread: unread.clone(), sending: None };
-        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0) }, receiver)
+        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0), is_bulk: false }, receiver)
+    }
+
+    /// Lets even the first step wait apart from the client's new calls, which a burst of such long steps would get shed.
+    pub(crate) fn mark_as_bulk(&mut self) {
+        self.is_bulk = true;
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
@@ -211,8 +217,8 @@ impl<T: StreamItem> StreamSender<T> {
     {
         let end = monotonic() + timeout;
         let deadline = self.limits.deadline.map_or(end, |deadline| deadline.min(end));
-        let has_results = self.last_bytes.load(Ordering::Relaxed) > 0;
-        self.while_read(pool.resume_evaluation(deadline, has_results, work)).await
+        let is_long = self.is_bulk || self.last_bytes.load(Ordering::Relaxed) > 0;
+        self.while_read(pool.resume_evaluation(deadline, is_long, work)).await
     }
 
     /// Waits for `work`, but only as long as there is a reader.

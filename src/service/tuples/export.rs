@@ -70,7 +70,8 @@ impl TupleService {
                 let cursor = Cursor::after(zookie, digest, StreamPosition::Tuple(last.key.clone())).encode();
                 ExportPage { tuples, cursor }
             };
-            let (sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
+            let (mut sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
+            sender.mark_as_bulk();
             let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
             tokio::spawn(Client::current().serve(pager.run(
                 sender,
