@@ -27,7 +27,7 @@ BACKUP_RUNS = "wrote the full backup"
 
 def runbook_commands(zookie: str, peer: str) -> list[list[str]]:
     """Each command once, from code blocks and from the text, with values for its placeholders."""
-    values = {"NODE": "99", "ZOOKIE": zookie, "LOCATION": "backups"}
+    values = {"NODE": "99", "ZOOKIE": zookie, "LOCATION": "backups", "INSTANCE": "9f2c0a1b00c0ffee"}
     flags = {"--endpoint": "", "--peer": f"--peer {peer}", "--at": f"--at {datetime.now(UTC).isoformat()}"}
     lines = set()
     for text in map(Path.read_text, RUNBOOKS):
