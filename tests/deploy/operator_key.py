@@ -19,7 +19,8 @@ RUNBOOKS = [Path("docs/runbook.md"), Path("docs/operate/compromised-account.md")
 # These work on files, or on an output's target. `connect verify` needs a database, and the same scope as `connect sources rows`.
 SKIPPED = ("--version", "audit search", "backup remove", "connect out status", "connect verify", "recover")
 # The arguments of commands that the runbooks only mention.
-ARGUMENTS = {"backup run": "--to backups", "connect wait": "crm --lsn 0/1"}
+ARGUMENTS = {"backup run": "--to backups", "connect wait": "crm --lsn 0/1",
+             "store move": "default --to 127.0.0.1:1 --yes"}
 REFUSED = "SCOPE_MISSING"
 # `backup run` never ends.
 BACKUP_RUNS = "wrote the full backup"
