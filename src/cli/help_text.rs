@@ -104,7 +104,7 @@ fn over_lines(command: &str) -> String {
 }
 
 /// Moves the last word of a line down if the next line has only one word.
-pub(super) fn without_widows(text: &str) -> String {
+pub(super) fn rewrap_single_word_lines(text: &str) -> String {
     let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
     for at in 1..lines.len() {
         if let Some((above, below)) = share(&lines[at - 1], &lines[at]) {
@@ -192,7 +192,7 @@ mod tests {
             ("one two three\n\nfour", "one two three\n\nfour"),
             ("one two three\nfour five", "one two three\nfour five"),
         ] {
-            assert_eq!(without_widows(text), expected);
+            assert_eq!(rewrap_single_word_lines(text), expected);
         }
     }
 
@@ -212,7 +212,8 @@ mod tests {
         for command in found {
             let name = command.get_bin_name().unwrap_or_default().to_owned();
             let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let text = plain(&without_widows(&command.term_width(COLUMNS).render_long_help().ansi().to_string()));
+            let text =
+                plain(&rewrap_single_word_lines(&command.term_width(COLUMNS).render_long_help().ansi().to_string()));
             for line in text.lines() {
                 assert!(line.starts_with("Usage: ") || line.chars().count() <= COLUMNS, "{name}: {line:?}");
             }

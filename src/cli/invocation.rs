@@ -20,7 +20,7 @@ use super::args;
 use super::args::Cli;
 use super::command_groups::grouped;
 use super::foreign_flags::equivalent;
-use super::help_text::{brief_serve, laid_out, without_widows};
+use super::help_text::{brief_serve, laid_out, rewrap_single_word_lines};
 use super::typos::{in_order, misspelt_variables, pasted_option};
 
 /// A parsed command line.
@@ -70,7 +70,8 @@ impl Invocation {
     async fn perform(self) -> ExitCode {
         print_file_warnings_with(|warning| note(format_args!("warning: {warning}")));
         // If signals cannot be received, the system ends the command without a report.
-        let _telling = self.cli.interruption_hint().and_then(|left| report_on_interrupt(left, report, self.json).ok());
+        let _interrupt_reporter =
+            self.cli.interruption_hint().and_then(|left| report_on_interrupt(left, report, self.json).ok());
         match args::run(self.cli).await {
             Ok(exit) => exit.into(),
             Err(failure) => {
@@ -146,17 +147,18 @@ fn with_suggestion(mut error: clap::Error, command: &Command, words: &[OsString]
 fn print_clap_error(error: &clap::Error, json: bool) -> ExitCode {
     let is_mistake = error.use_stderr();
     if json && is_mistake && error.kind() != ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        report(&mistake(&in_words(&error.render().to_string())), true);
+        report(&mistake(&reword_number_errors(&error.render().to_string())), true);
         return Exit::Usage.into();
     }
-    let text = without_widows(&in_words(&without_secrets(&error.render().ansi().to_string())));
+    let redacted = without_secrets(&error.render().ansi().to_string());
+    let text = rewrap_single_word_lines(&reword_number_errors(&redacted));
     // If nobody reads the output, there is nobody to report the error to.
     let _ = if is_mistake { write!(anstream::stderr(), "{text}") } else { write!(anstream::stdout(), "{text}") };
     if is_mistake { Exit::Usage.into() } else { Exit::Done.into() }
 }
 
 /// Replaces what the standard library says about a text that is no number.
-fn in_words(text: &str) -> String {
+fn reword_number_errors(text: &str) -> String {
     text.replace("invalid digit found in string", "write a whole number")
         .replace("number would be zero for non-zero type", "write a whole number from 1")
 }
@@ -292,7 +294,7 @@ mod tests {
             ("quorate key create a --scope read --rate 0", "'0' for '--rate <COUNT>': write a whole number from 1"),
         ] {
             let error = Cli::command().try_get_matches_from(words(line)).expect_err("a mistake");
-            let message = in_words(&error.render().to_string());
+            let message = reword_number_errors(&error.render().to_string());
             assert!(message.contains(expected), "{message}");
         }
     }

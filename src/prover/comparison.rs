@@ -114,8 +114,8 @@ pub(crate) fn after_deletions(old: &Schema, new: &Schema) -> Option<Schema> {
         let mut allowed = member.written().into_iter().flat_map(|it| &it.allowed);
         allowed.any(|kind| kept.is_none_or(|it| !it.allowed.contains(kind)))
     });
-    (is_narrower && new.strangers == InvalidTuples::Never)
-        .then(|| Schema { strangers: InvalidTuples::Ignored, ..new.clone() })
+    (is_narrower && new.invalid_tuples == InvalidTuples::Never)
+        .then(|| Schema { invalid_tuples: InvalidTuples::Ignored, ..new.clone() })
 }
 
 /// For how many of objects, accepted usersets and other usersets, in this order, the verdict is a proof.

@@ -45,7 +45,7 @@ impl Candidate {
         context: CaveatContext,
     ) -> Self {
         let mut names = Names { schemas, objects: Vec::new() };
-        // A person who asks is the first of the people; otherwise the resource is the first of its type.
+        // Names are given in order. A subject that is a person is named first, so that it is `ann`; otherwise the resource is.
         if is_person(schemas, &subject.0.0) {
             names.of(&subject.0);
         }
@@ -155,7 +155,8 @@ impl<'a> Replay<'a> {
         let views = self.schemas.map(|schema| {
             let empty =
                 MemoryStore::new().read(StoreId::DEFAULT, Revision::ZERO).expect("a new store is at revision zero");
-            let is_read = |it: &&Tuple| schema.strangers != InvalidTuples::Ignored || schema.check_tuple(it).is_ok();
+            let is_read =
+                |it: &&Tuple| schema.invalid_tuples != InvalidTuples::Ignored || schema.check_tuple(it).is_ok();
             OverlayReader::new(Box::new(empty), Revision::ZERO, relationships.iter().filter(is_read).cloned())
         });
         let context = CheckContext::without_suspensions(TimestampMs(0), context.clone());
@@ -201,9 +202,9 @@ impl<'a> Replay<'a> {
             return Checked { is_allowed: Some(false), caveat_steps: 0 };
         }
         let plan = self.plans[side].get_or_init(|| {
-            if schema.strangers == InvalidTuples::Ignored && !schema.outline.is_model {
+            if schema.invalid_tuples == InvalidTuples::Ignored && !schema.outline.is_model {
                 // It stands for the time after the deletions, and its view has nothing to ignore.
-                return Plan::new(Arc::new(Schema { strangers: InvalidTuples::Never, ..schema.clone() }));
+                return Plan::new(Arc::new(Schema { invalid_tuples: InvalidTuples::Never, ..schema.clone() }));
             }
             Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side])
         });

@@ -268,8 +268,11 @@ impl<'a> Translation<'a> {
         if label.is_accepted[at.side] {
             return Some(label.holds[at.side]);
         }
-        let is_ignored =
-            if Mutant::StaleTuplesAlwaysExclude.is_on() { false } else { schema.strangers == InvalidTuples::Ignored };
+        let is_ignored = if Mutant::StaleTuplesAlwaysExclude.is_on() {
+            false
+        } else {
+            schema.invalid_tuples == InvalidTuples::Ignored
+        };
         if is_ignored {
             return None;
         }

@@ -51,7 +51,7 @@ class Column:
     # The cells that have a value.
     cells: Callable[[Any], list[Any]] = lambda value: [value]
     # Ids that no cell has.
-    strays: Sequence[str] = ()
+    absent_ids: Sequence[str] = ()
     # Without the description: whether a filter selects the allowed rows, or at least no others. None if not even that.
     undescribed_is_exact: bool | None = True
     # Whether the database compares cells as the cluster compares ids, which query plans need.
@@ -87,20 +87,29 @@ def normalised(cells: list[str], trim: bool, lower: bool, is_exact: bool = True)
         return [cell for cell in cells if value(cell) == wanted]
 
     types, values = ["text", "varchar(40) CHARACTER SET utf8mb4", "TEXT"], sorted({value(cell) for cell in cells})
-    return Column(types, {"trim": trim, "lower": lower}, values, spellings, ["EVE", " Eve"], None, False, is_exact)
+    return Column(
+        types,
+        {"trim": trim, "lower": lower},
+        values,
+        cells=spellings,
+        absent_ids=["EVE", " Eve"],
+        undescribed_is_exact=None,
+        suits_plans=False,
+        is_exact=is_exact,
+    )
 
 
 TEXT = Column(
-    ['text COLLATE "C"', "varchar(40) COLLATE utf8mb4_bin", "TEXT"], {"type": "TYPE_TEXT"}, TEXTS, strays=["ANN", "日"]
+    ['text COLLATE "C"', "varchar(40) COLLATE utf8mb4_bin", "TEXT"], {"type": "TYPE_TEXT"}, TEXTS, absent_ids=["ANN", "日"]
 )
-INTEGER = Column(["bigint", "bigint", "INTEGER"], {"type": "TYPE_INTEGER"}, NUMBERS, strays=NO_NUMBERS)
+INTEGER = Column(["bigint", "bigint", "INTEGER"], {"type": "TYPE_INTEGER"}, NUMBERS, absent_ids=NO_NUMBERS)
 UUID = uuids("UUID", ["uuid", "char(36)", "TEXT"], str)
 IDS = [
     TEXT,
     replace(TEXT, types=["citext", "varchar(40) CHARACTER SET latin1", "TEXT COLLATE NOCASE"], suits_plans=False),
     replace(TEXT, types=["text COLLATE any_case", "varchar(40) CHARACTER SET utf16", "COLLATE RTRIM"], suits_plans=False),
     INTEGER,
-    replace(INTEGER, strays=[*NO_NUMBERS, str(2**63), str(2**64 + 7), "9" * 70], suits_plans=False),
+    replace(INTEGER, absent_ids=[*NO_NUMBERS, str(2**63), str(2**64 + 7), "9" * 70], suits_plans=False),
     replace(
         INTEGER,
         types=["numeric(20)", "bigint unsigned", None],
@@ -141,7 +150,7 @@ def flag(types: Sequence[str | None], yes: Any, no: Any, description: dict[str, 
     return Column(types, description, [True, False], lambda it: [yes if it else no], **{"suits_plans": False, **others})
 
 
-def spoiled(column: Column, types: Sequence[str | None], *cells: Any) -> Column:
+def with_invalid_cells(column: Column, types: Sequence[str | None], *cells: Any) -> Column:
     """Some rows have one of `cells`, whatever value the cluster has for them."""
     spellings = column.cells
     return replace(column, types=types, cells=lambda it: [*spellings(it), *cells], suits_plans=False, is_exact=False)
@@ -149,7 +158,7 @@ def spoiled(column: Column, types: Sequence[str | None], *cells: Any) -> Column:
 
 def loose(types: Sequence[str | None], name: str, values: Sequence[Any], **others: Any) -> Column:
     """Ids that are not all of the described type, or not in its spelling."""
-    return Column(types, {"type": f"TYPE_{name}"}, values, strays=["eve"], suits_plans=False, is_exact=False, **others)
+    return Column(types, {"type": f"TYPE_{name}"}, values, absent_ids=["eve"], suits_plans=False, is_exact=False, **others)
 
 
 YES_NO = {"type": "TYPE_TEXT", "trueValue": "Y", "falseValue": "N"}
@@ -165,14 +174,17 @@ ODD_COLUMNS = [
     ("public", flag([None, "enum('Y','N')", "TEXT"], "Y", "N", YES_NO, undescribed_is_exact=False)),
     ("public", flag(["char(1)"] * 3, "Y", "N", YES_NO, undescribed_is_exact=None, suits_plans=True)),
     ("public", flag(["smallint"] * 3, 1, 0, {"type": "TYPE_INTEGER"}, undescribed_is_exact=None, suits_plans=True)),
-    ("public", spoiled(flag([], "Y", "N", YES_NO), STRINGS, "y", "")),
-    ("level", spoiled(ATTRIBUTES["level"], STRINGS, "", "high")),
-    ("level", spoiled(ATTRIBUTES["level"], ["numeric", None, None], "NaN")),
+    ("public", with_invalid_cells(flag([], "Y", "N", YES_NO), STRINGS, "y", "")),
+    ("level", with_invalid_cells(ATTRIBUTES["level"], STRINGS, "", "high")),
+    ("level", with_invalid_cells(ATTRIBUTES["level"], ["numeric", None, None], "NaN")),
     ("level", Column([None, "enum('2','1','0')", None], {}, [0, 1, 2], lambda it: [str(it)], suits_plans=False, is_exact=False)),
-    ("weight", spoiled(ATTRIBUTES["weight"], ["float8", None, "REAL"], "NaN")),
-    ("weight", spoiled(ATTRIBUTES["weight"], STRINGS, "", "heavy")),
-    ("ends", spoiled(ZONED, [None, "datetime(6)", "TEXT"], "0000-00-00 00:00:00", 0)),
-    ("ends", spoiled(ZONED, [None, "varchar(40)", "TEXT"], "2029-13-45", "2029-12-31 10:00:00 PM", "2031-01-01 junk")),
+    ("weight", with_invalid_cells(ATTRIBUTES["weight"], ["float8", None, "REAL"], "NaN")),
+    ("weight", with_invalid_cells(ATTRIBUTES["weight"], STRINGS, "", "heavy")),
+    ("ends", with_invalid_cells(ZONED, [None, "datetime(6)", "TEXT"], "0000-00-00 00:00:00", 0)),
+    (
+        "ends",
+        with_invalid_cells(ZONED, [None, "varchar(40)", "TEXT"], "2029-13-45", "2029-12-31 10:00:00 PM", "2031-01-01 junk"),
+    ),
     ("ends", replace(ZONED, description={"type": "TYPE_TIMESTAMP"}, suits_plans=False)),
     ("ends", replace(UNZONED, description={"type": "TYPE_TIMESTAMPTZ"}, undescribed_is_exact=True, suits_plans=False)),
     ("id", loose(["varchar(36)"] * 3, "TEXT", UUIDS, cells=lambda it: [it, it.upper()])),
@@ -217,12 +229,12 @@ class Table:
                     self.relationships.append(
                         f"{document}:{ids.id(value)}#{name}@{subject or f'{SUBJECT_TYPES[name]}:{plain}'}"
                     )
-        self.users = [owners.id(it) for it in [*people, chance.choice(owners.strays)]]
+        self.users = [owners.id(it) for it in [*people, chance.choice(owners.absent_ids)]]
         for person in (f"{user}:{it}" for it in self.users):
             self.relationships += [f"{person}#admin@bool:true", f"{person}#clearance@int:{chance.choice([1, LONG])}"]
             for of, column, relation in [(folder, parents, "viewer"), (document, ids, "viewer"), (document, ids, "banned")]:
-                named = [column.id(it) for it in [*column.values, *(column.strays if chance.random() < 0.6 else [])]]
-                # With a prefix, the bare value is a stray too.
+                named = [column.id(it) for it in [*column.values, *(column.absent_ids if chance.random() < 0.6 else [])]]
+                # With a prefix, no cell has the bare value as its id either.
                 named += ["7", UUIDS[0]] if "prefix" in column.description else []
                 self.relationships += [f"{of}:{it}#{relation}@{person}" for it in named if chance.random() < 0.3]
         return self

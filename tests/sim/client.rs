@@ -41,7 +41,7 @@ pub enum Answer {
 
 /// The state that all clients share.
 #[derive(Default)]
-pub struct Common {
+pub struct RunState {
     /// Tokens from answers, of all stores, for all clients.
     pub tokens: Vec<Zookie>,
     pub stop: bool,
@@ -50,7 +50,7 @@ pub struct Common {
 
 /// The state that the clients of one store share.
 #[derive(Default)]
-pub struct Board {
+pub struct StoreActivity {
     pub history: Vec<Op>,
     pub watched: Vec<Watched>,
     pub suspensions: Vec<EnforcedSuspension>,
@@ -72,8 +72,8 @@ pub struct Clients {
     /// The time limit of changes and checks.
     pub deadline: Duration,
     pub store: StoreRecord,
-    pub common: Arc<Mutex<Common>>,
-    pub board: Arc<Mutex<Board>>,
+    pub run_state: Arc<Mutex<RunState>>,
+    pub activity: Arc<Mutex<StoreActivity>>,
 }
 
 pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
@@ -131,8 +131,8 @@ impl Clients {
             nodes,
             deadline: DEADLINE,
             store: StoreRecord::of_default(),
-            common: Arc::default(),
-            board: Arc::default(),
+            run_state: Arc::default(),
+            activity: Arc::default(),
         }
     }
 
@@ -165,7 +165,7 @@ impl Clients {
         loop {
             let op = self.number();
             if let Ok(acknowledged) = self.send(op, &schema(0, op)).await {
-                let tokens = &self.common.lock().tokens;
+                let tokens = &self.run_state.lock().tokens;
                 let names_it =
                     |token: &&Zookie| (token.store, token.revision.index()) == (self.store.id, acknowledged.index);
                 return *tokens.iter().rfind(names_it).expect("it was left there");
@@ -176,9 +176,9 @@ impl Clients {
 
     /// The number of a new change.
     pub fn number(&self) -> u64 {
-        let mut board = self.board.lock();
-        board.next_op += 1;
-        board.next_op
+        let mut activity = self.activity.lock();
+        activity.next_op += 1;
+        activity.next_op
     }
 
     /// Sends a change once, to any node.
@@ -193,10 +193,10 @@ impl Clients {
         let answered = answer.is_some();
         let outcome = match answer {
             Some(Ok(Answer::Changed { zookie, replayed, count, cursor })) => {
-                self.common.lock().tokens.push(zookie);
-                let mut board = self.board.lock();
+                self.run_state.lock().tokens.push(zookie);
+                let mut activity = self.activity.lock();
                 if let (Ask::Delete(delete), Some(cursor)) = (ask, cursor) {
-                    board.unfinished.push((DeleteTuples::clone(delete), cursor));
+                    activity.unfinished.push((DeleteTuples::clone(delete), cursor));
                 }
                 Ok(Acknowledged { index: zookie.revision.index(), replayed, count })
             }
@@ -220,17 +220,17 @@ impl Clients {
     /// A new change, a repetition of an earlier one, or another change under the key of an earlier one.
     fn next_change(&self) -> (u64, Ask) {
         let old = {
-            let board = self.board.lock();
-            let count = board.repeatable.len();
+            let activity = self.activity.lock();
+            let count = activity.repeatable.len();
             let old = self.net.random(|rng| (count > 0 && rng.random_bool(0.15)).then(|| rng.random_range(0..count)));
-            old.map(|at| board.repeatable[at].clone())
+            old.map(|at| activity.repeatable[at].clone())
         };
         if let Some(old) = old.clone().filter(|_| self.net.random(|rng| rng.random_bool(0.7))) {
             self.net.count("repeated later", 1);
             return old;
         }
         let op = self.number();
-        let unfinished = if old.is_none() { self.board.lock().unfinished.pop() } else { None };
+        let unfinished = if old.is_none() { self.activity.lock().unfinished.pop() } else { None };
         if let Some(unfinished) = unfinished {
             self.net.count("deletions gone on with", 1);
             return (op, self.net.random(|rng| next_step(rng, op, unfinished)));
@@ -260,15 +260,15 @@ impl Clients {
         let (op, ask) = self.next_change();
         self.send_and_repeat(op, &ask).await;
         if ask.key().is_some() {
-            let mut board = self.board.lock();
-            if board.repeatable.iter().any(|(known, _)| *known == op) {
+            let mut activity = self.activity.lock();
+            if activity.repeatable.iter().any(|(known, _)| *known == op) {
                 return;
             }
-            if board.repeatable.len() == REPEATABLE {
+            if activity.repeatable.len() == REPEATABLE {
                 let at = self.net.random(|rng| rng.random_range(0..REPEATABLE));
-                board.repeatable.swap_remove(at);
+                activity.repeatable.swap_remove(at);
             }
-            board.repeatable.push((op, ask));
+            activity.repeatable.push((op, ask));
         }
     }
 
@@ -299,7 +299,7 @@ impl Clients {
         let answered = answer.is_some();
         let found = match answer {
             Some(Ok(Answer::Checked(verdict, zookie))) => {
-                self.common.lock().tokens.push(zookie);
+                self.run_state.lock().tokens.push(zookie);
                 Ok((zookie.revision.index(), verdict))
             }
             Some(Err(error)) => Err(error.code),
@@ -323,7 +323,7 @@ impl Clients {
 
     fn demand(&self, mode: Option<Mode>) -> (Mode, Consistency, StalenessBound) {
         let token = {
-            let tokens = &self.common.lock().tokens;
+            let tokens = &self.run_state.lock().tokens;
             // Only the newer half: old tokens show little.
             let range = tokens.len() / 2..tokens.len();
             tokens[self.net.random(|rng| rng.random_range(range))]
@@ -356,13 +356,13 @@ impl Clients {
     fn record(&self, seen: Seen, answered: bool, did: OperationResult) {
         let op = Op { seen, answered, did };
         self.net.tell(|| format!("{op:?}"));
-        self.board.lock().history.push(op);
+        self.activity.lock().history.push(op);
     }
 
     /// One client, until the end of the run.
     pub async fn work(self, changes: f64) {
-        self.common.lock().running += 1;
-        while !self.common.lock().stop {
+        self.run_state.lock().running += 1;
+        while !self.run_state.lock().stop {
             let pause = self.net.random(|rng| rng.random_range(1..40));
             tokio::time::sleep(Duration::from_millis(pause)).await;
             if self.net.random(|rng| rng.random_bool(changes)) {
@@ -372,13 +372,13 @@ impl Clients {
                 let _ = self.check(None, query, self.any_node()).await;
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     /// After the faults: waits until every node has answered with full consistency, or reported that the store is
     /// deleted. Returns the highest index in these answers.
     pub async fn ask_all(self) -> u64 {
-        let deleted = self.board.lock().deleted;
+        let deleted = self.activity.lock().deleted;
         let mut highest = 0;
         for node in 1..=self.nodes {
             loop {
@@ -399,7 +399,7 @@ impl Clients {
 
     /// The index up to which each watcher received everything. Omits a deleted store, which sends nothing more.
     pub fn watched_through(&self) -> Vec<u64> {
-        let board = self.board.lock();
-        board.watched.iter().filter(|_| !board.deleted).map(|watched| watched.through).collect()
+        let activity = self.activity.lock();
+        activity.watched.iter().filter(|_| !activity.deleted).map(|watched| watched.through).collect()
     }
 }

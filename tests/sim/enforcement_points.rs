@@ -44,8 +44,8 @@ struct Process {
 impl Clients {
     /// Waits for the points repeatedly.
     pub async fn await_points(self, enforced: EnforcedIndex) {
-        self.common.lock().running += 1;
-        while !self.common.lock().stop {
+        self.run_state.lock().running += 1;
+        while !self.run_state.lock().stop {
             let pause = self.net.random(|rng| rng.random_range(20..400));
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let Some(written) = self.last_token() else { continue };
@@ -62,12 +62,12 @@ impl Clients {
                 self.net.count("writes enforced", 1);
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     /// The last token of this store that any client received.
     fn last_token(&self) -> Option<Zookie> {
-        self.common.lock().tokens.iter().rfind(|token| token.store == self.store.id).copied()
+        self.run_state.lock().tokens.iter().rfind(|token| token.store == self.store.id).copied()
     }
 
     /// Runs a point for the whole run. Its clock has the rate of the fastest node, within one percent: a difference of

@@ -173,8 +173,8 @@ impl World {
         let mut faults = Some(Faults::new(self.net.clone(), false));
         self.until(USUAL_FAULTS_MS, &mut faults, |_| false);
         faults?.heal(&mut self.nodes);
-        clients.common.lock().stop = true;
-        self.demand("clients wait for ever", |_| clients.common.lock().running == 0)?;
+        clients.run_state.lock().stop = true;
+        self.demand("clients wait for ever", |_| clients.run_state.lock().running == 0)?;
         self.run_client(clients.clone().ask_all()).map(drop)
     }
 

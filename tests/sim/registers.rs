@@ -219,7 +219,7 @@ impl Registers {
             Box::new(move |services| async move { set_up(&services, call(id, StalenessBound::None)).await }.boxed())
         };
         while !matches!(clients.ask(1, request()).await, Some(Ok(_))) {}
-        let registers = Self { clients: Clients { store, board: Arc::default(), ..clients }, all: Arc::default() };
+        let registers = Self { clients: Clients { store, activity: Arc::default(), ..clients }, all: Arc::default() };
         for _ in 0..WRITERS {
             tokio::spawn(registers.clone().write());
         }
@@ -228,7 +228,7 @@ impl Registers {
     }
 
     async fn write(self) {
-        while !self.clients.common.lock().stop {
+        while !self.clients.run_state.lock().stop {
             let (grant, revocation) = self.clients.net.random(|rng| {
                 let grants = [Grant::Direct, Grant::ByGroup, Grant::UnderFloor];
                 let revocations =
@@ -277,7 +277,7 @@ impl Registers {
 
     /// Begins reads at a steady rate, however long earlier ones wait.
     async fn read_recent(self) {
-        while !self.clients.common.lock().stop {
+        while !self.clients.run_state.lock().stop {
             let (pause, back) = self.clients.net.random(|rng| (rng.random_range(5..60), rng.random_range(0..RECENT)));
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let Some(user) = self.all.lock().iter().rev().nth(back).map(|register| register.user) else { continue };

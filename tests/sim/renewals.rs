@@ -22,18 +22,18 @@ const LOOKED_FOR_WITHIN_MS: u64 = 150;
 impl Clients {
     /// Renews relationships in a separate store, where nobody else changes them. Adds the store to `others`.
     pub async fn renew_elsewhere(self, others: Arc<Mutex<Vec<Self>>>) {
-        self.common.lock().running += 1;
+        self.run_state.lock().running += 1;
         if let Some(clients) = self.open("renewed", &others).await {
             for user in 0..RENEWED {
                 tokio::spawn(clients.clone().renew(user));
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     async fn renew(self, user: u32) {
-        self.common.lock().running += 1;
-        while !self.common.lock().stop {
+        self.run_state.lock().running += 1;
+        while !self.run_state.lock().stop {
             let op = self.number();
             let ends = self.net.now() + LASTS_MS;
             let _ = self.send(op, &renewal(op, user, EPOCH + ends)).await;
@@ -41,6 +41,6 @@ impl Clients {
             let next = Duration::from_millis(ends + late) + GRACE;
             tokio::time::sleep(next.saturating_sub(Duration::from_millis(self.net.now()))).await;
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 }

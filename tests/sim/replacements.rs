@@ -21,12 +21,12 @@ use crate::workload::{Ask, numbered_schema};
 impl Clients {
     /// Replaces the schema of a separate store until the end of the run. Adds the store to `replaced`.
     pub async fn replace_elsewhere(self, name: &'static str, language: Language, replaced: Arc<Mutex<Vec<Self>>>) {
-        self.common.lock().running += 1;
+        self.run_state.lock().running += 1;
         if let Some(store) = self.create(name, language).await {
-            let clients = Self { store, board: Arc::default(), ..self.clone() };
+            let clients = Self { store, activity: Arc::default(), ..self.clone() };
             replaced.lock().push(clients.clone());
             let mut known = None;
-            while !self.common.lock().stop {
+            while !self.run_state.lock().stop {
                 join(clients.replace(known), clients.replace(known)).await;
                 let pause = self.net.random(|rng| rng.random_range(200..1200));
                 tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -34,7 +34,7 @@ impl Clients {
                 known = clients.active_version().await.or(known);
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     /// Writes a schema in place of `known`; now and then, in place of whichever is in force.
@@ -43,7 +43,7 @@ impl Clients {
         let (schema, names_it) =
             self.net.random(|rng| (numbered_schema(rng, op, self.store.language), rng.random_bool(0.8)));
         let ask = if names_it {
-            self.board.lock().predecessors.insert(op, known.map(|version| version.written_at().index()));
+            self.activity.lock().predecessors.insert(op, known.map(|version| version.written_at().index()));
             Ask::Replacement(schema, known)
         } else {
             Ask::Schema(schema)
@@ -71,18 +71,18 @@ impl Clients {
     pub fn verify_replacements(&self) {
         let (log, clocks) = self.net.observe(|observer| (observer.committed(), observer.clocks.clone()));
         let model = Model::replay(&log, clocks, &self.store);
-        let board = self.board.lock();
+        let activity = self.activity.lock();
         for (invariant, broken) in [
-            ("only the named is replaced", predecessors::broken(&board.history, &board.predecessors, &model)),
-            ("monotonic zookies", monotonic_zookies::broken(&board.history)),
-            ("exactly once", exactly_once::broken(&board.history, &model)),
+            ("only the named is replaced", predecessors::broken(&activity.history, &activity.predecessors, &model)),
+            ("monotonic zookies", monotonic_zookies::broken(&activity.history)),
+            ("exactly once", exactly_once::broken(&activity.history, &model)),
         ] {
             for what in broken {
                 self.net.observe(|observer| observer.violation(invariant, what));
             }
         }
         let named =
-            model.effects.iter().filter(|effect| effect.op.is_some_and(|op| board.predecessors.contains_key(&op)));
+            model.effects.iter().filter(|effect| effect.op.is_some_and(|op| activity.predecessors.contains_key(&op)));
         let (done, refused): (Vec<_>, Vec<_>) = named.partition(|effect| effect.done);
         let replaced = match self.store.language {
             Language::Spicedb => "schemas replaced",

@@ -24,8 +24,8 @@ enum Step {
 impl Clients {
     /// Goes on until the end of the run. Ignores refusals and unknown outcomes: the next rollout finds their results.
     pub async fn roll_out(self) {
-        self.common.lock().running += 1;
-        while !self.common.lock().stop {
+        self.run_state.lock().running += 1;
+        while !self.run_state.lock().stop {
             let op = self.number();
             let Ask::Schema(schema) = self.net.random(|rng| any_schema(rng, op)) else { unreachable!("it is one") };
             if let Some(version) = self.take(Step::Keep(schema.text)).await {
@@ -42,7 +42,7 @@ impl Clients {
             self.take(if ends { Step::Finish } else { Step::Back }).await;
             self.rest().await;
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     async fn rest(&self) {

@@ -14,7 +14,7 @@ use rand::RngExt;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use crate::client::{Board, Clients};
+use crate::client::{Clients, StoreActivity};
 use crate::enforcement_points::EnforcedIndex;
 use crate::faults::Faults;
 use crate::history::{Mode, Op, OperationResult, WallClocks};
@@ -234,7 +234,7 @@ impl World {
         }
         let stores = Arc::new(Mutex::new(vec![clients.clone()]));
         for (name, ends) in [("stays", false), ("ends", true)] {
-            self.clients.spawn(clients.clone().work_elsewhere(name, ends, changes, Arc::clone(&stores)));
+            self.clients.spawn(clients.clone().work_on_new_store(name, ends, changes, Arc::clone(&stores)));
         }
         self.clients.spawn(clients.clone().renew_elsewhere(Arc::clone(&stores)));
         let replaced = Arc::new(Mutex::new(Vec::new()));
@@ -259,8 +259,8 @@ impl World {
             self.confuse_names();
         }
         self.handle_volumes();
-        clients.common.lock().stop = true;
-        if !self.until(RECOVERY_MS, &mut None, |_| clients.common.lock().running == 0) {
+        clients.run_state.lock().stop = true;
+        if !self.until(RECOVERY_MS, &mut None, |_| clients.run_state.lock().running == 0) {
             return self.stuck("clients wait for ever");
         }
         let stores = stores.lock().clone();
@@ -331,13 +331,13 @@ impl World {
         }
         let histories: Vec<_> = stores
             .iter()
-            .map(|of| (&of.store, of.board.lock(), Model::replay(&log, clocks.clone(), &of.store)))
+            .map(|of| (&of.store, of.activity.lock(), Model::replay(&log, clocks.clone(), &of.store)))
             .collect();
-        for (_, board, model) in &histories {
-            self.verify_store(board, model, &clocks);
+        for (_, activity, model) in &histories {
+            self.verify_store(activity, model, &clocks);
         }
         let histories: Vec<_> =
-            histories.iter().map(|(store, board, model)| (*store, &*board.history, model)).collect();
+            histories.iter().map(|(store, activity, model)| (*store, &*activity.history, model)).collect();
         for what in store_isolation::broken(&histories) {
             self.net.observe(|observer| observer.violation("stores apart", what));
         }
@@ -346,18 +346,18 @@ impl World {
         self.net.count("terms", self.net.observe(|observer| observer.elections.terms()));
     }
 
-    fn verify_store(&self, board: &Board, model: &Model, clocks: &WallClocks) {
+    fn verify_store(&self, activity: &StoreActivity, model: &Model, clocks: &WallClocks) {
         let first_seen = self.net.observe(|observer| observer.first_seen());
-        let history = &board.history;
+        let history = &activity.history;
         let rates: BTreeMap<usize, u64> = self.nodes.iter().map(|node| (node.id, node.rate)).collect();
         let results = [
             ("the log is known", model.missing.iter().map(|index| format!("entry {index} was never seen")).collect()),
             ("no new enemy", no_new_enemy::broken(history, model)),
             ("linearizable answers", linearizable_answers::broken(history, model)),
             ("staleness", staleness::broken(history, &rates)),
-            ("the suspended stay out", suspended_stay_out::broken(history, &board.suspensions, model, &rates)),
+            ("the suspended stay out", suspended_stay_out::broken(history, &activity.suspensions, model, &rates)),
             ("monotonic zookies", monotonic_zookies::broken(history)),
-            ("watch completeness", watch_completeness::broken(&board.watched, model)),
+            ("watch completeness", watch_completeness::broken(&activity.watched, model)),
             ("exactly once", exactly_once::broken(history, model)),
             ("nothing too early", expiration_grace::broken(model, &first_seen, clocks, self.voters)),
         ];
@@ -407,7 +407,7 @@ impl World {
         self.net.count("expired and renewed before the removal", model.renewed);
         self.net.count("prescanned changes", model.prescanned);
         self.net.count("schemas", model.active_schemas.schemas());
-        self.net.count("streams", board.watched.iter().map(|watched| watched.streams).sum());
+        self.net.count("streams", activity.watched.iter().map(|watched| watched.streams).sum());
     }
 
     fn outcome(self) -> Outcome {

@@ -73,22 +73,22 @@ fn newest(lines: &[Line]) -> Vec<Line> {
 impl Clients {
     /// Starts connectors that send a source to a store in which nobody else writes relationships.
     pub async fn bring_rows(self) {
-        self.common.lock().running += 1;
+        self.run_state.lock().running += 1;
         if let Some(store) = self.create("rows", Language::Spicedb).await {
-            let clients = Self { store, board: Arc::default(), ..self.clone() };
+            let clients = Self { store, activity: Arc::default(), ..self.clone() };
             clients.begin().await;
             let lines = Lines::default();
             for holder in ["one", "other"] {
                 tokio::spawn(clients.clone().connect(holder, Arc::clone(&lines)));
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     async fn connect(self, holder: &'static str, lines: Lines) {
-        self.common.lock().running += 1;
+        self.run_state.lock().running += 1;
         loop {
-            let is_over = self.common.lock().stop;
+            let is_over = self.run_state.lock().stop;
             let pause = self.net.random(|rng| rng.random_range(1..120));
             tokio::time::sleep(Duration::from_millis(pause)).await;
             if !is_over {
@@ -129,7 +129,7 @@ impl Clients {
                 Some(_) | None => {}
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     /// Adds new lines to the source, and repeats old ones.
@@ -200,7 +200,7 @@ impl ConnectorSession {
                 return Ok(None);
             }
         }
-        if phase != Phase::Settled && !self.sweep(&source, &session).await? {
+        if phase != Phase::Idle && !self.sweep(&source, &session).await? {
             return Ok(None);
         }
         let first = from.as_slice().try_into().map_or(0, u64::from_be_bytes) as usize;

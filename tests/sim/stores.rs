@@ -29,8 +29,8 @@ pub async fn ask_all(stores: Vec<Clients>) -> u64 {
 
 impl Clients {
     /// Creates a store with clients that work on it, and adds it to `others`. If it `ends`, deletes it some time later.
-    pub async fn work_elsewhere(self, name: &'static str, ends: bool, changes: f64, others: Arc<Mutex<Vec<Self>>>) {
-        self.common.lock().running += 1;
+    pub async fn work_on_new_store(self, name: &'static str, ends: bool, changes: f64, others: Arc<Mutex<Vec<Self>>>) {
+        self.run_state.lock().running += 1;
         if let Some(clients) = self.open(name, &others).await {
             for _ in 0..WORKERS {
                 tokio::spawn(clients.clone().work(changes));
@@ -39,17 +39,17 @@ impl Clients {
                 let after = self.net.random(|rng| rng.random_range(200..4000));
                 tokio::time::sleep(Duration::from_millis(after)).await;
                 clients.delete().await;
-                clients.board.lock().deleted = true;
+                clients.activity.lock().deleted = true;
             }
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     /// The clients of a new store, which has watchers and a schema, and is added to `others`. `None` if the run ends
     /// before the cluster supports stores.
     pub async fn open(&self, name: &str, others: &Mutex<Vec<Self>>) -> Option<Self> {
         let store = self.create(name, Language::Spicedb).await?;
-        let clients = Self { store, board: Arc::default(), ..self.clone() };
+        let clients = Self { store, activity: Arc::default(), ..self.clone() };
         others.lock().push(clients.clone());
         let first = clients.begin().await;
         for start in [Some(first), None] {
@@ -61,7 +61,7 @@ impl Clients {
     /// Creates a store. `None` if the run ends before the cluster supports stores.
     pub async fn create(&self, name: &str, language: Language) -> Option<StoreRecord> {
         let name = StoreName::new(name).expect("valid");
-        while !self.common.lock().stop {
+        while !self.run_state.lock().stop {
             let name = name.clone();
             let called = StoreRef::Name(name.clone());
             let request: Request = Box::new(move |services| {

@@ -72,8 +72,8 @@ impl Suspended {
 impl Clients {
     /// Suspends one user after the other, waits until that is enforced, and ends it again or lets it run out.
     pub async fn suspend_some(self) {
-        self.common.lock().running += 1;
-        while !self.common.lock().stop {
+        self.run_state.lock().running += 1;
+        while !self.run_state.lock().stop {
             let (pause, lasts) = self.net.random(|rng| (rng.random_range(100..1200), rng.random_range(50..500)));
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let subject = self.net.random(Query::any).item().subject.object;
@@ -102,7 +102,7 @@ impl Clients {
             });
             self.ask(self.any_node(), request).await;
         }
-        self.common.lock().running -= 1;
+        self.run_state.lock().running -= 1;
     }
 
     async fn suspend(&self, subject: ObjectRef, all_stores: bool, terms: SuspensionTerms) {
@@ -126,7 +126,7 @@ impl Clients {
             let answered = self.net.moment();
             let enforced = EnforcedSuspension { subject, index, answered, node };
             self.net.tell(|| format!("{enforced:?}"));
-            self.board.lock().suspensions.push(enforced);
+            self.activity.lock().suspensions.push(enforced);
             self.net.count("suspensions enforced", 1);
         }
     }

@@ -91,7 +91,7 @@ impl World {
         self.net.count("repairs of the time", u64::from(repair.is_some()));
         let mut broken = clock_jumps::broken(&log[repair.map_or(0, |at| at + 1)..]);
         let model = Model::replay(&log, clocks, &clients.store);
-        broken.extend(no_new_enemy::broken(&clients.board.lock().history, &model));
+        broken.extend(no_new_enemy::broken(&clients.activity.lock().history, &model));
         for what in broken {
             self.net.observe(|observer| observer.violation(INVARIANT, what));
         }

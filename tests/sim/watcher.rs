@@ -21,11 +21,11 @@ impl Clients {
     /// Runs one watcher to the end of the run: from a token or a snapshot on, for all tuples or for one relation.
     pub async fn watch(self, start: Option<Zookie>, only: Option<&'static str>) {
         let place = {
-            let mut board = self.board.lock();
+            let mut activity = self.activity.lock();
             let snapshot = if start.is_none() { Some(Vec::new()) } else { None };
             let index = start.map_or(0, |zookie| zookie.revision.index());
-            board.watched.push(Watched { only, snapshot, start: index, through: index, ..Watched::default() });
-            board.watched.len() - 1
+            activity.watched.push(Watched { only, snapshot, start: index, through: index, ..Watched::default() });
+            activity.watched.len() - 1
         };
         let mut last = start;
         loop {
@@ -34,10 +34,10 @@ impl Clients {
             let (stream, mut events) = self.net.open_stream(node);
             let request = self.watch_request(node, stream, last, only);
             if let Some(Ok(Answer::Watching)) = self.ask(node, request).await {
-                self.board.lock().watched[place].streams += 1;
+                self.activity.lock().watched[place].streams += 1;
                 while let Ok(Some(Ok(Event::Watch(event)))) = timeout(QUIET, events.recv()).await {
                     if last.is_none() {
-                        self.board.lock().watched[place].snapshot_seen = Some(self.seen(node, begun));
+                        self.activity.lock().watched[place].snapshot_seen = Some(self.seen(node, begun));
                     }
                     self.told(place, event, &mut last);
                 }
@@ -45,7 +45,7 @@ impl Clients {
             drop(events);
             if last.is_none() {
                 // The snapshot was incomplete, and begins anew.
-                self.board.lock().watched[place].snapshot = Some(Vec::new());
+                self.activity.lock().watched[place].snapshot = Some(Vec::new());
             }
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
@@ -76,8 +76,8 @@ impl Clients {
     }
 
     fn told(&self, place: usize, event: WatchEvent, last: &mut Option<Zookie>) {
-        let mut board = self.board.lock();
-        let watched = &mut board.watched[place];
+        let mut activity = self.activity.lock();
+        let watched = &mut activity.watched[place];
         let (zookie, changes) = match event {
             WatchEvent::Snapshot { updates } => {
                 if let Some(tuples) = &mut watched.snapshot {

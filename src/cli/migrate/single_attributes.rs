@@ -113,7 +113,7 @@ impl SingleAttributes {
         if values.len() > 1 {
             return Err(Failure::new(format!(
                 "{object_type}:{object_id}#{name} has several values at the source, where it is unknown, but a copy could \
-                 have only one; mend the rows that give them there, or write the right value"
+                 have only one; correct the source rows that set these values, or write the right value"
             ))
             .because("SEVERAL_VALUES")
             .hint("repeat the command to continue"));

@@ -56,7 +56,8 @@ pub(super) async fn log_end(connection: &mut Connection) -> Result<Lsn, Postgres
 
 fn visible_in(row: Option<&Row>) -> Result<VisibleTransactions, PostgresError> {
     let text = row.and_then(|row| row.first()?.as_deref());
-    text.and_then(VisibleTransactions::read).ok_or(PostgresError::Protocol("it does not say what a snapshot has"))
+    text.and_then(VisibleTransactions::read)
+        .ok_or(PostgresError::Protocol("pg_current_snapshot() returned no valid snapshot"))
 }
 
 fn end_in(row: Option<&Row>) -> Result<Lsn, PostgresError> {
@@ -89,22 +90,22 @@ impl<'t> PageReader<'t> {
         // The table may have another name for a while.
         let mut key = Vec::new();
         let mut is_partitioned = false;
-        let mut now = name.clone();
+        let mut current_name = name.clone();
         for row in connection.query(&sql).await? {
             let texts = <[String; 5]>::try_from(row.into_iter().flatten().collect::<Vec<String>>());
             let Ok([name, kind, relation, schema, table]) = texts else { continue };
-            now = TableName { schema, name: table };
+            current_name = TableName { schema, name: table };
             let index = order.iter().position(|column| *column == name).ok_or_else(altered)?;
             is_partitioned = relation == "p";
             key.push(KeyColumn { name, kind, index });
         }
         // Tables that inherit from this one are not a part of it; partitions are.
         let only = if is_partitioned { "" } else { "ONLY " };
-        let from = format!("{only}{} t", table_identifier(&now));
+        let from = format!("{only}{} t", table_identifier(&current_name));
         if key.is_empty() || key.len() < order.len() {
             Err(altered())
         } else {
-            Ok(Self { table, name: now, from, key })
+            Ok(Self { table, name: current_name, from, key })
         }
     }
 
@@ -180,7 +181,7 @@ impl<'t> PageReader<'t> {
         let mut rows = connection.query(&sql).await?;
         let end = end_in(rows.pop().as_ref())?;
         if rows.is_empty() {
-            return Err(PostgresError::Protocol("it does not say what a snapshot has"));
+            return Err(PostgresError::Protocol("pg_current_snapshot() returned no valid snapshot"));
         }
         let visible = visible_in(Some(&rows.remove(0)))?;
         Ok(Page { rows, visible, end })

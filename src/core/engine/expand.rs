@@ -252,8 +252,8 @@ impl<'a> Expansion<'a> {
     ) -> Result<Vec<SubjectRef>, ExpandError> {
         let plan = self.plan;
         let now = self.now;
-        let takes_away = self.takes_away && !plan.ignores_strangers();
-        let is_exact = plan.is_beside() || plan.ignores_strangers();
+        let takes_away = self.takes_away && !plan.ignores_invalid_tuples();
+        let is_exact = plan.is_beside() || plan.ignores_invalid_tuples();
         // Under a schema version that is not active, a relationship that the version does not accept grants nothing, but still
         // excludes.
         let counts = |kind: &AllowedSubject, row: SubjectRow<'_>| {

@@ -209,7 +209,7 @@ fn subjects_of(kind: &AllowedSubject) -> SubjectFilter {
 /// changed type, since some answers follow from the schema alone: if editors are viewers, `doc:a#editor` may view
 /// `doc:a`.
 pub fn matters(before: &Schema, after: &Schema) -> bool {
-    (before.everyone, before.strangers, before.paradox) != (after.everyone, after.strangers, after.paradox)
+    (before.everyone, before.invalid_tuples, before.paradox) != (after.everyone, after.invalid_tuples, after.paradox)
         || before.definitions.iter().any(|(name, was)| after.definitions.get(name) != Some(was))
         || before.caveats.iter().any(|(name, was)| after.caveats.get(name) != Some(was))
 }

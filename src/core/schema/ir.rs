@@ -20,7 +20,7 @@ pub struct Schema {
     /// The subjects that `type:*` stands for.
     pub everyone: WildcardSubjects,
     /// Whether relationships can exist that the schema does not allow.
-    pub strangers: InvalidTuples,
+    pub invalid_tuples: InvalidTuples,
     /// The answer where relationships form a cycle through an exclusion.
     pub paradox: ExclusionCycle,
     /// Comments and the order of the text.

@@ -53,7 +53,7 @@ impl Schema {
     fn lacks_expirations(&self) -> bool {
         let members = self.definitions.values().flat_map(|definition| definition.members.values());
         let mut allowed = members.filter_map(Member::written).flat_map(|relation| &relation.allowed);
-        self.strangers == InvalidTuples::Never && !allowed.any(|allowed| allowed.expires)
+        self.invalid_tuples == InvalidTuples::Never && !allowed.any(|allowed| allowed.expires)
     }
 
     fn check_exactly(&self, tuple: &Tuple, definition: &Definition, relation: &Relation) -> Result<(), Error> {

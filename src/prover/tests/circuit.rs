@@ -278,7 +278,7 @@ impl<'a> Circuit<'a> {
     }
 
     fn ignores_stale(&self, side: usize) -> bool {
-        self.schemas.all[side].strangers == InvalidTuples::Ignored
+        self.schemas.all[side].invalid_tuples == InvalidTuples::Ignored
     }
 
     fn allowed(&self, side: usize, object: &ObjectRef, name: &RelationName) -> &'a [TypeRestriction] {

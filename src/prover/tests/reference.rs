@@ -79,7 +79,7 @@ pub(super) fn truths(
         let mut key = tuple.key.clone();
         if schema.check_tuple(tuple).is_err() {
             let is_read = schema.member(resource.object_type.as_str(), relation.as_str()).is_some();
-            if !is_read || schema.strangers == InvalidTuples::Ignored {
+            if !is_read || schema.invalid_tuples == InvalidTuples::Ignored {
                 continue;
             }
             key = make_readable(schema, &mut extended, key);
@@ -151,14 +151,14 @@ pub(super) fn decisions(
     let at = Revision::new(1);
     let mut batch = store.batch();
     // A schema in SpiceDB's language ignores only what has been deleted.
-    let is_cleared = schema.strangers == InvalidTuples::Ignored && !schema.outline.is_model;
+    let is_cleared = schema.invalid_tuples == InvalidTuples::Ignored && !schema.outline.is_model;
     for tuple in world.relationships.iter().filter(|it| !is_cleared || schema.check_tuple(it).is_ok()) {
         batch.put(StoreId::DEFAULT, at, tuple).expect("memory does not fail");
     }
     batch.commit(at).expect("memory does not fail");
     let view = store.read(StoreId::DEFAULT, at).expect("memory does not fail");
     let plan = if is_cleared {
-        Plan::new(Arc::new(Schema { strangers: InvalidTuples::Never, ..Schema::clone(schema) }))
+        Plan::new(Arc::new(Schema { invalid_tuples: InvalidTuples::Never, ..Schema::clone(schema) }))
     } else {
         Plan::beside(Arc::clone(schema), other)
     };

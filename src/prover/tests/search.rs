@@ -263,7 +263,7 @@ impl Refutation {
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.schemas.iter().try_for_each(|schema| writeln!(f, "{}", schema_text(schema)))?;
-        if self.schemas.iter().any(|it| it.strangers == InvalidTuples::Ignored && !it.outline.is_model) {
+        if self.schemas.iter().any(|it| it.invalid_tuples == InvalidTuples::Ignored && !it.outline.is_model) {
             writeln!(f, "after the deletions that the new schema needs")?;
         }
         self.assumptions.iter().try_for_each(|it| writeln!(f, "assume {}", claim_text(it, language(&self.schemas[0]))))

@@ -149,7 +149,7 @@ pub enum MemberChangeError {
 impl MemberChangeError {
     /// Whether the same change should soon be requested again. If the change was `begun`, that includes the case that
     /// another change is under way: the next leader may be busy finishing the change that was begun.
-    pub(super) fn passes(&self, begun: bool) -> bool {
+    pub(super) fn is_retryable(&self, begun: bool) -> bool {
         match self {
             Self::NotLeader { .. } | Self::Interrupted => true,
             Self::Busy => begun,
@@ -265,7 +265,7 @@ mod tests {
             (unknown, false, false),
         ];
         for (error, at_first, after_beginning) in cases {
-            assert_eq!((error.passes(false), error.passes(true)), (at_first, after_beginning), "{error}");
+            assert_eq!((error.is_retryable(false), error.is_retryable(true)), (at_first, after_beginning), "{error}");
             let unchanged = error.to_string().starts_with("nothing was changed");
             assert_eq!(Error::from(error.clone()).effect() == Some(Effect::None), unchanged, "{error}");
             let expected = if unchanged { MemberChangeError::Interrupted } else { error.clone() };

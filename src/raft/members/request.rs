@@ -51,7 +51,7 @@ impl MemberChanges {
             match asked {
                 // The next leader may have finished what was begun for this request.
                 Ok(done) => return Ok(MemberChangeResult { changed: done.changed || begun, ..done }),
-                Err(error) if error.passes(begun) => {
+                Err(error) if error.is_retryable(begun) => {
                     begun |= error == MemberChangeError::Interrupted;
                     if monotonic() + RETRY_PAUSE >= deadline {
                         return Err(operator_error(error, begun));

@@ -52,7 +52,7 @@ const MIN_CONNECTION_AGE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Connections {
     tls: Option<Arc<Tls>>,
-    lines: ConnectionPool,
+    pool: ConnectionPool,
     resolver: Resolver,
 }
 
@@ -63,7 +63,7 @@ struct ConnectionPool(Arc<Mutex<OpenConnections>>);
 struct OpenConnections {
     /// The certificates that the connections below present and trust.
     pem: Option<Arc<Pem>>,
-    lines: BTreeMap<(TrafficClass, String), PeerConnection>,
+    connections: BTreeMap<(TrafficClass, String), PeerConnection>,
 }
 
 impl Connections {
@@ -76,49 +76,49 @@ impl Connections {
     /// The connections that have the current certificates.
     fn open(&self) -> MutexGuard<'_, OpenConnections> {
         let pem = self.tls.as_ref().map(|tls| tls.pem());
-        let mut open = self.lines.0.lock();
+        let mut open = self.pool.0.lock();
         // A channel reconnects by itself, and would keep using its original certificate.
         if pem.as_ref().map(Arc::as_ptr) != open.pem.as_ref().map(Arc::as_ptr) {
-            *open = OpenConnections { pem, lines: BTreeMap::new() };
+            *open = OpenConnections { pem, connections: BTreeMap::new() };
         }
         open
     }
 
-    fn line(&self, lane: TrafficClass, address: &str) -> Result<PeerConnection, CallError> {
+    fn connection(&self, lane: TrafficClass, address: &str) -> Result<PeerConnection, CallError> {
         let mut open = self.open();
         let key = (lane, address.to_owned());
-        let known = open.lines.get(&key);
-        if let Some(line) = known.filter(|line| !line.is_silent()) {
-            return Ok(line.clone());
+        let known = open.connections.get(&key);
+        if let Some(connection) = known.filter(|connection| !connection.is_silent()) {
+            return Ok(connection.clone());
         }
-        let line =
+        let connection =
             PeerConnection::new(lane, connect(lane, address, open.pem.as_deref(), &self.resolver)?, known.is_some());
-        open.lines.insert(key, line.clone());
-        Ok(line)
+        open.connections.insert(key, connection.clone());
+        Ok(connection)
     }
 }
 
 impl ConnectionPool {
-    /// Waits for the outcome of `call` on `line`, until the line is abandoned.
+    /// Waits for the outcome of `call` on `connection`, until the connection is abandoned.
     async fn outcome<T>(
         &self,
-        line: &PeerConnection,
+        connection: &PeerConnection,
         address: String,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        line.asked();
+        connection.asked();
         let outcome = tokio::select! {
             outcome = call => outcome,
-            () = line.abandoned() => {
+            () = connection.abandoned() => {
                 return Err(CallError::Lost { address, reason: "the connection was interrupted".into() });
             }
         };
         let answered = outcome.as_ref().err().is_none_or(CallError::is_refusal);
         // Appends that were pending when the connections were interrupted may be waiting for TCP's backoff; they can be
         // repeated safely.
-        if line.ended(answered)
-            && line.lane() == TrafficClass::Control
-            && let Some(log) = self.0.lock().lines.remove(&(TrafficClass::Log, address))
+        if connection.ended(answered)
+            && connection.lane() == TrafficClass::Control
+            && let Some(log) = self.0.lock().connections.remove(&(TrafficClass::Log, address))
         {
             log.abandon();
         }
@@ -126,18 +126,18 @@ impl ConnectionPool {
     }
 }
 
-fn client(line: &PeerConnection) -> PeerServiceClient<Channel> {
-    let client = PeerServiceClient::new(line.channel());
+fn client(connection: &PeerConnection) -> PeerServiceClient<Channel> {
+    let client = PeerServiceClient::new(connection.channel());
     client.max_decoding_message_size(PEER_MESSAGE_BYTES).max_encoding_message_size(PEER_MESSAGE_BYTES)
 }
 
-/// Sends `envelope` over the stream of `line`, or else as a call of its own.
-async fn deliver(line: &PeerConnection, rpc: Rpc, address: &str, envelope: Envelope) -> Result<Reply, CallError> {
-    let envelope = match line.over_stream(address, envelope).await {
+/// Sends `envelope` over the stream of `connection`, or else as a call of its own.
+async fn deliver(connection: &PeerConnection, rpc: Rpc, address: &str, envelope: Envelope) -> Result<Reply, CallError> {
+    let envelope = match connection.over_stream(address, envelope).await {
         Ok(outcome) => return outcome,
         Err(envelope) => envelope,
     };
-    let mut client = client(line);
+    let mut client = client(connection);
     let outcome = match rpc {
         Rpc::Heartbeat | Rpc::Raft | Rpc::Snapshot => client.raft(envelope).await,
         Rpc::Propose => client.propose(envelope).await,
@@ -155,13 +155,13 @@ async fn deliver(line: &PeerConnection, rpc: Rpc, address: &str, envelope: Envel
 impl Transport for Connections {
     fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>> {
         let lane = TrafficClass::of(rpc);
-        let lines = self.lines.clone();
+        let pool = self.pool.clone();
         let address = address.to_owned();
-        let line = self.line(lane, &address);
+        let connection = self.connection(lane, &address);
         let (lost, resolver) = (address.clone(), self.resolver.clone());
         let call = async move {
-            let line = line?;
-            match lines.outcome(&line, address.clone(), deliver(&line, rpc, &address, envelope)).await {
+            let connection = connection?;
+            match pool.outcome(&connection, address.clone(), deliver(&connection, rpc, &address, envelope)).await {
                 // A closed port counts as proof that the process has ended, but the node may run at a newer IP address.
                 Err(CallError::NobodyListens { address, reason }) if resolver.is_unconfirmed(&address) => {
                     Err(CallError::NotSent { address, reason })
@@ -186,32 +186,41 @@ impl Transport for Connections {
         address: &str,
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let line = self.line(TrafficClass::Snapshot, address);
+        let connection = self.connection(TrafficClass::Snapshot, address);
         let address = address.to_owned();
         async move {
-            let line = line?;
-            let mut client = client(&line);
+            let connection = connection?;
+            let mut client = client(&connection);
             let installed = async {
                 let outcome = client.install_snapshot(parts).await;
                 outcome.map(Response::into_inner).map_err(|status| classify(address.clone(), &status))
             };
-            self.lines.outcome(&line, address.clone(), installed).await
+            self.pool.outcome(&connection, address.clone(), installed).await
         }
         .boxed()
     }
 
     fn reconnect(&self, rpc: Rpc, address: &str) {
-        let (key, mut open) = ((TrafficClass::of(rpc), address.to_owned()), self.lines.0.lock());
-        if open.lines.get(&key).is_some_and(|line| monotonic().duration_since(line.opened) >= MIN_CONNECTION_AGE) {
-            open.lines.remove(&key);
+        let (key, mut open) = ((TrafficClass::of(rpc), address.to_owned()), self.pool.0.lock());
+        if open
+            .connections
+            .get(&key)
+            .is_some_and(|connection| monotonic().duration_since(connection.opened) >= MIN_CONNECTION_AGE)
+        {
+            open.connections.remove(&key);
         }
     }
 
     fn interrupted(&self, address: &str) -> BoxFuture<'_, ()> {
-        let line =
-            self.lines.0.lock().lines.get(&(TrafficClass::Control, address.to_owned())).map(PeerConnection::sockets);
+        let connection = self
+            .pool
+            .0
+            .lock()
+            .connections
+            .get(&(TrafficClass::Control, address.to_owned()))
+            .map(PeerConnection::sockets);
         async move {
-            if let Some(sockets) = line {
+            if let Some(sockets) = connection {
                 sockets.closed().await;
             }
         }
@@ -224,22 +233,26 @@ impl Transport for Connections {
 
     fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {
         // A silent connection is not replaced from here: a large append may still be on its way.
-        let line =
-            self.open().lines.get(&(TrafficClass::Log, address.to_owned())).filter(|line| !line.is_silent())?.clone();
-        let messages = match &*line.stream.lock() {
+        let connection = self
+            .open()
+            .connections
+            .get(&(TrafficClass::Log, address.to_owned()))
+            .filter(|connection| !connection.is_silent())?
+            .clone();
+        let messages = match &*connection.stream.lock() {
             StreamState::Open(messages) if messages.keeps_order() => Arc::clone(messages),
             StreamState::Open(_) | StreamState::Absent | StreamState::Opening | StreamState::Unsupported(_) => {
                 return None;
             }
         };
-        Some(Arc::new(LogStream { lines: self.lines.clone(), line, messages }))
+        Some(Arc::new(LogStream { pool: self.pool.clone(), connection, messages }))
     }
 }
 
 /// The open stream of a connection for the log.
 struct LogStream {
-    lines: ConnectionPool,
-    line: PeerConnection,
+    pool: ConnectionPool,
+    connection: PeerConnection,
     messages: Arc<MessageStream>,
 }
 
@@ -254,8 +267,8 @@ impl OrderedStream for LogStream {
 
     fn enqueue(&self, envelope: Envelope) -> BoxFuture<'static, Result<Reply, CallError>> {
         let reply = self.messages.enqueue(envelope);
-        let (lines, line, address) = (self.lines.clone(), self.line.clone(), self.address().to_owned());
-        async move { lines.outcome(&line, address, reply).await }.boxed()
+        let (pool, connection, address) = (self.pool.clone(), self.connection.clone(), self.address().to_owned());
+        async move { pool.outcome(&connection, address, reply).await }.boxed()
     }
 }
 
@@ -443,7 +456,7 @@ impl Drop for StreamOpening<'_> {
 #[derive(Default)]
 struct ConnectionState {
     /// When the first call since the last answer began.
-    owing_since: Option<Instant>,
+    unanswered_since: Option<Instant>,
     /// Whether the connection was silent, and has not answered since.
     interrupted: bool,
 }
@@ -451,7 +464,7 @@ struct ConnectionState {
 impl PeerConnection {
     /// Creates a connection over `channel`, whose sockets are counted. `interrupted` says that it replaces a silent connection.
     pub(super) fn new(lane: TrafficClass, (channel, sockets): (Channel, Sockets), interrupted: bool) -> Self {
-        let state = ConnectionState { owing_since: None, interrupted };
+        let state = ConnectionState { unanswered_since: None, interrupted };
         let state = Arc::new(Mutex::new(state));
         let stream = Arc::default();
         let runtime = tokio::runtime::Handle::current();
@@ -530,21 +543,21 @@ impl PeerConnection {
 
     /// Records that a call begins.
     pub(super) fn asked(&self) {
-        self.state.lock().owing_since.get_or_insert_with(monotonic);
+        self.state.lock().unanswered_since.get_or_insert_with(monotonic);
     }
 
     /// Records that a call ended, with or without an answer from the other node. Returns whether this was the first
     /// answer after an interruption.
     pub(super) fn ended(&self, answered: bool) -> bool {
         let mut state = self.state.lock();
-        state.owing_since = None;
+        state.unanswered_since = None;
         let was_interrupted = std::mem::replace(&mut state.interrupted, !answered);
         answered && was_interrupted
     }
 
     /// Whether an answer has been due for so long that none can be expected.
     pub(super) fn is_silent(&self) -> bool {
-        self.state.lock().owing_since.is_some_and(|since| monotonic().duration_since(since) >= self.lane.silence())
+        self.state.lock().unanswered_since.is_some_and(|since| monotonic().duration_since(since) >= self.lane.silence())
     }
 
     /// Abandons the connection, and ends its pending calls.

@@ -117,7 +117,7 @@ impl SourceService {
             let hold_ms = if hold_ms == 0 { DEFAULT_LEASE.as_millis() as u64 } else { hold_ms };
             for _ in 0..ATTEMPTS {
                 let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-                if state.removing.is_some() {
+                if state.removal_keeps_relationships.is_some() {
                     return Err(being_removed(&source));
                 }
                 let left = state.lapses_at.0.saturating_sub(self.backend.views()?.now().0);

@@ -163,7 +163,7 @@ impl SourceService {
             };
             match state.phase {
                 // The answer to the last part was lost.
-                Phase::Settled => return swept(true, Vec::new()),
+                Phase::Idle => return swept(true, Vec::new()),
                 Phase::Due => return Err(Error::new(ErrorCode::WrongState, DUE)),
                 Phase::Sending => {
                     let mut strays = true;
@@ -373,7 +373,7 @@ fn share_of_few(gone: u64, all: u64) -> u32 {
 
 /// The relations that may have relationships written by others, with their positions.
 fn unsettled(state: &SourceState) -> impl Iterator<Item = (usize, &quorate_state_machine::OwnedRelation)> {
-    state.relations.iter().enumerate().filter(|(_, owned)| !owned.settled && !owned.leaving)
+    state.relations.iter().enumerate().filter(|(_, owned)| !owned.reconciled && !owned.leaving)
 }
 
 /// Whether the relations of a source have strays, or too many relationships to rule that out in one call. Reads a disk.

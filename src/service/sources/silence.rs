@@ -26,7 +26,7 @@ impl SourceService {
                     return Err(Error::new(ErrorCode::InvalidArgument, message));
                 }
                 let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-                if let Some(reason) = why_never_current(&state.lineage) {
+                if let Some(reason) = why_never_current(&state.source_lineage) {
                     let message = format!("the source {source} cannot have a maximum silence: {reason}");
                     return Err(Error::new(ErrorCode::WrongState, message).with("source", &source));
                 }

@@ -268,7 +268,7 @@ async fn a_reconcile_removes_stray_relationships_and_asks_before_removing_many()
     let [ListedSource { state, .. }] = &services.sources.list_sources(call(), None).await.expect("one")[..] else {
         panic!("there is one")
     };
-    assert_eq!((state.phase, state.counts.applied), (Phase::Settled, 2));
+    assert_eq!((state.phase, state.counts.applied), (Phase::Idle, 2));
 
     let removed = services.sources.remove_source(call(), source(), false).await.expect("it is there");
     assert!(removed.done && removed.rows == 2, "{removed:?}");

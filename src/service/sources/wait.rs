@@ -81,7 +81,7 @@ fn lacks(state: &SourceState, version: u64, position_only: bool) -> Option<Strin
         Phase::Sweeping if is_removing => Some("rows that it has no longer are being removed".to_owned()),
         Phase::Sending if is_removing => Some("all its rows are being read again".to_owned()),
         Phase::Due if state.complete_to.0 < version => Some(due(state)),
-        Phase::Settled | Phase::Due | Phase::Sending | Phase::Sweeping => {
+        Phase::Idle | Phase::Due | Phase::Sending | Phase::Sweeping => {
             (state.complete_to.0 < version).then(|| behind(state))
         }
     }

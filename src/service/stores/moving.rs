@@ -264,8 +264,8 @@ fn import_command(
                     return Err(invalid(format_args!("the source {name} is damaged")));
                 }
                 // A source that was last opened before a restore stays due for a reconcile.
-                if state.cluster == cluster {
-                    state.cluster = views.lineage();
+                if state.cluster_lineage == cluster {
+                    state.cluster_lineage = views.lineage();
                 }
             }
             MovedState::Settings { sources, counters, is_final }

@@ -21,7 +21,7 @@ pub struct OwnedRelation {
     /// The entry since which the source owns it. Relationships written before are not the source's.
     pub since: Revision,
     /// Whether a reconcile has removed the relationships written before.
-    pub settled: bool,
+    pub reconciled: bool,
     /// Whether the source gives up the relation when the next reconcile ends.
     pub leaving: bool,
 }
@@ -62,7 +62,7 @@ pub struct SourceProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// No reconcile is due.
-    Settled,
+    Idle,
     /// A reconcile must begin.
     Due,
     /// Rows are sent again.
@@ -120,8 +120,8 @@ pub struct SourceState {
     pub number: u64,
     /// The relations that it owns, sorted.
     pub relations: Vec<OwnedRelation>,
-    /// Set while the source is being removed: whether its relationships remain.
-    pub removing: Option<bool>,
+    /// `None` unless the source is being removed. Then `Some(true)` keeps its relationships, and `Some(false)` deletes them.
+    pub removal_keeps_relationships: Option<bool>,
     pub session: SourceLeaseToken,
     /// How long a holder may be silent.
     pub hold_ms: u64,
@@ -131,9 +131,10 @@ pub struct SourceState {
     pub heard_at: TimestampMs,
     /// The digest of the mapping that gave its relationships.
     pub mapping: Vec<u8>,
-    pub lineage: String,
+    /// Identifies the database or topics that the connector reads. Row versions are comparable only within one lineage.
+    pub source_lineage: String,
     /// The lineage of the cluster that it was last opened in.
-    pub cluster: Lineage,
+    pub cluster_lineage: Lineage,
     pub position: Vec<u8>,
     /// The entry that stored the position.
     pub stored_at: Revision,
@@ -162,14 +163,14 @@ impl SourceState {
         Self {
             number: at.index(),
             relations: Vec::new(),
-            removing: None,
+            removal_keeps_relationships: None,
             session: SourceLeaseToken::default(),
             hold_ms: 0,
             lapses_at: TimestampMs(0),
             heard_at: TimestampMs(0),
             mapping: Vec::new(),
-            lineage: String::new(),
-            cluster: Lineage::NONE,
+            source_lineage: String::new(),
+            cluster_lineage: Lineage::NONE,
             position: Vec::new(),
             stored_at: at,
             complete_to: (0, at),

@@ -90,7 +90,7 @@ fn from_effect((relation, effect): (TypeRelation, AccessEffect)) -> wire::Relati
 
 fn from_phase(phase: Phase) -> wire::ReconcilePhase {
     match phase {
-        Phase::Settled => wire::ReconcilePhase::None,
+        Phase::Idle => wire::ReconcilePhase::None,
         Phase::Due => wire::ReconcilePhase::Due,
         Phase::Sending => wire::ReconcilePhase::Sending,
         Phase::Sweeping => wire::ReconcilePhase::Sweeping,
@@ -141,7 +141,7 @@ pub(super) fn from_source(source: ListedSource) -> wire::Source {
         relations: relations.map(|owned| relation(&owned.relation)).collect(),
         holder: state.session.holder,
         mapping: state.mapping,
-        lineage: state.lineage,
+        lineage: state.source_lineage,
         epoch: state.session.epoch,
         held_until: Some(from_timestamp(state.lapses_at)),
         findings: Some(findings),
@@ -157,7 +157,7 @@ pub(super) fn from_source(source: ListedSource) -> wire::Source {
         reasons: from_reasons(&state.reasons),
         counts: Some(from_counts(state.counts)),
         zookie: zookie.encode(),
-        removing: state.removing.is_some(),
+        removing: state.removal_keeps_relationships.is_some(),
         held: is_held,
         confirmed: state.confirmed,
         max_silence_ms: silence_limit.as_ref().map_or(0, |limit| limit.max_silence_ms),

@@ -76,14 +76,15 @@ impl DeletedExclusions {
         self.is_incomplete.load(Ordering::Relaxed)
     }
 
-    /// The former relationships that would take away what `check` was answered with, each with the write that ended it. Of
-    /// the versions of one relationship, that is the latest such one; and none of those in `through`, which grant it.
+    /// The former relationships that would take away what `check` was answered with, each with the write that ended it. If
+    /// several versions of a relationship would, only the latest is returned. The relationships in `granting`, through which
+    /// the permission is granted, are left out in all their versions.
     pub(super) async fn find(
         &self,
         cluster: &Connection,
         check: &CheckPermissionRequest,
         answer: &CheckPermissionResponse,
-        through: &[LoggedRelationship],
+        granting: &[LoggedRelationship],
     ) -> Result<Vec<LoggedRelationship>, Failure> {
         let mut found: Vec<LoggedRelationship> = Vec::new();
         if answer.permissionship() == Permissionship::NoPermission {
@@ -92,7 +93,7 @@ impl DeletedExclusions {
         let none = Candidate { deleted: Vec::new(), known: Arc::default() };
         let mut candidates = VecDeque::from(self.extend(cluster, check, answer, &none).await?);
         for _ in 0..MAX_CHECKS {
-            let is_settled = |last: &LoggedRelationship| through.iter().chain(&found).any(|it| has_same_key(it, last));
+            let is_settled = |last: &LoggedRelationship| granting.iter().chain(&found).any(|it| has_same_key(it, last));
             candidates.retain(|candidate| !candidate.deleted.last().is_some_and(is_settled));
             let Some(candidate) = candidates.pop_front() else { break };
             let request = || {
@@ -236,7 +237,7 @@ impl DeletedExclusions {
         match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
             Ok(listed) => {
                 self.is_incomplete.fetch_or(listed.truncated || !listed.all_versions, Ordering::Relaxed);
-                // An earlier node has tried nothing.
+                // A node of an older version ignores `denying`, so the values that it lists were not tested against the check.
                 Ok(if listed.all_versions || request.denying.is_none() { listed.relationships } else { Vec::new() })
             }
             Err(error) => self.pass_over(error).map(|()| Vec::new()),

@@ -34,7 +34,7 @@ impl Plan {
     /// As [`Plan::new`] does.
     pub fn beside(schema: Arc<Schema>, current: &Schema) -> Self {
         // A schema that ignores the tuples that it does not accept needs no additional members for them.
-        let beside = if schema.strangers == InvalidTuples::Ignored {
+        let beside = if schema.invalid_tuples == InvalidTuples::Ignored {
             None
         } else {
             InactiveVersionMembers::new(&schema, current)
@@ -65,7 +65,7 @@ impl Plan {
                 members.push(uncompared(type_id, definition.name.clone(), name.clone(), body));
             }
         }
-        let Names { mut types, type_ids, written: _, twins, beside, strangers: _ } = names;
+        let Names { mut types, type_ids, written: _, twins, beside, invalid_tuples: _ } = names;
         if let Some((more_types, extras)) = beside.map(InactiveVersionMembers::finish) {
             types.extend(more_types.into_iter().map(|name| Type { name, members: HashMap::new() }));
             members.extend(
@@ -149,7 +149,7 @@ struct Names<'a> {
     twins: u32,
     beside: Option<InactiveVersionMembers<'a>>,
     /// How to treat stored relationships that the schema does not accept.
-    strangers: InvalidTuples,
+    invalid_tuples: InvalidTuples,
 }
 
 impl<'a> Names<'a> {
@@ -164,7 +164,8 @@ impl<'a> Names<'a> {
             types.push(Type { name: definition.name.clone(), members });
         }
         let twins = if has_twins { next + schema.written_permissions().count() as u32 } else { 0 };
-        let mut names = Self { types, type_ids, written: HashMap::new(), twins, beside, strangers: schema.strangers };
+        let mut names =
+            Self { types, type_ids, written: HashMap::new(), twins, beside, invalid_tuples: schema.invalid_tuples };
         for ((definition, name, _), id) in schema.written_permissions().zip((next..).map(MemberId)) {
             let permission = names.member_id(names.type_id(&definition.name), name, Polarity::Gives);
             names.written.insert(permission, id);
@@ -230,7 +231,7 @@ impl<'a> Names<'a> {
         let mut plan = RelationPlan::default();
         let mut types = BTreeSet::new();
         let accepts_all = stored.iter().all(|kind| accepted.contains(kind));
-        if (side == Polarity::Gives && !accepts_all) || self.strangers == InvalidTuples::Ignored {
+        if (side == Polarity::Gives && !accepts_all) || self.invalid_tuples == InvalidTuples::Ignored {
             plan.exact = Some(accepted.into());
         }
         let more = if side == Polarity::TakesAway { stored } else { &[] };

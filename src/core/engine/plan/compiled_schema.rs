@@ -201,8 +201,8 @@ impl Plan {
     }
 
     /// Whether stored relationships that the schema does not accept are ignored.
-    pub(in crate::engine) fn ignores_strangers(&self) -> bool {
-        self.schema.strangers == InvalidTuples::Ignored
+    pub(in crate::engine) fn ignores_invalid_tuples(&self) -> bool {
+        self.schema.invalid_tuples == InvalidTuples::Ignored
     }
 
     /// Whether a tuple of the relation `member` is to be considered, rather than ignored.
@@ -210,7 +210,7 @@ impl Plan {
         let Body::Relation(relation) = &self.member(member).body else { return true };
         let ObjectRef { object_type, object_id } = &key.subject.object;
         let names = (object_type.as_str(), object_id.as_str(), key.subject.relation.as_ref().map(RelationName::as_str));
-        !self.ignores_strangers() || relation.accepts(names, qualifiers)
+        !self.ignores_invalid_tuples() || relation.accepts(names, qualifiers)
     }
 
     /// The excluding variant of a member, if there are two.
@@ -332,7 +332,7 @@ impl Arrow {
         let hop = self.hop(subject_type, subject_relation);
         let accepted = hop.filter(|_| relation.accepts(names, qualifiers));
         let is_there = hop.is_some() || relation.is_exact();
-        let is_ignored = subject_id == "*" || !is_there || (accepted.is_none() && plan.ignores_strangers());
+        let is_ignored = subject_id == "*" || !is_there || (accepted.is_none() && plan.ignores_invalid_tuples());
         (!is_ignored).then(|| accepted.and_then(|hop| hop.target))
     }
 }

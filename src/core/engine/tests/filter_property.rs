@@ -244,7 +244,7 @@ fn run(version: Version, case: &RawCase, choices: &[usize], traits: &[RawTraits]
         Version::Active => QueriedSchema::in_force(schema),
         Version::Inactive => QueriedSchema::beside(schema, &tuples, &[(None, false)]),
         Version::Model => {
-            (schema.strangers, schema.paradox) = (InvalidTuples::Ignored, ExclusionCycle::Denied);
+            (schema.invalid_tuples, schema.paradox) = (InvalidTuples::Ignored, ExclusionCycle::Denied);
             schema.everyone = WildcardSubjects::Objects;
             let mut asked = QueriedSchema::model(schema, &tuples, traits);
             for (of, name) in columns.iter().flat_map(|(of, names)| names.iter().map(move |name| (of, name))) {

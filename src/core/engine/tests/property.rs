@@ -672,7 +672,7 @@ proptest! {
         from in prop::collection::vec(any::<u8>(), 1..24),
     ) {
         let mut schema = schema(&RawCase { with_usersets: false, ..case.clone() });
-        (schema.strangers, schema.paradox) = (InvalidTuples::Ignored, ExclusionCycle::Denied);
+        (schema.invalid_tuples, schema.paradox) = (InvalidTuples::Ignored, ExclusionCycle::Denied);
         let tuples = tuples(&case, &schema);
         let asked = QueriedSchema::model(schema, &tuples, &traits);
         let view = overlaid(&tuples, &from);

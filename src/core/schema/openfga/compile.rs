@@ -36,9 +36,9 @@ impl Model {
         }
         outline.caveats = caveats.keys().map(|name| (name.clone(), String::new())).collect();
         outline.is_model = true;
-        let strangers = InvalidTuples::Ignored;
+        let invalid_tuples = InvalidTuples::Ignored;
         let paradox = ExclusionCycle::Denied;
-        Ok(Schema { definitions, caveats, everyone: WildcardSubjects::Objects, strangers, paradox, outline })
+        Ok(Schema { definitions, caveats, everyone: WildcardSubjects::Objects, invalid_tuples, paradox, outline })
     }
 
     /// The schema of a new model. Refuses a condition with a constant that no evaluation can read; stored models may have

@@ -51,36 +51,36 @@ fn a_status_from_a_proxy_is_not_taken_for_a_removal() {
     }
 }
 
-fn line(interrupted: bool) -> PeerConnection {
+fn connection(interrupted: bool) -> PeerConnection {
     let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
     PeerConnection::new(TrafficClass::Control, (channel, Sockets::default()), interrupted)
 }
 
 #[tokio::test(start_paused = true)]
 async fn silence_ends_a_connection_and_a_late_answer_does_not() {
-    let line = line(false);
+    let connection = connection(false);
     let almost = MAX_SILENCE - Duration::from_millis(1);
-    assert!(!line.is_silent(), "nothing was asked");
-    line.asked();
+    assert!(!connection.is_silent(), "nothing was asked");
+    connection.asked();
     tokio::time::advance(almost).await;
-    line.asked();
-    assert!(!line.is_silent());
-    line.ended(true);
+    connection.asked();
+    assert!(!connection.is_silent());
+    connection.ended(true);
     tokio::time::advance(MAX_SILENCE).await;
-    assert!(!line.is_silent(), "nothing was asked since the answer");
-    line.asked();
+    assert!(!connection.is_silent(), "nothing was asked since the answer");
+    connection.asked();
     tokio::time::advance(almost).await;
-    line.asked();
+    connection.asked();
     tokio::time::advance(Duration::from_millis(1)).await;
-    assert!(line.is_silent(), "the first of the queries counts");
+    assert!(connection.is_silent(), "the first of the queries counts");
 }
 
 #[tokio::test]
 async fn a_connection_reports_the_first_answer_after_an_interruption() {
-    let fresh = line(false);
+    let fresh = connection(false);
     assert!(!fresh.ended(true));
     assert!(!fresh.ended(false) && fresh.ended(true) && !fresh.ended(true));
-    let replaced = line(true);
+    let replaced = connection(true);
     assert!(replaced.ended(true) && !replaced.ended(true));
 }
 

@@ -82,7 +82,7 @@ fn refusal_of(state: &SourceState, ingest: &Ingest) -> Option<SourceRefusal> {
 
 /// Refuses a session that no longer holds the source, or any session while the source is being removed.
 pub(super) fn session(state: &SourceState, session: &SourceLeaseToken) -> Option<SourceRefusal> {
-    let is_held = state.removing.is_none() && state.session == *session && session.epoch > 0;
+    let is_held = state.removal_keeps_relationships.is_none() && state.session == *session && session.epoch > 0;
     (!is_held).then(|| SourceRefusal::Lost(state.session.clone()))
 }
 

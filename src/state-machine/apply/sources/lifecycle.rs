@@ -62,8 +62,8 @@ pub(in crate::apply) fn change<B: StateBatch>(
             None
         }
         SourceChange::Remove { keep } => {
-            if draft.state.removing.is_none() {
-                draft.state.removing = Some(*keep);
+            if draft.state.removal_keeps_relationships.is_none() {
+                draft.state.removal_keeps_relationships = Some(*keep);
                 draft.state.session =
                     SourceLeaseToken { epoch: draft.state.session.epoch.saturating_add(1), holder: String::new() };
                 draft.state.lapses_at = TimestampMs(0);
@@ -80,7 +80,7 @@ pub(in crate::apply) fn change<B: StateBatch>(
         SourceChange::Current { session: by, time } => {
             let refusal = session(&draft.state, by);
             // Until a reconcile has ended, rows that the source no longer has still grant access.
-            if refusal.is_none() && draft.state.phase == Phase::Settled {
+            if refusal.is_none() && draft.state.phase == Phase::Idle {
                 silence::record_current(batch, table, context, (*store, source), *time)?;
             }
             refusal
@@ -103,7 +103,7 @@ pub(in crate::apply) fn repair_time<B: StateBatch>(
     for (store, name) in context.sources.sources() {
         let Some(mut draft) = ChangeSet::read(batch, store, &name)? else { continue };
         let state = &mut draft.state;
-        if state.heard_at > context.now && state.removing.is_none() {
+        if state.heard_at > context.now && state.removal_keeps_relationships.is_none() {
             state.session = SourceLeaseToken { epoch: state.session.epoch.saturating_add(1), holder: String::new() };
             (state.lapses_at, state.heard_at) = (TimestampMs(0), context.now);
             state.phase = Phase::Due;
@@ -141,7 +141,7 @@ fn register<B: StateBatch>(
             ChangeSet::of(store, source, SourceState { number, ..SourceState::new(context.at) })
         }
     };
-    if draft.state.removing.is_some() {
+    if draft.state.removal_keeps_relationships.is_some() {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
     }
     let has_changed = own(&mut draft.state, context.at, relations);
@@ -181,7 +181,7 @@ fn own(state: &mut SourceState, at: Revision, relations: &BTreeSet<TypeRelation>
     }
     for relation in relations {
         if state.owned(relation.object_type.as_str(), relation.relation.as_str()).is_none() {
-            let owned = OwnedRelation { relation: relation.clone(), since: at, settled: false, leaving: false };
+            let owned = OwnedRelation { relation: relation.clone(), since: at, reconciled: false, leaving: false };
             state.relations.push(owned);
             state.relations.sort_by(|a, b| a.relation.cmp(&b.relation));
             has_changed = true;
@@ -197,7 +197,7 @@ fn own(state: &mut SourceState, at: Revision, relations: &BTreeSet<TypeRelation>
 
 /// Sets the holder, and finds out whether the source must be reconciled.
 fn open(state: &mut SourceState, context: CommandContext<'_>, by: &OpenSource) -> Option<SourceRefusal> {
-    if state.removing.is_some() || state.session.epoch != by.replaces {
+    if state.removal_keeps_relationships.is_some() || state.session.epoch != by.replaces {
         return Some(SourceRefusal::Lost(state.session.clone()));
     }
     let is_owned = |relation: &&TypeRelation| {
@@ -208,24 +208,24 @@ fn open(state: &mut SourceState, context: CommandContext<'_>, by: &OpenSource) -
         return Some(SourceRefusal::NotOwned { relation: relation.clone() });
     }
     // A source that was never opened has nothing to compare with.
-    let is_first = state.cluster == Lineage::NONE;
+    let is_first = state.cluster_lineage == Lineage::NONE;
     let reasons = [
         (ReconcileReason::MappingChanged, state.mapping != by.mapping),
-        (ReconcileReason::SourceChanged, state.lineage != by.lineage),
-        (ReconcileReason::ClusterRestored, state.cluster != by.cluster),
+        (ReconcileReason::SourceChanged, state.source_lineage != by.lineage),
+        (ReconcileReason::ClusterRestored, state.cluster_lineage != by.cluster),
     ];
     for (reason, _) in reasons.into_iter().filter(|(_, is_so)| *is_so && !is_first) {
         state.phase = Phase::Due;
         state.reasons.insert(reason);
     }
-    if state.lineage != by.lineage {
+    if state.source_lineage != by.lineage {
         state.comparable_since = state.round.saturating_add(1);
         (state.settled_below, state.complete_to) = (0, (0, context.at));
     }
     state.session = SourceLeaseToken { epoch: by.replaces.saturating_add(1), holder: by.holder.clone() };
-    (state.hold_ms, state.cluster) = (by.hold_ms, by.cluster);
+    (state.hold_ms, state.cluster_lineage) = (by.hold_ms, by.cluster);
     state.mapping.clone_from(&by.mapping);
-    state.lineage.clone_from(&by.lineage);
+    state.source_lineage.clone_from(&by.lineage);
     record_heartbeat(state, context);
     None
 }
@@ -295,7 +295,7 @@ fn remove<B: StateBatch>(
     others: &[Vec<u8>],
     last: bool,
 ) -> Result<Outcome, StoreError> {
-    let Some(keep) = draft.state.removing else {
+    let Some(keep) = draft.state.removal_keeps_relationships else {
         return Ok(refused(SourceRefusal::Lost(draft.state.session)));
     };
     let known = draft.rows(batch, rows.iter(), std::iter::empty())?;

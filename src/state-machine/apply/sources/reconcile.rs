@@ -64,7 +64,7 @@ pub(super) fn confirm(state: &mut SourceState) -> Option<SourceRefusal> {
 fn is_under_way(state: &SourceState) -> bool {
     match state.phase {
         Phase::Sending | Phase::Sweeping => true,
-        Phase::Settled | Phase::Due => false,
+        Phase::Idle | Phase::Due => false,
     }
 }
 
@@ -117,13 +117,13 @@ fn settle<B: StateBatch>(
     draft: &mut ChangeSet<'_>,
 ) -> Result<(), StoreError> {
     let state = &mut draft.state;
-    state.phase = Phase::Settled;
+    state.phase = Phase::Idle;
     state.confirmed = false;
     state.reasons.clear();
     let had = state.relations.len();
     state.relations.retain(|owned| !owned.leaving);
     for owned in &mut state.relations {
-        owned.settled = true;
+        owned.reconciled = true;
     }
     if state.relations.len() < had {
         let left = draft.state.relations.iter().map(|owned| &owned.relation);

@@ -315,7 +315,7 @@ fn a_reconcile_removes_unsent_rows_unless_they_are_too_many() {
     log.take(start_sweep(1, 500));
     assert!(log.take(sweep(1, 5, &[], vec![key(8, 8), key(1, 0)], true)).finished);
     assert_eq!(log.tuples(), [key(1, 0), key(1, 1), key(1, 2)], "what a row gives is no stray");
-    assert_eq!(log.state().phase, Phase::Settled);
+    assert_eq!(log.state().phase, Phase::Idle);
 
     // Another mapping: each row is sent again with its version, and one is not.
     log.take(open(1, b"n", "pg"));

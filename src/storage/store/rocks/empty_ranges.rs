@@ -52,13 +52,14 @@ impl EmptyRanges {
         let of_filter =
             |ranges: &StoreRanges| ranges.iter().find(|(of, _)| of == filter).map(|(_, range)| range.clone());
         let known = self.0.read().get(&view.store()).and_then(of_filter);
-        let Some(range) = known.filter(|range| range.at <= view.shown_at() && from <= range.end.as_slice()) else {
+        let Some(range) = known.filter(|range| range.at <= view.pinned_revision() && from <= range.end.as_slice())
+        else {
             return Ok(None);
         };
-        if range.at == view.shown_at() {
+        if range.at == view.pinned_revision() {
             return Ok(Some(range));
         }
-        let range = is_still_empty(view, filter, &range)?.then(|| EmptyRange { at: view.shown_at(), ..range });
+        let range = is_still_empty(view, filter, &range)?.then(|| EmptyRange { at: view.pinned_revision(), ..range });
         self.set(view, filter, range.clone());
         Ok(range)
     }
@@ -67,7 +68,7 @@ impl EmptyRanges {
     pub(super) fn set(&self, view: &RocksView, filter: &TupleFilter, range: Option<EmptyRange>) {
         let mut stores = self.0.write();
         let ranges = stores.entry(view.store()).or_default();
-        if ranges.iter().any(|(of, known)| of == filter && known.at > view.shown_at()) {
+        if ranges.iter().any(|(of, known)| of == filter && known.at > view.pinned_revision()) {
             return;
         }
         ranges.retain(|(of, _)| of != filter);
@@ -98,7 +99,7 @@ fn is_still_empty(view: &RocksView, filter: &TupleFilter, range: &EmptyRange) ->
             && keys::tuple_key(view.store(), order, &tuple.key, Revision::ZERO) <= range.end
     };
     let (mut updates, mut is_empty) = (0, true);
-    changelog::visit(generation.db(), view.store(), range.at, view.shown_at(), &mut |_, record| {
+    changelog::visit(generation.db(), view.store(), range.at, view.pinned_revision(), &mut |_, record| {
         is_empty = updates <= range.rows && !record.updates.iter().any(is_new_match);
         updates += record.updates.len().max(1);
         if is_empty { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -1,10 +1,10 @@
 //! The expiration index: tuples by expiration time, so that a search for expired tuples reads no others.
 //!
-//! An index entry names one version of a tuple, and is written with that version, among the *single records* (the
+//! An index entry names one version of a tuple, and is written with that version, among the *metadata records* (the
 //! column family for metadata):
 //!
 //! ```text
-//! among the single records   80 | milliseconds | key of the version, as in the tuples by resource
+//! among the metadata records   80 | milliseconds | key of the version, as in the tuples by resource
 //! ```
 //!
 //! An entry is valid while its version is the newest of the tuple, and never again after that, since no version is
@@ -30,7 +30,7 @@ use super::options::Family;
 use super::shared_iterator::SharedIterator;
 use super::{store_catalog, values};
 
-/// The first byte of all entries. It sorts them after all single records.
+/// The first byte of all entries. It sorts them after all metadata records.
 const ENTRIES: u8 = 0x80;
 const MILLIS_BYTES: usize = 8;
 const ORDER: ScanOrder = ScanOrder::ByResource;
@@ -63,7 +63,7 @@ pub(super) fn decode_entry(entry: &[u8]) -> Result<ExpiringTuple, StoreError> {
     Ok(ExpiringTuple { expires_at, store: keys::store_of(version)?, key, written_at })
 }
 
-/// Whether a key among the single records is an entry of this index.
+/// Whether a key among the metadata records is an entry of this index.
 pub(super) fn is_entry(key: &[u8]) -> bool {
     key.first().is_some_and(|first| *first >= ENTRIES)
 }

@@ -303,7 +303,7 @@ fn unopened(error: rocksdb::Error) -> StoreError {
     }
 }
 
-/// Opens only the single records of a database, without changing it. The other families would load the indexes and filters
+/// Opens only the metadata records of a database, without changing it. The other families would load the indexes and filters
 /// of all their files, beside those of the live database.
 pub(super) fn open_meta(path: &Path, store: &StoreOptions) -> Result<Database, StoreError> {
     Database::open_cf_for_read_only(&options::database(store)?, path, [Family::Meta.name()], false).map_err(engine)

@@ -47,7 +47,7 @@ const _: () = assert!(size_of::<StoreId>() == STORE_BYTES && size_of::<Revision>
 /// The name under which the prefix rule is recorded on disk.
 pub(super) const GROUP_RULE: &str = "quorate.first-three-names";
 
-/// The single records: the metadata that a database has once. Numbers are never reused.
+/// The metadata records that a database has once. Numbers are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum MetaRecord {

@@ -1,5 +1,5 @@
 //! Stores the authorization models of OpenFGA stores. A model is stored among the schemas, is in force from its log
-//! entry on, and stays there when a newer one is in force. These metadata records ("single records") belong to a model,
+//! entry on, and stays there when a newer one is in force. These metadata records belong to a model,
 //! only in a cluster at the feature level that introduces models:
 //!
 //! ```text
@@ -28,7 +28,7 @@ fn key(kind: u8, store: StoreId, id: [u8; ID_BYTES]) -> Vec<u8> {
     [&[kind], store.get().to_be_bytes().as_slice(), &id].concat()
 }
 
-/// Validates a single record, if it belongs to a model.
+/// Validates a metadata record, if it belongs to a model.
 pub(super) fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     let is_whole = key.len() == 1 + size_of::<StoreId>() + ID_BYTES;
     match key.first() {
@@ -42,18 +42,14 @@ pub(super) fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
 }
 
 /// The revision of the entry that wrote the model with this id.
-pub(super) fn find(
-    generation: &DatabaseInstance,
-    store: StoreId,
-    id: ModelUlid,
-) -> Result<Option<Revision>, StoreError> {
-    let meta = generation.handle(Family::Meta);
-    let at = generation.db().get_pinned_cf(meta, key(BY_ID, store, id.to_bytes())).map_err(engine)?;
+pub(super) fn find(instance: &DatabaseInstance, store: StoreId, id: ModelUlid) -> Result<Option<Revision>, StoreError> {
+    let meta = instance.handle(Family::Meta);
+    let at = instance.db().get_pinned_cf(meta, key(BY_ID, store, id.to_bytes())).map_err(engine)?;
     at.map(|at| values::decode_revision(&at)).transpose()
 }
 
 pub(super) fn put(
-    generation: &DatabaseInstance,
+    instance: &DatabaseInstance,
     batch: &mut WriteBatch,
     store: StoreId,
     at: Revision,
@@ -62,9 +58,9 @@ pub(super) fn put(
     text: &str,
 ) {
     let disk_key = key(BY_ID, store, id.to_bytes());
-    batch.put_cf(generation.handle(Family::Meta), disk_key, values::encode_revision(at));
+    batch.put_cf(instance.handle(Family::Meta), disk_key, values::encode_revision(at));
     batch.put_cf(
-        generation.handle(Family::Schemas),
+        instance.handle(Family::Schemas),
         keys::version_key(store, at),
         values::encode_model(at, written_at, id, text),
     );
@@ -72,26 +68,26 @@ pub(super) fn put(
 
 /// Replaces the assertions of a model.
 pub(super) fn put_assertions(
-    generation: &DatabaseInstance,
+    instance: &DatabaseInstance,
     batch: &mut WriteBatch,
     store: StoreId,
     id: ModelUlid,
     bytes: &[u8],
 ) {
-    batch.put_cf(generation.handle(Family::Meta), key(ASSERTIONS, store, id.to_bytes()), bytes);
+    batch.put_cf(instance.handle(Family::Meta), key(ASSERTIONS, store, id.to_bytes()), bytes);
 }
 
-/// Removes the single records of a deleted store's models. The models themselves are removed with its schemas.
-pub(super) fn remove_data(generation: &DatabaseInstance, batch: &mut WriteBatch, store: StoreId) {
+/// Removes the metadata records of a deleted store's models. The models themselves are removed with its schemas.
+pub(super) fn remove_data(instance: &DatabaseInstance, batch: &mut WriteBatch, store: StoreId) {
     for kind in [BY_ID, ASSERTIONS] {
         let end = [key(kind, store, [u8::MAX; ID_BYTES]), vec![0]].concat();
-        batch.delete_range_cf(generation.handle(Family::Meta), key(kind, store, [0; ID_BYTES]), end);
+        batch.delete_range_cf(instance.handle(Family::Meta), key(kind, store, [0; ID_BYTES]), end);
     }
 }
 
 impl Models for RocksView {
     fn find(&self, id: ModelUlid) -> Result<Option<Revision>, StoreError> {
-        Ok(find(self.generation(), self.store(), id)?.filter(|at| *at <= self.shown_at()))
+        Ok(find(self.generation(), self.store(), id)?.filter(|at| *at <= self.pinned_revision()))
     }
 
     fn list(&self, before: Revision, max_count: usize) -> Result<Vec<StoredModel>, StoreError> {
@@ -99,7 +95,7 @@ impl Models for RocksView {
         let within = Prefix::new(self.store());
         let mut iterator =
             mvcc::iterate(self.generation().db(), Family::Schemas, &within, SeekRange::Any, StorageTier::Disk);
-        iterator.seek(keys::version_key(self.store(), Revision::new(newest).min(self.shown_at())));
+        iterator.seek(keys::version_key(self.store(), Revision::new(newest).min(self.pinned_revision())));
         let mut found = Vec::new();
         while found.len() < max_count
             && let Some((key, value)) = iterator.item()
@@ -161,9 +157,9 @@ mod tests {
         while collector.step().unwrap() {}
         let left = |tenant: StoreId| {
             let within = Prefix::new(tenant);
-            let generation = store.generation();
+            let instance = store.generation();
             let mut iterator =
-                mvcc::iterate(generation.db(), Family::Schemas, &within, SeekRange::Any, StorageTier::Disk);
+                mvcc::iterate(instance.db(), Family::Schemas, &within, SeekRange::Any, StorageTier::Disk);
             iterator.seek(within.bytes());
             std::iter::from_fn(|| iterator.valid().then(|| iterator.next())).count()
         };

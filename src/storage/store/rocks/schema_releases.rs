@@ -1,5 +1,5 @@
 //! Stores each store's *schema releases*: which schema versions are kept beside the active one, which of them clients
-//! may name, and which clients get which version. The releases are metadata records ("single records"), and exist only
+//! may name, and which clients get which version. The releases are metadata records, and exist only
 //! in a cluster at the feature level that introduces them.
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! The catalog ("directory") of stores, which finds a store by number, id or name. Each store has a few keys among the
-//! metadata records ("single records"). The keys are read on request; a cache has those that are requested repeatedly.
+//! metadata records. The keys are read on request; a cache has those that are requested repeatedly.
 //!
 //! ```text
 //! 40 | store       format = 1 | format of its schemas | id, 16 bytes | index of its creation u64 | name

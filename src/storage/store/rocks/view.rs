@@ -51,7 +51,7 @@ impl RocksView {
         Self { generation, store, pin }
     }
 
-    pub(super) fn shown_at(&self) -> Revision {
+    pub(super) fn pinned_revision(&self) -> Revision {
         self.pin.revision()
     }
 

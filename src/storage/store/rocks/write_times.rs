@@ -14,7 +14,7 @@
 //! exists: other nodes may have removed theirs.
 //!
 //! ```text
-//! among the single records                  the last revision whose time is unknown u64
+//! among the metadata records                the last revision whose time is unknown u64
 //! in the key-value table, under 00          milliseconds u64: the time of the last change that was removed from the changelog
 //! in the key-value table, under 01 | index  the number of versions, and the record of the write
 //! ```

@@ -156,9 +156,9 @@ async fn a_node_without_streams_gets_calls_for_a_minute() {
     }
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 5));
     member.calls.is_old.store(false, Ordering::SeqCst);
-    let line = connections.line(TrafficClass::Control, &member.address).unwrap();
+    let connection = connections.connection(TrafficClass::Control, &member.address).unwrap();
     let before = monotonic().checked_sub(WITHOUT_STREAM).expect("the machine has run for so long");
-    *line.stream.lock() = StreamState::Unsupported(before);
+    *connection.stream.lock() = StreamState::Unsupported(before);
     member.ask(&connections, member.query()).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 5));
     member.replica.shutdown().await;
@@ -190,8 +190,8 @@ async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accept
     for reply in tokio::time::timeout(LIMIT, replies).await.expect("all are answered") {
         assert_eq!(codec::decode(&reply.unwrap().payload), Ok(AppendResponse::Success));
     }
-    let line = connections.line(TrafficClass::Log, &member.address).unwrap();
-    line.state.lock().owing_since = monotonic().checked_sub(LONG_SILENCE);
+    let connection = connections.connection(TrafficClass::Log, &member.address).unwrap();
+    connection.state.lock().unanswered_since = monotonic().checked_sub(LONG_SILENCE);
     assert!(connections.ordered_stream(&member.address).is_none(), "a silent connection is left to be replaced");
     member.replica.shutdown().await;
 }
@@ -212,8 +212,8 @@ async fn each_message_is_checked_for_cluster_addressee_and_kind() {
             let refused = member.ask(&connections, message).await.unwrap_err();
             assert_eq!(matches!(refused, CallError::Refused { .. }), at < 2, "{refused}");
             assert_eq!(matches!(refused, CallError::NotUnderstood { .. }), at == 2, "{refused}");
-            let line = connections.line(TrafficClass::Control, &member.address).unwrap();
-            assert_eq!(matches!(*line.stream.lock(), StreamState::Open(_)), is_open);
+            let connection = connections.connection(TrafficClass::Control, &member.address).unwrap();
+            assert_eq!(matches!(*connection.stream.lock(), StreamState::Open(_)), is_open);
         }
         member.ask(&connections, member.query()).await.unwrap();
     }
@@ -249,8 +249,8 @@ async fn an_open_stream_does_not_keep_a_node_from_stopping() {
     ended.expect("it ends while the other node has the stream").unwrap().unwrap();
     // Until this side has noticed the end too, a message would go into the old connection, and be lost.
     tokio::time::timeout(LIMIT, connections.interrupted(&member.address)).await.expect("the connection ends");
-    let line = connections.line(TrafficClass::Control, &member.address).unwrap();
-    let is_closed = || matches!(&*line.stream.lock(), StreamState::Open(stream) if stream.is_closed());
+    let connection = connections.connection(TrafficClass::Control, &member.address).unwrap();
+    let is_closed = || matches!(&*connection.stream.lock(), StreamState::Open(stream) if stream.is_closed());
     while !is_closed() {
         tokio::task::yield_now().await;
     }
@@ -260,7 +260,7 @@ async fn an_open_stream_does_not_keep_a_node_from_stopping() {
 }
 
 /// Passes connections on until it is told to cut them.
-async fn pass_on(to: String, cut: CancellationToken) -> String {
+async fn start_proxy(to: String, cut: CancellationToken) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("localhost:{}", listener.local_addr().unwrap().port());
     tokio::spawn(async move {
@@ -282,12 +282,12 @@ async fn after_a_stream_that_broke_the_next_message_opens_another() {
     let mut member = Member::start(None).await;
     let connections = Connections::new(None);
     let cut = CancellationToken::new();
-    member.address = pass_on(member.address.clone(), cut.clone()).await;
+    member.address = start_proxy(member.address.clone(), cut.clone()).await;
     member.ask(&connections, member.query()).await.unwrap();
-    let line = connections.line(TrafficClass::Control, &member.address).unwrap();
+    let connection = connections.connection(TrafficClass::Control, &member.address).unwrap();
     cut.cancel();
-    tokio::time::timeout(LIMIT, line.sockets().closed()).await.expect("the connection ends");
-    let is_closed = || matches!(&*line.stream.lock(), StreamState::Open(stream) if stream.is_closed());
+    tokio::time::timeout(LIMIT, connection.sockets().closed()).await.expect("the connection ends");
+    let is_closed = || matches!(&*connection.stream.lock(), StreamState::Open(stream) if stream.is_closed());
     while !is_closed() {
         tokio::task::yield_now().await;
     }
@@ -315,7 +315,7 @@ async fn a_stream_ends_when_certificates_are_renewed() {
     for _ in 0..2 {
         member.ask(&connections, member.query()).await.unwrap();
     }
-    let before = connections.line(TrafficClass::Control, &member.address).unwrap().sockets();
+    let before = connections.connection(TrafficClass::Control, &member.address).unwrap().sockets();
     file("ca.pem", made.cert.pem() + &made.cert.pem());
     assert!(ours.reload().unwrap());
     member.ask(&connections, member.query()).await.unwrap();
