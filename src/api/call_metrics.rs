@@ -5,7 +5,9 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use http::{Request, Response};
 use quorate_runtime::request_attributes::{RequestName, with_notes};
-use quorate_runtime::telemetry::{CallLabels, LatencyLabels, METRICS, count_latency, count_outcome, seconds};
+use quorate_runtime::telemetry::{
+    CallLabels, LatencyGroup, LatencyLabels, METRICS, count_latency, count_outcome, seconds,
+};
 use tonic::Code;
 use tonic::body::Body;
 
@@ -18,6 +20,7 @@ const OTHER: &str = "other";
 /// A call whose duration is measured.
 pub(crate) struct CallTimer {
     begin: Instant,
+    group: Option<LatencyGroup>,
     /// Dropped with the call if its client disconnects before the answer.
     open: CallCounter,
 }
@@ -26,8 +29,9 @@ impl CallTimer {
     /// Begins to measure the call of `request`.
     pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
         let begin = Instant::now();
-        let method = Method::from_request(request).map_or(OTHER, |method| method.name);
-        Self { begin, open: CallCounter { method, code: "CANCELLED" } }
+        let method = Method::from_request(request);
+        let open = CallCounter { method: method.map_or(OTHER, |method| method.name), code: "CANCELLED" };
+        Self { begin, group: method.and_then(Method::latency_group), open }
     }
 
     /// Measures the time until `answer`. What comes with the answer must be told its code, and kept until it was sent.
@@ -40,12 +44,14 @@ impl CallTimer {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let Self { begin, open } = self;
+        let Self { begin, group, open } = self;
         with_notes(name, answer).map(move |(answer, consistency)| {
             let labels = LatencyLabels { method: open.method, consistency };
             let time = begin.elapsed();
             METRICS.call_duration.get_or_create(&labels).observe(seconds(time));
-            count_latency(open.method, time);
+            if let Some(group) = group {
+                count_latency(group, time);
+            }
             answer.map(|response| (response, open))
         })
     }

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use foldhash::HashMap;
 use http::Request;
 use quorate_runtime::security::Scope;
+use quorate_runtime::telemetry::LatencyGroup;
 use quorate_service::StoreUse;
 use table::{ADMINISTRATION, Extent, Row, TABLE, TypeRule};
 pub(crate) use table::{CallKind, Property};
@@ -139,6 +140,17 @@ impl Method {
             return StoreUse::Administration;
         }
         if self.decides() { StoreUse::Decisions } else { StoreUse::Data }
+    }
+
+    /// The latencies of the last hour among which the call counts, if any.
+    pub(crate) fn latency_group(&self) -> Option<LatencyGroup> {
+        if self.checks.is_some() {
+            Some(LatencyGroup::Checks)
+        } else if self.has(Property::TupleWrite) {
+            Some(LatencyGroup::Writes)
+        } else {
+            self.has(Property::Lookup).then_some(LatencyGroup::Lists)
+        }
     }
 
     /// Whether a request may be about the past: if it can name an exact zookie, or reads the schema.

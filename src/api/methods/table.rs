@@ -10,8 +10,9 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks,
-    NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, Lookup,
+    ManyChecks, NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, TupleWrite, Unlogged,
+    Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -45,6 +46,10 @@ pub(crate) enum Property {
     OneCheck,
     /// The call is a list of checks, for the audit log.
     ManyChecks,
+    /// The call lists resources or subjects, for the latencies in the console.
+    Lookup,
+    /// The call writes or deletes relationships in one request, for the latencies in the console.
+    TupleWrite,
     /// Most such calls need little work, so they take the short path: see `shortcut.rs`.
     Short,
     /// A request may have contextual relationships.
@@ -112,12 +117,12 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("CheckPermission", Read, Store, Obeys, &[OneCheck, Contextual, Version, Past, Short]),
         ("CheckBulkPermissions", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated), Contextual, Version, Past]),
         ("ExpandPermissionTree", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
-        ("LookupResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past, Short]),
-        ("LookupSubjects", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past, Short]),
+        ("LookupResources", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
+        ("LookupSubjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
         ("ReadRelationships", Read, Store, Obeys, &[Past]),
         ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("WriteRelationships", Write, Store, Obeys, &[Version, Await, Idempotency, Short]),
-        ("DeleteRelationships", Write, Store, Obeys, &[Await, Idempotency]),
+        ("WriteRelationships", Write, Store, Obeys, &[TupleWrite, Version, Await, Idempotency, Short]),
+        ("DeleteRelationships", Write, Store, Obeys, &[TupleWrite, Await, Idempotency]),
         ("ImportBulkRelationships", Write, Store, Obeys, &[Kind(Import), Await]),
     ]),
     ("authzed.api.v1.SchemaService", &[
@@ -148,16 +153,16 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("Check", Read, Store, Obeys, &[OneCheck, Short]),
         ("BatchCheck", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated)]),
         ("Expand", Read, Store, Obeys, &[Kind(Evaluated)]),
-        ("ListObjects", Read, Store, Obeys, &[Kind(Evaluated), Short]),
-        ("StreamedListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
-        ("ListUsers", Read, Store, Obeys, &[Kind(Evaluated), Short]),
+        ("ListObjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Short]),
+        ("StreamedListObjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated)]),
+        ("ListUsers", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Short]),
         ("ReadChanges", Read, Store, Obeys, &[Unsampled, NoSnapshot]),
         ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
         ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
         ("ReadAssertions", Read, Store, AllTypes, &[]),
         ("GetStore", Read, Store, NoObjects, &[NoSchema, AnyState]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("Write", Write, Store, Obeys, &[Await, Idempotency, WriteTimes, Short]),
+        ("Write", Write, Store, Obeys, &[TupleWrite, Await, Idempotency, WriteTimes, Short]),
         ("WriteAuthorizationModel", Schema, Store, AllTypes, &[Await, Idempotency, NewId]),
         ("WriteAssertions", Schema, Store, AllTypes, &[DecidesNothing]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, NewId]),
@@ -174,7 +179,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("quorate.v1.ObjectService", &[
         // The object can be a subject of any resource type.
-        ("DeleteObject", Write, Store, AllTypes, &[Await, Idempotency]),
+        ("DeleteObject", Write, Store, AllTypes, &[TupleWrite, Await, Idempotency]),
     ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),

@@ -26,6 +26,22 @@ fn needed(path: &str) -> Scope {
     Method::needed(at(path))
 }
 
+#[test]
+fn checks_writes_and_lists_of_every_protocol_count_in_the_latencies_of_the_last_hour() {
+    let names = |group| {
+        let names = Method::all().filter(|method| method.latency_group() == Some(group)).map(|method| method.name);
+        names.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        [LatencyGroup::Checks, LatencyGroup::Writes, LatencyGroup::Lists].map(names),
+        [
+            "BatchCheck BulkCheckPermission Check CheckBulkPermissions CheckPermission ContentChangeCheck",
+            "DeleteObject DeleteRelationships Write WriteRelationships",
+            "ListObjects ListUsers LookupResources LookupSubjects StreamedListObjects",
+        ]
+    );
+}
+
 /// A new call must get a row in the table.
 #[test]
 fn every_served_call_has_one_row_in_the_table() {

@@ -91,13 +91,22 @@ pub fn count_outcome(code: &str) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Counts a call of any protocol by the name of its method, if it checks, writes or lists.
-pub fn count_latency(method: &str, time: Duration) {
-    let counters = match method {
-        "CheckPermission" | "CheckBulkPermissions" | "BulkCheckPermission" | "Check" | "BatchCheck" => &CHECKS,
-        "WriteRelationships" | "DeleteRelationships" | "DeleteObject" | "Write" => &WRITES,
-        "LookupResources" | "LookupSubjects" | "ListObjects" | "StreamedListObjects" | "ListUsers" => &LISTS,
-        _ => return,
+/// The calls whose latencies a [`Sample`] has together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LatencyGroup {
+    Checks,
+    /// Calls that write or delete relationships.
+    Writes,
+    /// Calls that list resources or subjects.
+    Lists,
+}
+
+/// Counts the latency of a call of any protocol.
+pub fn count_latency(group: LatencyGroup, time: Duration) {
+    let counters = match group {
+        LatencyGroup::Checks => &CHECKS,
+        LatencyGroup::Writes => &WRITES,
+        LatencyGroup::Lists => &LISTS,
     };
     counters[bucket(time)].fetch_add(1, Ordering::Relaxed);
 }

@@ -16,7 +16,7 @@ mod traces;
 mod warnings;
 
 pub use events::{Event, EventKind, note_election, recent_events};
-pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency, count_outcome};
+pub use last_hour::{DiskSpace, LastHour, Latency, LatencyGroup, Sample, count_latency, count_outcome};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use metrics::{
     BudgetLabels, CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels,

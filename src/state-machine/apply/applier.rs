@@ -19,8 +19,9 @@ use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
 use super::{
     ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes, ShadowTable, SilenceTable, SourceTable,
-    backups, cluster_settings, counters, enforcement_points, floors, history, idempotency, openfga, read_leases,
-    read_only_stores, schema_versions, shadows, sources, store_sizes, stores, suspensions, time_repair, trail, tuples,
+    backups, cluster_settings, counters, enforcement_points, floors, history, idempotency, intents, openfga,
+    read_leases, read_only_stores, schema_versions, shadows, sources, store_sizes, stores, suspensions, time_repair,
+    trail, tuples,
 };
 use crate::entry::{Entry, LogPosition, Payload};
 use crate::{
@@ -372,7 +373,7 @@ impl<S: StateStore> Applier<S> {
         {
             return Ok(Outcome::Refused(refusal));
         }
-        match body {
+        let outcome = match body {
             CommandBody::WriteTuples(write) => tuples::write(store, batch, context, write, None),
             CommandBody::DeleteTuples(delete) => tuples::delete(store, batch, context, delete, None),
             CommandBody::WriteSchema(write) => tuples::write_schema(store, batch, context, write),
@@ -434,7 +435,11 @@ impl<S: StateStore> Applier<S> {
             CommandBody::Authored(authored) => self.body(store, batch, context, &authored.change),
             CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),
             CommandBody::GuardedUndo(undo) => history::guarded_undo(store, batch, context, undo),
+        }?;
+        if outcome.refusal().is_none() {
+            intents::record_command(batch, context, body)?;
         }
+        Ok(outcome)
     }
 
     /// The members, including learners, as of the last applied entry.

@@ -16,7 +16,7 @@ use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
 
 use super::command_context::CommandContext;
-use super::intents::{IntentSearch, record_undo};
+use super::intents::IntentSearch;
 use super::tuples;
 use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, codec};
 
@@ -157,9 +157,5 @@ pub(super) fn guarded_undo<S: StateStore>(
             return outdated;
         }
     }
-    let outcome = undo(store, batch, context, &guarded.undo)?;
-    if outcome.refusal().is_none() {
-        record_undo(batch, context, write.store, *of)?;
-    }
-    Ok(outcome)
+    undo(store, batch, context, &guarded.undo)
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
 use super::{RestoredStore, read_only_stores};
-use crate::{CommandBody, FeatureLevel, Outcome, PointChange, Refusal, SourceChange, SuspensionChange, codec};
+use crate::{FeatureLevel, Outcome, Refusal, codec};
 
 pub(super) const KEY: u8 = b'Z';
 const PAUSED: u8 = b'P';
@@ -125,16 +125,4 @@ pub fn long_paused_stores(state: &dyn StateStore, now: TimestampMs) -> Result<Ve
         }
     }
     Ok(names)
-}
-
-/// Whether a store takes `change` although it is not open. A suspension is refused: the other side of the move would not enforce it.
-pub(super) fn stays_possible(state: StoreState, change: &CommandBody) -> bool {
-    match change {
-        CommandBody::ChangePoints(points) => !matches!(points.change, PointChange::SetMode { .. }),
-        CommandBody::ChangeSuspensions(suspensions) => matches!(suspensions.change, SuspensionChange::Expire { .. }),
-        CommandBody::ChangeSource(source) if state == StoreState::Sealed => {
-            matches!(source.change, SourceChange::Remove { .. } | SourceChange::RemoveStep { .. })
-        }
-        _ => matches!(change, CommandBody::AlterStore(_) | CommandBody::RemoveExpired(_)),
-    }
 }

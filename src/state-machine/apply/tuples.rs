@@ -159,7 +159,6 @@ pub(super) fn delete<S: StateStore>(
     if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
-    intents::record_filter(batch, context, delete.store, &delete.filter, None)?;
     Ok(Outcome::Deleted { count, partial })
 }
 
@@ -186,7 +185,6 @@ pub(super) fn delete_step<S: StateStore>(
     if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
-    intents::record_filter(batch, context, delete.store, &delete.filter, step.after.as_ref())?;
     Ok(match last {
         Some(last) => Outcome::DeletedThrough { count, last },
         None => Outcome::Deleted { count, partial: false },
@@ -208,7 +206,6 @@ pub(super) fn delete_object<S: StateStore>(
     if let Some(refusal) = remove(batch, context, delete.store, "", tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
-    intents::record_object(batch, context, delete.store, &delete.object)?;
     Ok(Outcome::Deleted { count, partial: false })
 }
 

@@ -2,40 +2,54 @@
 //! tuples or do housekeeping. The tuples that an entry changes are recorded separately, when they are committed,
 //! whatever the command.
 
-use crate::{AlterStore, CommandBody, OpenfgaChange, StoreAlteration};
+use crate::{CommandBody, OpenfgaChange, StoreAlteration};
 
 impl CommandBody {
     /// Whether every linearizable check must wait until this command is stable (applied by every holder of a read
-    /// lease). A command that is not named here has that effect.
+    /// lease). If in doubt, a new command says yes: that only delays checks, while a wrong no makes local reads stale.
     pub fn concerns_every_check(&self) -> bool {
-        let changes_only_tuples = matches!(
-            self.change(),
+        match self {
+            Self::Authored(authored) => authored.change.concerns_every_check(),
+            // These change only tuples.
             Self::WriteTuples(_)
-                | Self::DeleteTuples(_)
-                | Self::DeleteStep(_)
-                | Self::DeleteObject(_)
-                | Self::Prescanned(_)
-                | Self::RemoveExpired(_)
-                | Self::UndoTuples(_)
-                | Self::GuardedUndo(_)
-                | Self::Ingest(_)
-                | Self::ChangeSource(_)
-                | Self::Modelled(OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. })
-        );
-        // The cluster proposes these itself, some just when a member or an edge fails: checks must not stall then.
-        let is_upkeep = matches!(
-            self.change(),
+            | Self::DeleteTuples(_)
+            | Self::DeleteStep(_)
+            | Self::DeleteObject(_)
+            | Self::Prescanned(_)
+            | Self::RemoveExpired(_)
+            | Self::UndoTuples(_)
+            | Self::GuardedUndo(_)
+            | Self::Ingest(_)
+            | Self::ChangeSource(_) => false,
+            Self::Modelled(change) => match change {
+                OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. } => false,
+                OpenfgaChange::CreateStore { .. }
+                | OpenfgaChange::WriteModel(_)
+                | OpenfgaChange::WriteModelOnce { .. }
+                | OpenfgaChange::ReplaceModel { .. }
+                | OpenfgaChange::WriteAssertions { .. } => true,
+            },
+            // The cluster proposes these itself, some just when a member or an edge fails: checks must not stall then.
             Self::AdvanceWatermark { .. }
-                | Self::AdmitNode(_)
-                | Self::SetLocality { .. }
-                | Self::AnnounceMemberChange
-                | Self::ChangePoints(_)
-                | Self::ChangeReadLeases(_)
-                | Self::ChangeBackups(_)
-        );
-        // A store that is receiving answers no check.
-        let is_received =
-            matches!(self.change(), Self::AlterStore(AlterStore { change: StoreAlteration::Receive { .. }, .. }));
-        !changes_only_tuples && !is_upkeep && !is_received
+            | Self::AdmitNode(_)
+            | Self::SetLocality { .. }
+            | Self::AnnounceMemberChange
+            | Self::ChangePoints(_)
+            | Self::ChangeReadLeases(_)
+            | Self::ChangeBackups(_) => false,
+            // A store that is receiving answers no check.
+            Self::AlterStore(alter) => !matches!(alter.change, StoreAlteration::Receive { .. }),
+            Self::WriteSchema(_)
+            | Self::ChangeReleases(_)
+            | Self::SetShadow(_)
+            | Self::ChangeCounter(_)
+            | Self::ChangeSuspensions(_)
+            | Self::SetFloors(_)
+            | Self::CreateStore(_)
+            | Self::DeleteStore(_)
+            | Self::RaiseLevel(_)
+            | Self::SetHomeRegion { .. }
+            | Self::RepairTime(_) => true,
+        }
     }
 }

@@ -189,13 +189,19 @@ impl Query {
             (false, true) => self.subject.is_some() && is_about_all(),
             (false, false) => false,
         };
-        let is_open = || {
-            let filters =
-                ["\"delete\"", "\"delete_object\"", "\"read\":", "\"export\"", "\"subjects\"", "left_out", "left out"];
-            let of_stores = ["\"schema\"", "Rollout\"", "DeleteStore\""];
-            filters.iter().chain(&of_stores).any(|it| text.contains(it))
+        // Only these kinds of lines are known to name all that they concern. A filter, a suspension, a schema, or a kind of line
+        // that is added later, can concern an object without naming it.
+        let names_all = || {
+            let lists = [
+                r#""check":"#,
+                r#""checks":"#,
+                r#""lookup_resources":"#,
+                r#""lookup_subjects":"#,
+                r#""relationships":["#,
+            ];
+            lists.iter().any(|key| text.contains(key)) && !text.contains("left_out") && !text.contains("left out")
         };
-        has(&self.request_id) && has(&self.actor) && (is_named() || is_open())
+        has(&self.request_id) && has(&self.actor) && (is_named() || !names_all())
     }
 
     /// Whether the call of a line is wanted, whatever its store is.
@@ -572,6 +578,18 @@ mod tests {
         assert_eq!(found(&about("payment:5", "user:tom"), &merge), [""; 0]);
         let known = json!({ "what": { "name": "payment", "language": "openfga" } });
         assert_eq!(found(&about("payment", ""), &known), [""; 0]);
+    }
+
+    #[test]
+    fn a_line_is_skipped_unparsed_only_if_it_is_known_to_name_all_that_it_concerns() {
+        for (what, is_parsed) in [
+            (json!({ "check": "order:1#view@user:ann" }), false),
+            (json!({ "relationships": ["touch order:1#viewer@user:ann"] }), false),
+            (json!({ "relationships": ["touch order:1#viewer@user:ann"], "left_out": 1 }), true),
+            (json!({ "delete_type": "all" }), true),
+        ] {
+            assert_eq!(about("payment:5", "").may_match(&json!({ "what": what }).to_string()), is_parsed, "{what}");
+        }
     }
 
     #[test]
