@@ -29,15 +29,15 @@ pub struct ConnectOptions {
 pub struct Settings {
     /// Its name, for people.
     pub name: String,
-    /// The questions that it answers by itself.
+    /// The permissions that it answers by itself.
     pub questions: Vec<Question>,
     /// The endpoints that the edge follows: nodes of the cluster, or edges that serve others.
     pub ways: ClusterEndpoints,
     /// The directory for a copy of its state; `None` for no copy. Each edge needs its own directory.
     pub folder: Option<PathBuf>,
-    /// Whether a node answers what the edge cannot: questions out of its scope, and those that need a fresher state.
+    /// Whether a node answers what the edge cannot: queries out of its scope, and those that need a fresher state.
     pub forwards: bool,
-    /// How long a question waits for a state that is fresh enough, before it is forwarded.
+    /// How long a query waits for a state that is fresh enough, before it is forwarded.
     pub patience: Duration,
     /// Compares one in this many answers with the cluster's; 0 for none.
     pub compare_one_in: u64,
@@ -52,7 +52,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Settings for an edge that has no copy on the disk, and forwards the questions that it cannot answer.
+    /// Settings for an edge that has no copy on the disk, and forwards the queries that it cannot answer.
     #[must_use]
     pub fn new(name: impl Into<String>, questions: Vec<Question>, endpoints: ClusterEndpoints) -> Self {
         Self {

@@ -56,8 +56,8 @@ pub(crate) fn tuple(text: &str) -> Tuple {
     Tuple { key, qualifiers: Qualifiers { caveat, expires_at: until.parse().ok().map(TimestampMs) } }
 }
 
-/// The same as a question.
-pub(crate) fn question(text: &str) -> CheckItem {
+/// The same as a check.
+pub(crate) fn check_item(text: &str) -> CheckItem {
     let relationship = from_tuple(&tuple(text));
     let resource = relationship.resource;
     let subject = relationship.subject;

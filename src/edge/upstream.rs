@@ -69,7 +69,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The largest accepted message; nodes never send larger ones.
 const MESSAGE_BYTES: usize = 64 << 20;
 /// With this metadata, an edge promises to answer only from the relationships that it receives, and to send other
-/// questions to a node that answers from the latest state. Then writes that do not change these relationships need not
+/// queries to a node that answers from the latest state. Then writes that do not change these relationships need not
 /// wait for it.
 pub(crate) const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
 

@@ -197,7 +197,7 @@ fn any_delete(rng: &mut StdRng, op: u64) -> DeleteTuples {
     DeleteTuples { filter, preconditions, limit, allow_partial, cursor: None, metadata_json: mark(op), key: None }
 }
 
-/// Change `op`: makes the user of `question` a viewer of its document.
+/// Change `op`: makes the user of `query` a viewer of its document.
 pub fn grant(op: u64, query: Query) -> Ask {
     let tuple = Tuple { key: query.tuple("viewer"), qualifiers: Qualifiers::default() };
     let updates = vec![TupleUpdate { kind: UpdateKind::Touch, tuple }];

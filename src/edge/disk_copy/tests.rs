@@ -6,7 +6,7 @@ use quorate_core::engine::Budget;
 use quorate_core::model::Decision;
 
 use super::*;
-use crate::testing::{LINEAGE, RELATIONS, SCHEMA, following, loaded, page, question, schema};
+use crate::testing::{LINEAGE, RELATIONS, SCHEMA, check_item, following, loaded, page, schema};
 
 fn fed(tuples: &[&str]) -> StateBuilder {
     let mut builder = StateBuilder::default();
@@ -39,7 +39,7 @@ fn a_disk_copy_restores_the_state_and_only_its_owner_can_read_it() {
     assert_eq!(builder.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 5)));
     let copy = builder.state().expect("whole");
     assert_eq!((copy.size.relationships, copy.time), (1_202, state.time));
-    let decide = |text: &str| copy.check(&question(text), &Budget::default()).expect("an answer");
+    let decide = |text: &str| copy.check(&check_item(text), &Budget::default()).expect("an answer");
     assert_eq!(decide("document:d1199#view@user:tom"), Decision::Allowed);
     assert_eq!(decide("document:a#view@user:amy"), Decision::Conditional { missing: vec!["here".to_owned()] });
     assert_eq!(decide("document:a#view@user:bob"), Decision::Denied);

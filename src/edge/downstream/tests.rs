@@ -30,10 +30,10 @@ use crate::not_ready::NotReadyReason;
 use crate::server::{EdgeListener, EdgeServices, serve};
 use crate::settings::Settings;
 use crate::testing::{
-    LINEAGE, Node, RELATIONS, SCHEMA, Stream, addition, changes, loaded, page, progress, question, until,
+    LINEAGE, Node, RELATIONS, SCHEMA, Stream, addition, changes, check_item, loaded, page, progress, until,
 };
 
-/// A keyring that lets edges with a key follow, for questions about documents.
+/// A keyring that lets edges with a key follow, for queries about documents.
 #[derive(Debug)]
 struct Documents;
 
@@ -74,7 +74,7 @@ async fn serving(node: &Node) -> (Edge, Stream, ClusterEndpoints) {
 }
 
 fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
-    Ok(edge.check(&question(text))?.decision == Decision::Allowed)
+    Ok(edge.check(&check_item(text))?.decision == Decision::Allowed)
 }
 
 #[tokio::test]

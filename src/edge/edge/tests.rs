@@ -15,7 +15,7 @@ use crate::clock;
 use crate::cluster_client::Pace;
 use crate::forwarding::{ForwardError, forwarded_consistency};
 use crate::freshness::Freshness;
-use crate::testing::{Node, RELATIONS, SCHEMA, changes, following, progress, question, schema, until};
+use crate::testing::{Node, RELATIONS, SCHEMA, changes, check_item, following, progress, schema, until};
 
 fn settings(node: &Node) -> Settings {
     let questions = vec!["document#view".parse().expect("valid")];
@@ -23,7 +23,7 @@ fn settings(node: &Node) -> Settings {
 }
 
 fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
-    Ok(edge.check(&question(text))?.decision == Decision::Allowed)
+    Ok(edge.check(&check_item(text))?.decision == Decision::Allowed)
 }
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn an_edge_answers_once_loaded_and_leased_and_confirms_its_index() {
     assert!(matches!(allows(&edge, "ship:a#view@user:tom"), Err(NoAnswer::Wrong(_))));
     // Applications keep the tokens of a SpiceDB that they used before: a node answers those with full consistency.
     let spicedb = Freshness::AtLeast("GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned());
-    let asked = edge.shared.ask(&question("document:a#view@user:tom"), &spicedb).await;
+    let asked = edge.shared.ask(&check_item("document:a#view@user:tom"), &spicedb).await;
     assert!(matches!(asked, Err(NoAnswer::NotFresh)), "{asked:?}");
 
     stream.say([changes(6, &["-document:a#viewer@user:tom"]), progress(8)]).await;
@@ -115,7 +115,7 @@ async fn an_edge_answers_without_a_gap_when_its_node_falls_silent() {
 
 #[tokio::test]
 async fn a_lease_does_not_let_an_edge_answer_from_a_state_beyond_the_ceiling() {
-    const QUESTION: &str = "document:a#view@user:tom";
+    const QUERY: &str = "document:a#view@user:tom";
     let old = LeaseGranted { fresh_index: 5, age_ms: 100_000, ceiling_ms: 90_000, ..LeaseGranted::default() };
     let hour = Some(Duration::from_secs(3_600));
     for (granted, max_staleness, answers) in [
@@ -132,7 +132,7 @@ async fn a_lease_does_not_let_an_edge_answer_from_a_state_beyond_the_ceiling() {
         stream.begin(5, &["document:a#viewer@user:tom"]).await;
         stream.grant_as(granted).await;
         until(|| !edge.shared.point.load().lease_left(clock::now()).is_zero()).await;
-        let answer = allows(&edge, QUESTION);
+        let answer = allows(&edge, QUERY);
         let is_right = if answers { matches!(answer, Ok(true)) } else { matches!(answer, Err(NoAnswer::NotFresh)) };
         assert!(is_right && edge.is_ready() == answers, "{granted:?}, {max_staleness:?}: {answer:?}");
     }
@@ -166,12 +166,12 @@ async fn an_edge_leaves_a_node_that_renews_its_lease_from_a_state_that_grows_old
     }
 }
 
-/// Forwards a question to a node that allows it after `meanwhile`.
+/// Forwards a query to a node that allows it after `meanwhile`.
 async fn forwarded(edge: &Edge, meanwhile: impl Future<Output = ()>) -> Result<bool, ForwardError> {
     let asked = Arc::new(Notify::new());
     let answer = Arc::new(Notify::new());
     let heard = (Arc::clone(&asked), Arc::clone(&answer));
-    let question = edge.shared.forward(NoAnswer::NotHeld, Default::default(), Pace::Edge, (), move |_, _| {
+    let query = edge.shared.forward(NoAnswer::NotHeld, Default::default(), Pace::Edge, (), move |_, _| {
         let (asked, answer) = heard.clone();
         async move {
             asked.notify_one();
@@ -185,7 +185,7 @@ async fn forwarded(edge: &Edge, meanwhile: impl Future<Output = ()>) -> Result<b
         meanwhile.await;
         answer.notify_one();
     };
-    tokio::join!(question, meanwhile).0
+    tokio::join!(query, meanwhile).0
 }
 
 #[tokio::test]
@@ -285,7 +285,7 @@ async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
 
 #[tokio::test]
 async fn an_edge_with_max_staleness_answers_from_a_recent_state_without_a_lease() {
-    const QUESTION: &str = "document:a#view@user:tom";
+    const QUERY: &str = "document:a#view@user:tom";
     let node = Node::start().await;
     let home = tempfile::tempdir().expect("a directory");
     let settings = |max_staleness| Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
@@ -298,18 +298,18 @@ async fn an_edge_with_max_staleness_answers_from_a_recent_state_without_a_lease(
     stream.grant_fresh(5).await;
     edge.ready().await;
     edge.shared.point.load().fenced();
-    assert!(allows(&edge, QUESTION).expect("it needs no lease"));
+    assert!(allows(&edge, QUERY).expect("it needs no lease"));
     edge.stop().await;
 
     // The later edges receive no messages from a node.
     let edge = Edge::connect(settings(minute)).expect("the directory is free");
     edge.ready().await;
-    assert!(allows(&edge, QUESTION).expect("the copy is young"));
+    assert!(allows(&edge, QUERY).expect("the copy is young"));
     edge.stop().await;
     for max_staleness in [Some(Duration::from_nanos(1)), None] {
         let edge = Edge::connect(settings(max_staleness)).expect("the directory is free");
         until(|| edge.zookie().is_some()).await;
-        assert!(matches!(allows(&edge, QUESTION), Err(NoAnswer::Unavailable)), "{max_staleness:?}");
+        assert!(matches!(allows(&edge, QUERY), Err(NoAnswer::Unavailable)), "{max_staleness:?}");
         edge.stop().await;
     }
     let edge = Edge::connect(settings(minute)).expect("the directory is free");
@@ -321,7 +321,7 @@ async fn an_edge_with_max_staleness_answers_from_a_recent_state_without_a_lease(
 
 #[tokio::test]
 async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected_it() {
-    const QUESTION: &str = "document:a#view@user:tom";
+    const QUERY: &str = "document:a#view@user:tom";
     let lacking = Error::new(ErrorCode::SchemaType, "there is no document").with("definition_name", "document");
     for (refusal, goes_on) in [
         (Error::new(ErrorCode::Unavailable, "no leader"), true),
@@ -347,13 +347,13 @@ async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected
         edge.ready().await;
         node.stream().await.refuse(refusal.clone()).await;
         let mut stream = node.stream().await;
-        assert_eq!((allows(&edge, QUESTION).is_ok(), edge.is_ready()), (goes_on, goes_on), "{refusal:?}");
+        assert_eq!((allows(&edge, QUERY).is_ok(), edge.is_ready()), (goes_on, goes_on), "{refusal:?}");
         if !goes_on {
             until(|| !home.path().join("scope").exists()).await;
             stream.begin(3, &[]).await;
             stream.grant_fresh(3).await;
             edge.ready().await;
-            assert!(!allows(&edge, QUESTION).expect("it has loaded anew"), "{refusal:?}");
+            assert!(!allows(&edge, QUERY).expect("it has loaded anew"), "{refusal:?}");
         }
     }
 }

@@ -7,11 +7,11 @@ use quorate_wire::quorate::v1::follow_response::Message;
 
 use super::*;
 use crate::testing::{
-    LINEAGE, RELATIONS, SCHEMA, addition, changes, following, loaded, page, progress, question, schema as sent, take,
+    LINEAGE, RELATIONS, SCHEMA, addition, changes, check_item, following, loaded, page, progress, schema as sent, take,
 };
 
 fn is_allowed(state: &State, text: &str) -> bool {
-    state.check(&question(text), &Budget::default()).expect("an answer") == Decision::Allowed
+    state.check(&check_item(text), &Budget::default()).expect("an answer") == Decision::Allowed
 }
 
 fn is_not_held(answer: &Result<Decision, CheckError>) -> bool {
@@ -75,7 +75,7 @@ fn an_unsent_relation_is_reported_as_not_held_rather_than_empty() {
     ];
     take(&mut builder, messages).expect("in order");
     let state = builder.state().expect("it is whole");
-    let answer = state.check(&question("document:a#view@user:tom"), &Budget::default());
+    let answer = state.check(&check_item("document:a#view@user:tom"), &Budget::default());
     assert!(is_not_held(&answer), "who knows whether tom is banned: {answer:?}");
 }
 
@@ -84,7 +84,7 @@ fn a_relation_that_is_no_longer_sent_is_no_longer_held() {
     let mut builder = fed(&["document:a#viewer@user:tom"]);
     take(&mut builder, [sent(6, SCHEMA, &["document#viewer"], false)]).expect("it may send less");
     let state = builder.state().expect("news");
-    assert!(is_not_held(&state.check(&question("document:a#view@user:tom"), &Budget::default())));
+    assert!(is_not_held(&state.check(&check_item("document:a#view@user:tom"), &Budget::default())));
     assert!(is_allowed(&state, "document:a#viewer@user:tom"));
 }
 

@@ -204,7 +204,7 @@ mod tests {
         let first = found(&services, &with, None).await.expect("one of two").remove(0);
         let second = found(&services, &with, Some(first.1.clone())).await.expect("the other").remove(0);
         assert_ne!(first.0, second.0);
-        let other = found(&services, &member, Some(first.1)).await.expect_err("another question");
+        let other = found(&services, &member, Some(first.1)).await.expect_err("another query");
         assert_eq!(other.code, ErrorCode::InvalidCursor);
     }
 }

@@ -8,7 +8,7 @@
 use quorate_core::model::Revision;
 
 /// The changes after an awaited write that the point is asked to confirm at once. If no write waits for them, the
-/// questions end, so that they never cost much.
+/// requests end, so that they never cost much.
 const PREDICTED_CHANGES: u32 = 4;
 
 /// What one point is likely to be asked.

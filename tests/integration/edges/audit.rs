@@ -62,8 +62,8 @@ fn named<T>(message: T, request_id: &str) -> Request<T> {
     request
 }
 
-async fn check(client: &Client, request_id: &str, question: &str, consistency: Option<Consistency>) {
-    let item = check_item(question);
+async fn check(client: &Client, request_id: &str, query: &str, consistency: Option<Consistency>) {
+    let item = check_item(query);
     let message = CheckPermissionRequest {
         consistency,
         resource: item.resource,

@@ -34,7 +34,7 @@ async fn an_edge_with_max_staleness_keeps_answering_while_disconnected() {
         line.and_then(|count| count.parse::<u64>().ok()).expect("a count")
     };
     floor("document=fully-consistent").await;
-    eventually("questions go to the node", SETTLE_LIMIT, async || {
+    eventually("queries go to the node", SETTLE_LIMIT, async || {
         let before = forwarded().await;
         if forwarded().await > before { Ok(()) } else { Err(before) }
     })

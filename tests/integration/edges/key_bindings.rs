@@ -24,10 +24,10 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
     let file = file.to_str().expect("plain");
     let edge = Edge::follow(node, KEY, &["--key-file", file]).await;
 
-    // The edge holds documents, and passes questions about groups on.
+    // The edge holds documents, and passes queries about groups on.
     let document = "document:plan#view@user:tom";
     let group = "group:eng#member@user:tom";
-    for (key, question, expected) in [
+    for (key, query, expected) in [
         (&docs, document, [true; 4]),
         (&docs, group, [false; 4]),
         (&groups, document, [false; 4]),
@@ -35,7 +35,7 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
         (&lists, document, [false, false, true, false]),
     ] {
         let mut client = Client::with_key(&edge.address, Some(key));
-        let item = check_item(question);
+        let item = check_item(query);
         let resources = LookupResourcesRequest {
             resource_object_type: item.resource.clone().expect("given").object_type,
             permission: item.permission.clone(),
@@ -50,13 +50,13 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
         };
         let bulk = CheckBulkPermissionsRequest { items: vec![item], ..Default::default() };
         let answers = [
-            client.check(question, None).await.map(drop),
+            client.check(query, None).await.map(drop),
             client.permissions.check_bulk_permissions(bulk).await.map(drop),
             client.permissions.lookup_resources(resources).await.map(drop),
             client.permissions.lookup_subjects(subjects).await.map(drop),
         ];
         let expected = expected.map(|may| if may { Ok(()) } else { Err(Code::PermissionDenied) });
-        assert_eq!(answers.map(|answer| answer.map_err(|status| status.code())), expected, "{question}");
+        assert_eq!(answers.map(|answer| answer.map_err(|status| status.code())), expected, "{query}");
     }
     for (key, of_authzen, of_gateway) in [(&docs, 200, "HTTP/1.1 200 "), (&groups, 403, "HTTP/1.1 503 ")] {
         for (path, body) in authzen_requests("document") {

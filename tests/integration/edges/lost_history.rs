@@ -6,7 +6,7 @@ use super::{QUERY, TUPLE, comes_to, enforce, key_file_for_followers};
 use crate::harness::{Cluster, KEY, Proxy, copy_directory, delete, put_back, touch};
 
 const LOST_GRANT: &str = "document:plan#viewer@user:max";
-const LOST_QUESTION: &str = "document:plan#view@user:max";
+const LOST_QUERY: &str = "document:plan#view@user:max";
 const ASKS: [&str; 2] = ["--client-key", "asks"];
 const DISCARDS: &str = "part of the cluster's history";
 
@@ -60,11 +60,11 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         assert_ne!(edge.allows(QUERY).await, Ok(true), "{name}");
     }
     for edge in [&relay, &below] {
-        comes_to(edge, LOST_QUESTION, Ok(false)).await;
+        comes_to(edge, LOST_QUERY, Ok(false)).await;
     }
     let restart = async |home, source: &str, discards: bool| {
         let edge = Edge::in_directory(home, source, KEY, &ASKS).await.ready().await;
-        assert_eq!((edge.allows(QUERY).await, edge.allows(LOST_QUESTION).await), (Ok(false), Ok(false)));
+        assert_eq!((edge.allows(QUERY).await, edge.allows(LOST_QUERY).await), (Ok(false), Ok(false)));
         if discards {
             edge.logs(DISCARDS).await;
         }
@@ -79,5 +79,5 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         restart(own, &address, false)
     );
     let mutant = Edge::in_directory(mutant, &address, KEY, &ASKS).await.ready().await;
-    assert_eq!(mutant.allows(LOST_QUESTION).await, Ok(true), "the bug shows: {}", mutant.log());
+    assert_eq!(mutant.allows(LOST_QUERY).await, Ok(true), "the bug shows: {}", mutant.log());
 }

@@ -107,8 +107,8 @@ impl Edge {
         std::mem::replace(&mut self.home, tempfile::tempdir().expect("a directory"))
     }
 
-    pub(crate) async fn allows(&self, question: &str) -> Result<bool, Code> {
-        self.client.check(question, None).await.map(|answer| answer.allowed).map_err(|status| status.code())
+    pub(crate) async fn allows(&self, query: &str) -> Result<bool, Code> {
+        self.client.check(query, None).await.map(|answer| answer.allowed).map_err(|status| status.code())
     }
 
     /// Sends a request over HTTP. Returns the whole answer.

@@ -15,7 +15,7 @@ async fn sound_and_mutant(endpoint: &str, key: &str, flags: &[&str]) -> (TempDir
     (sound, Edge::mutate(mutant, "rejection-is-outage"))
 }
 
-/// Waits until a node has answered `edge` with these words, and returns the edge's answer to the question then.
+/// Waits until a node has answered `edge` with these words, and returns the edge's answer to the query then.
 async fn answer_after(edge: &Edge, words: &str) -> Result<bool, Code> {
     eventually(words, SETTLE_LIMIT, async || if edge.log().contains(words) { Ok(()) } else { Err(edge.log()) }).await;
     edge.allows(QUERY).await

@@ -142,14 +142,14 @@ async fn expensive_queries_of_many_cost_neither_the_leader_nor_the_memory() {
     stop.store(true, Ordering::Relaxed);
     within("the end of all requests", LIMIT, async { while tasks.join_next().await.is_some() {} }).await;
 
-    greedy.show("expensive questions");
-    modest.show("cheap questions");
+    greedy.show("expensive queries");
+    modest.show("cheap queries");
     writes.show("writes");
     let shed = metric(node, "quorate_evaluations_shed_total").await;
     say(&format!("{shed} evaluations shed; memory {} MiB before, {} MiB at the most", memory >> 20, most >> 20));
     let after = cluster.status(leader).await;
     assert_eq!((after.term, after.leader_id), (before.term, before.leader_id), "the load brought on an election");
-    for (who, outcomes) in [("cheap questions", &modest), ("writes", &writes)] {
+    for (who, outcomes) in [("cheap queries", &modest), ("writes", &writes)] {
         assert!(outcomes.good() > 0, "{who} were never answered");
         assert!(outcomes.other.lock().is_empty(), "{who}: {:?}", outcomes.other.lock().first());
     }

@@ -130,7 +130,7 @@ async fn stale_ways(mutant: Option<&str>) -> (Vec<&'static str>, u64) {
         ];
         let expected = before.reads_by_lease + before.reads_by_read_index + ways.len() as u64;
         let mending = async {
-            let arrived = eventually("the holder has all questions", SETTLE_LIMIT, async || {
+            let arrived = eventually("the holder has all queries", SETTLE_LIMIT, async || {
                 let now = state(&cluster, 1).await;
                 if now.reads_by_lease + now.reads_by_read_index >= expected { Ok(now) } else { Err(now) }
             })
