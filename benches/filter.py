@@ -5,7 +5,7 @@ pages of a query with bulk checks, until 20 documents have passed. All must find
 in the lowest of four levels of folders, 1,111 in all, and every user is banned from one that they could otherwise see.
 For a filter that misses the goal, the report has PostgreSQL's plan.
 
-One node and the database share this machine, and nothing leaves it. Questions go through the JSON gateway, fully consistent.
+One node and the database share this machine, and nothing leaves it. Queries go through the JSON gateway, fully consistent.
 
 Usage: benches/run filter QUORATE [--documents 5000000] [--times 9] [--write FILE]. Standard library only.
 """
@@ -89,7 +89,7 @@ class Ways:
     def __init__(self, port: int, database: Client, person: str) -> None:
         self.database = database
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=6 * PATIENCE_S)
-        self.question = {"permission": "view", "subject": {"object": {"objectType": "user", "objectId": person}}}
+        self.check = {"permission": "view", "subject": {"object": {"objectType": "user", "objectId": person}}}
         self.filter_s: list[float] = []
 
     def post(self, path: str, body: dict[str, Any]) -> Iterator[Any]:
@@ -113,7 +113,7 @@ class Ways:
         return f"DEALLOCATE ALL; PREPARE page AS {query}; {prefix} EXECUTE page{f'({quoted})' if quoted else ''}"
 
     def sql(self) -> dict[str, Any]:
-        body = {**self.question, "resourceObjectType": "document", "columns": ["parent"], "format": "FILTER_FORMAT_POSTGRESQL"}
+        body = {**self.check, "resourceObjectType": "document", "columns": ["parent"], "format": "FILTER_FORMAT_POSTGRESQL"}
         [answer] = self.post("/quorate/v1/permissions/filter", body)
         return dict(answer["sql"])
 
@@ -124,7 +124,7 @@ class Ways:
         return str(self.database.run(self.select(**sql))).split()
 
     def lookup_then_query(self) -> list[str]:
-        found = self.post("/v1/permissions/resources", {**self.question, "resourceObjectType": "document"})
+        found = self.post("/v1/permissions/resources", {**self.check, "resourceObjectType": "document"})
         ids = ",".join(one["resourceObjectId"] for one in found)
         return str(self.database.run(self.select("id = ANY($1::text[])", [f"{{{ids}}}"]))).split()
 
@@ -137,7 +137,7 @@ class Ways:
             query = f"SELECT array_to_string(ARRAY(SELECT id FROM documents WHERE {older} {NEWEST} {size}), ' ')"
             if not (ids := self.database.run(query).split()):
                 break
-            items = [{**self.question, "resource": {"objectType": "document", "objectId": one}} for one in ids]
+            items = [{**self.check, "resource": {"objectType": "document", "objectId": one}} for one in ids]
             [answer] = self.post("/v1/permissions/checkbulk", {"items": items})
             decisions = (pair["item"]["permissionship"] for pair in answer["pairs"])
             passed += [one for one, said in zip(ids, decisions, strict=True) if said == "PERMISSIONSHIP_HAS_PERMISSION"]

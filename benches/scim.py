@@ -97,12 +97,12 @@ def user(number: int) -> dict[str, Any]:
 
 
 def is_member(edge: int, team: str, number: int) -> bool:
-    question = {
+    check = {
         "subject": {"type": "user", "id": user(number)["externalId"]},
         "action": {"name": "member"},
         "resource": {"type": "team", "id": team},
     }
-    status, answer = call(edge, "POST", "/access/v1/evaluation", question, key=KEY)
+    status, answer = call(edge, "POST", "/access/v1/evaluation", check, key=KEY)
     if status != 200:
         sys.exit(f"the edge answered a check with {status}: {answer}")
     return bool(answer["decision"])

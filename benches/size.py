@@ -82,7 +82,7 @@ def end(node: Cluster, found: dict[str, Any]) -> None:
 
 
 def measure(nodes: list[Cluster], sizes: list[int], seconds: int) -> list[dict[str, Any]]:
-    """One kind of question after the other, to all nodes in turn: the machine may become slower meanwhile."""
+    """One kind of query after the other, to all nodes in turn: the machine may become slower meanwhile."""
     results = [load(node, size) for node, size in zip(nodes, sizes)]
     for title, words in ROWS:
         for node, size, found in zip(nodes, sizes, results):

@@ -415,7 +415,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "The edge {{ $labels.instance }} is ready, but leaves questions unanswered."
+          summary: "The edge {{ $labels.instance }} is ready, but leaves queries unanswered."
           runbook_url: docs/runbook.md#an-edge-does-not-answer
       - alert: QuorateEdgeStale
         expr: quorate_edge_age_seconds > 30 and quorate_edge_ready == 1

@@ -350,7 +350,7 @@ def the_console_requests_only_its_node_and_logs_no_errors(browser):
     assert not elsewhere, elsewhere
     keyed = [request for request in browser.requests if KEY in request["url"]]
     assert not keyed, "a key stands in an address"
-    # The wrong key, and the questions that were mistakes, are told by the browser as well.
+    # The wrong key, and the queries that were mistakes, are told by the browser as well.
     told = [text for text in browser.complaints if "Failed to load resource" not in text]
     assert not told, told
 

@@ -199,7 +199,7 @@ def a_link_and_a_reload_keep_the_form(browser: Browser) -> None:
     values = "return ['resource', 'subject', 'context'].map((name) => document.querySelector(`#ask-${name}`)?.value)"
     wait("what was typed", lambda: browser.run(values) == ["folder:plans", "user:half-ty", context])
     browser.click("#leave")
-    assert browser.run("return location.hash") == "", "who signs out leaves no question behind"
+    assert browser.run("return location.hash") == "", "who signs out leaves no query behind"
     browser.open(link)
     browser.reload()
     log_in(browser)

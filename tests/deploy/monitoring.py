@@ -168,8 +168,8 @@ class Prometheus(Processes):
             labels = ",".join(f"{label}={json.dumps(value)}" for label, value in each["metric"].items())
             if math.isfinite(speed):
                 series.append({"series": f"{name}{{{labels}}}", "values": f"{float(last):f}{step:+f}x{MINUTES}"})
-        question = {"expr": f"last_over_time({ALERTS}[{MINUTES}m])", "eval_time": f"{MINUTES}m", "exp_samples": []}
-        test = {"interval": "1m", "input_series": series, "promql_expr_test": [question]}
+        query = {"expr": f"last_over_time({ALERTS}[{MINUTES}m])", "eval_time": f"{MINUTES}m", "exp_samples": []}
+        test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
         (self.folder / "later.yml").write_text(json.dumps({"rule_files": [RULES.name], "evaluation_interval": "5m", "tests": [test]}))
         code, out, err = run("promtool", "test", "rules", str(self.folder / "later.yml"))
         return [f"within {MINUTES} minutes: {out}{err}"] if code else []

@@ -1,7 +1,7 @@
-"""One case of the differential tests: a schema, relationships, and questions (requests to send to both servers), stored
+"""One case of the differential tests: a schema, relationships, and queries (requests to send to both servers), stored
 as JSON. This module does not depend on any server.
 
-A question is a dict with the key `ask` and what that kind of question needs (see `ask.py`). Objects, subjects and
+A query is a dict with the key `ask` and what that kind of query needs (see `ask.py`). Objects, subjects and
 relationships are text in the usual form: `doc:a`, `group:a#member`, `doc:a#viewer@user:*[big:{"n":1}][expiration:…]`.
 """
 
@@ -29,14 +29,14 @@ class Schema(Protocol):
 class Case:
     schema: Schema | str
     relationships: list
-    questions: list
+    queries: list
 
     def schema_text(self):
         return self.schema if isinstance(self.schema, str) else self.schema.text()
 
     def store(self, path, why):
-        """A line for each line of the schema, each relationship and each question."""
-        parts = {"schema": self.schema_text().splitlines(), "relationships": self.relationships, "questions": self.questions}
+        """A line for each line of the schema, each relationship and each query."""
+        parts = {"schema": self.schema_text().splitlines(), "relationships": self.relationships, "queries": self.queries}
         lines = [f' "why": {json.dumps(why)}']
         for name, part in parts.items():
             inner = ",".join(f"\n  {json.dumps(one)}" for one in part)
@@ -46,7 +46,7 @@ class Case:
     @staticmethod
     def load(path):
         content = json.loads(path.read_text())
-        return Case("\n".join(content["schema"]) + "\n", content["relationships"], content["questions"])
+        return Case("\n".join(content["schema"]) + "\n", content["relationships"], content["queries"])
 
 
 def parts(relationship):

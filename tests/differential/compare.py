@@ -33,17 +33,17 @@ class Pair:
 
 @dataclass
 class Difference:
-    question: dict
+    query: dict
     expected: object
     got: object
 
     def signature(self):
         """What kind of difference it is: of many alike only the first is worth a closer look."""
-        return f"{self.question['ask']}: {_sort(self.expected)} / {_sort(self.got)}"
+        return f"{self.query['ask']}: {_sort(self.expected)} / {_sort(self.got)}"
 
     def lines(self, name):
         width = max(len(name), len("Quorate")) + 2
-        said = [("asked", self.question), (name, self.expected), ("Quorate", self.got)]
+        said = [("asked", self.query), (name, self.expected), ("Quorate", self.got)]
         return [f"{who:{width}}{json.dumps(what)}" for who, what in said]
 
 
@@ -61,7 +61,7 @@ class Comparison:
     """One case on both sides. A subclass knows how to ask and what is meant to differ."""
 
     changes = ("write", "import", "delete")
-    """Kinds of questions after which the sides may hold different data."""
+    """Kinds of queries after which the sides may hold different data."""
 
     def __init__(self, case, pair):
         self.case, self.pair = case, pair
@@ -70,20 +70,20 @@ class Comparison:
         self.lost = False  # the real server gave up in the middle
         self.apart = False  # one side changed its data, and the other was meant to refuse
 
-    def ask(self, side, question):
+    def ask(self, side, query):
         """The answer of a side in its comparable form."""
         raise NotImplementedError
 
-    def excuse(self, question, expected, got):
+    def excuse(self, query, expected, got):
         """The name of the rule that allows this difference, or None."""
         raise NotImplementedError
 
     def gave_up(self, answer):
-        """Whether the real server has no answer, through no fault of the question."""
+        """Whether the real server has no answer, through no fault of the query."""
         raise NotImplementedError
 
     def write(self, relationships):
-        """The question that writes these."""
+        """The query that writes these."""
         raise NotImplementedError
 
     def differences(self):
@@ -95,17 +95,17 @@ class Comparison:
         found += self._relationships()
         if found:
             return found  # the sides hold different data: what follows would differ too
-        for question in self.case.questions:
+        for query in self.case.queries:
             if self.lost or self.apart:
                 break
-            differing, _ = self.both(question)
+            differing, _ = self.both(query)
             found += differing
-            if differing and question["ask"] in self.changes or not self.go_on(question):
+            if differing and query["ask"] in self.changes or not self.go_on(query):
                 break
         return found
 
-    def go_on(self, question):
-        """Whether both sides still hold the same after a question."""
+    def go_on(self, query):
+        """Whether both sides still hold the same after a query."""
         return True
 
     def _relationships(self):
@@ -119,25 +119,25 @@ class Comparison:
             found += self.both(self.write([text]))[0]
         return found
 
-    def both(self, question):
+    def both(self, query):
         """The differences, and whether both sides answered (rather than refused)."""
-        expected = self.ask(self.pair.real, question)
-        got = self.ask(self.pair.quorate, question)
+        expected = self.ask(self.pair.real, query)
+        got = self.ask(self.pair.quorate, query)
         if is_refused(expected) and self.gave_up(expected):
             self.lost = True
             return [], False
         answered = not is_refused(expected) and not is_refused(got)
-        items = self.items(question, expected, got) if answered else None
+        items = self.items(query, expected, got) if answered else None
         if items is None:
             self.asked += 1
-            differing = [] if self.agree(question, expected, got) else [Difference(question, expected, got)]
+            differing = [] if self.agree(query, expected, got) else [Difference(query, expected, got)]
         else:
             self.asked += len(items)
             differing = [Difference(*item) for item in items if not self.agree(*item)]
         return differing, answered
 
-    def items(self, question, expected, got):
-        """The questions that one request put together, each with both answers; None where it is one question."""
+    def items(self, query, expected, got):
+        """The queries that one request put together, each with both answers; None where it is one query."""
         return None
 
     @staticmethod
@@ -146,10 +146,10 @@ class Comparison:
             return (expected["refused"], expected["reason"]) == (got["refused"], got["reason"])
         return expected == got
 
-    def agree(self, question, expected, got):
+    def agree(self, query, expected, got):
         if self.same(expected, got):
             return True
-        rule = self.excuse(question, expected, got)
+        rule = self.excuse(query, expected, got)
         self.excused[rule] += 1
-        self.apart |= question["ask"] in self.changes and is_refused(expected) != is_refused(got)
+        self.apart |= query["ask"] in self.changes and is_refused(expected) != is_refused(got)
         return rule is not None

@@ -34,7 +34,7 @@ class Run:
         comparison = self.pair.compare(case)
         found = [difference for difference in comparison.differences() if self.only.search(difference.signature())]
         self.counts["cases"] += 1
-        self.counts["questions"] += comparison.asked
+        self.counts["queries"] += comparison.asked
         self.excused.update({rule: count for rule, count in comparison.excused.items() if rule})
         self.counts[f"given up by {self.pair.name}"] += comparison.lost
         self.counts["differ"] += bool(found)
@@ -47,7 +47,7 @@ class Run:
         print(f"\n{name} differs: {difference.signature()}", flush=True)
         smaller, difference = shrink(case, difference, self.pair)
         self.failures.mkdir(parents=True, exist_ok=True)
-        stored = self.failures / f"{name}-{len(self.signatures)}-{difference.question['ask']}.json"
+        stored = self.failures / f"{name}-{len(self.signatures)}-{difference.query['ask']}.json"
         smaller.store(stored, difference.signature())
         print(smaller.schema_text())
         print(*smaller.relationships, "", *difference.lines(self.pair.name), sep="\n")
@@ -100,7 +100,7 @@ def main():
     print(f"seeds {start} to {start + options.rounds - 1}, against {pair.name} {pair.real.version()}", flush=True)
     for seed in range(start, start + options.rounds):
         if seed % PROGRESS == 0:
-            print(f"at seed {seed}: {run.counts['questions']} questions", flush=True)
+            print(f"at seed {seed}: {run.counts['queries']} queries", flush=True)
         run.case(f"seed{seed}", pair.generate(seed), f"{pair.make} SEED={seed} ROUNDS=1")
     return run.summary()
 

@@ -24,7 +24,7 @@ class _Shrinking:
     def run(self, case):
         comparison = self.pair.compare(case)
         before = [{"ask": "schema", "schema": case.schema_text()}, *(comparison.write([text]) for text in case.relationships)]
-        alone = [] if self.best.question in before else [self.best.question]
+        alone = [] if self.best.query in before else [self.best.query]
         smaller = Case(case.schema, case.relationships, alone)
         if self._still(smaller):
             case = smaller
@@ -37,18 +37,18 @@ class _Shrinking:
 
     def _candidates(self, case):
         for relationships in _without_some(case.relationships):
-            yield Case(case.schema, relationships, case.questions)
-        for questions in _without_some(case.questions):
-            if questions:
-                yield Case(case.schema, case.relationships, questions)
+            yield Case(case.schema, relationships, case.queries)
+        for queries in _without_some(case.queries):
+            if queries:
+                yield Case(case.schema, case.relationships, queries)
         if not isinstance(case.schema, str):
             for schema in case.schema.smaller():
-                yield Case(schema, case.relationships, case.questions)
-        for place, question in enumerate(case.questions):
+                yield Case(schema, case.relationships, case.queries)
+        for place, query in enumerate(case.queries):
             for part in ("context", "body"):
-                for smaller in _smaller_values(question.get(part)):
-                    changed = {**question, part: smaller}
-                    yield Case(case.schema, case.relationships, [*case.questions[:place], changed, *case.questions[place + 1 :]])
+                for smaller in _smaller_values(query.get(part)):
+                    changed = {**query, part: smaller}
+                    yield Case(case.schema, case.relationships, [*case.queries[:place], changed, *case.queries[place + 1 :]])
 
     def _still(self, case):
         if time.monotonic() > self.until:

@@ -18,7 +18,7 @@ local function clean(r)
         end
     end
     r.headers_in["X-Real-IP"] = r.useragent_ip -- trusted_headers of rules.toml
-    -- Only websockets: through another protocol, such as h2c, a client would reach the application without further questions.
+    -- Only websockets: through another protocol, such as h2c, a client would reach the application without further checks.
     if (r.headers_in["Upgrade"] or ""):lower() ~= "websocket" then
         r.headers_in["Upgrade"] = nil
     end

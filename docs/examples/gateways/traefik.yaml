@@ -14,7 +14,7 @@ http:
       middlewares: [names, websocket, quorate]
       service: shop
   middlewares:
-    # Through another protocol, such as h2c, a client would reach the application without further questions.
+    # Through another protocol, such as h2c, a client would reach the application without further checks.
     plain:
       headers:
         customRequestHeaders: { Upgrade: "" }

@@ -408,8 +408,8 @@ def served_files():
             response_deserializer=reflection_pb2.ServerReflectionResponse.FromString,
         )
 
-        def ask(**question):
-            (answer,) = call(iter([reflection_pb2.ServerReflectionRequest(**question)]))
+        def ask(**query):
+            (answer,) = call(iter([reflection_pb2.ServerReflectionRequest(**query)]))
             assert not answer.HasField("error_response"), answer
             return answer
 

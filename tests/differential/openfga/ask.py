@@ -13,10 +13,10 @@ ID = re.compile(r"\b[0-9A-HJKMNP-TV-Z]{26}\b")
 TIMES = ("timestamp", "created_at", "updated_at", "deleted_at")
 
 
-def ask(side, question):
+def ask(side, query):
     """The answer in its comparable form."""
     try:
-        return KINDS[question["ask"]](side, question)
+        return KINDS[query["ask"]](side, query)
     except Refused as refusal:
         return {**refusal.answer(), "message": ID.sub("<id>", refusal.message)}
 
@@ -57,29 +57,29 @@ def _sorted(values):
     return sorted(values, key=lambda value: json.dumps(value, sort_keys=True))
 
 
-def _ask_schema(side, question):
-    answer = _call(side, "POST", "authorization-models", json.loads(question["schema"]))
+def _ask_schema(side, query):
+    answer = _call(side, "POST", "authorization-models", json.loads(query["schema"]))
     side.models.append(answer["authorization_model_id"])
     return _clean(answer)
 
 
-def _ask_question(side, question):
-    return _clean(_call(side, "POST", question["ask"], question["body"]))
+def _ask_query(side, query):
+    return _clean(_call(side, "POST", query["ask"], query["body"]))
 
 
-def _ask_check(side, question):
-    answer = _ask_question(side, question)
+def _ask_check(side, query):
+    answer = _ask_query(side, query)
     return answer["allowed"] if set(answer) == {"allowed", "resolution"} else answer
 
 
-def _ask_list(side, question):
+def _ask_list(side, query):
     """Objects or users, in any order."""
-    answer = _ask_question(side, question)
+    answer = _ask_query(side, query)
     return {name: _sorted(part) for name, part in answer.items()} if isinstance(answer, dict) else _sorted(answer)
 
 
-def _ask_expand(side, question):
-    return _in_order(_ask_question(side, question))
+def _ask_expand(side, query):
+    return _in_order(_ask_query(side, query))
 
 
 def _in_order(tree):
@@ -106,16 +106,16 @@ def _pages(side, ask_page, body, items):
     raise Refused(0, "the pages come to no end", "pages")
 
 
-def _ask_read(side, question):
-    found, sizes = _pages(side, lambda body: _call(side, "POST", "read", body), question["body"], "tuples")
+def _ask_read(side, query):
+    found, sizes = _pages(side, lambda body: _call(side, "POST", "read", body), query["body"], "tuples")
     return [_sorted(found), sizes]
 
 
 def _get(side, path, body):
-    return _call(side, "GET", f"{path}?{_query(side, body)}")
+    return _call(side, "GET", f"{path}?{_query_string(side, body)}")
 
 
-def _query(side, body):
+def _query_string(side, body):
     return urllib.parse.urlencode({name: _query_value(value) for name, value in _filled(side, body).items()})
 
 
@@ -123,30 +123,30 @@ def _query_value(value):
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def _ask_changes(side, question):
-    found, sizes = _pages(side, lambda body: _get(side, "changes", body), question["body"], "changes")
+def _ask_changes(side, query):
+    found, sizes = _pages(side, lambda body: _get(side, "changes", body), query["body"], "changes")
     return [found, sizes]
 
 
-def _ask_models(side, question):
-    found, sizes = _pages(side, lambda body: _get(side, "authorization-models", body), question["body"], "authorization_models")
+def _ask_models(side, query):
+    found, sizes = _pages(side, lambda body: _get(side, "authorization-models", body), query["body"], "authorization_models")
     one = _call(side, "GET", f"authorization-models/{side.models[0]}")
     return [found, sizes, _clean(one)]
 
 
-def _ask_assertions(side, question):
+def _ask_assertions(side, query):
     """Written, and read again."""
     path = f"assertions/{side.models[-1]}"
-    _call(side, "PUT", path, question["body"])
+    _call(side, "PUT", path, query["body"])
     return _clean(_call(side, "GET", path))
 
 
-def _ask_stores(side, question):
+def _ask_stores(side, query):
     """Three of a name, which are listed by it, read, and deleted; then the same list again."""
-    listed, made = question["body"], []
+    listed, made = query["body"], []
 
     def ask_page(body):
-        return side.call("GET", f"/stores?{_query(side, body)}")
+        return side.call("GET", f"/stores?{_query_string(side, body)}")
 
     try:
         for _ in range(3):
@@ -161,9 +161,9 @@ def _ask_stores(side, question):
 
 KINDS = {
     "schema": _ask_schema,
-    "write": _ask_question,
+    "write": _ask_query,
     "check": _ask_check,
-    "batch-check": _ask_question,
+    "batch-check": _ask_query,
     "list-objects": _ask_list,
     "streamed-list-objects": _ask_list,
     "list-users": _ask_list,

@@ -31,17 +31,17 @@ class OpenfgaPair(Pair):
 class OpenfgaComparison(Comparison):
     changes = ("write", "schema")
 
-    def ask(self, side, question):
-        return ask(side, question)
+    def ask(self, side, query):
+        return ask(side, query)
 
-    def excuse(self, question, expected, got):
+    def excuse(self, query, expected, got):
         # Its strategies, chosen by the time that they took, do not always come to the same.
-        if question["ask"] not in self.changes and self.same(self._again(question), got):
+        if query["ask"] not in self.changes and self.same(self._again(query), got):
             return "another answer when OpenFGA is asked again"
-        return excuse(question, expected, got, self.pair.real)
+        return excuse(query, expected, got, self.pair.real)
 
-    def _again(self, question):
-        answer = self.ask(self.pair.real, question)
+    def _again(self, query):
+        answer = self.ask(self.pair.real, query)
         return _result(*answer["result"].values()) if isinstance(answer, dict) and "result" in answer else answer
 
     def gave_up(self, answer):
@@ -50,17 +50,17 @@ class OpenfgaComparison(Comparison):
     def write(self, relationships):
         return {"ask": "write", "body": {"writes": {"tuple_keys": [tuple_key(text) for text in relationships]}}}
 
-    def items(self, question, expected, got):
+    def items(self, query, expected, got):
         """The results of a batch, each by its id."""
-        if question["ask"] != "batch-check" or set(expected["result"]) != set(got["result"]):
+        if query["ask"] != "batch-check" or set(expected["result"]) != set(got["result"]):
             return None
-        if not isinstance(question["body"]["checks"], list):
+        if not isinstance(query["body"]["checks"], list):
             return None
-        checks = {check["correlation_id"]: check for check in question["body"]["checks"]}
-        alone = {name: {**question["body"], "checks": [check]} for name, check in checks.items()}
+        checks = {check["correlation_id"]: check for check in query["body"]["checks"]}
+        alone = {name: {**query["body"], "checks": [check]} for name, check in checks.items()}
         ids = [name for name in checks if name in expected["result"]]
         sides = [[_result(answer["result"][name]) for name in ids] for answer in (expected, got)]
-        return [({"ask": question["ask"], "body": alone[name]}, *pair) for name, *pair in zip(ids, *sides, strict=True)]
+        return [({"ask": query["ask"], "body": alone[name]}, *pair) for name, *pair in zip(ids, *sides, strict=True)]
 
 
 def _result(result):

@@ -8,7 +8,7 @@ from case import Case, identity
 from caveats import NETWORKS, Writer, random_condition
 
 from .model import Allowed, Condition, Model, Relation, Type, has_this, leaves_of
-from .questions import IDS, random_questions
+from .queries import IDS, random_queries
 from .tuples import random_tuple
 
 TYPES = ["user", "team", "folder", "doc"]
@@ -78,7 +78,7 @@ def generate(seed):
     if chances.chain:
         relationships += chain(rng, model)
     case = Case(model, relationships, [])
-    case.questions = random_questions(rng, model, relationships, lambda: random_model(rng, Chances(rng)))
+    case.queries = random_queries(rng, model, relationships, lambda: random_model(rng, Chances(rng)))
     return case
 
 

@@ -83,8 +83,8 @@ class Wire:
         self.connection = None
 
 
-# Where Quorate has no such limits: how deep a question may lead, and how much and for how long is listed. A list that takes too long
-# ends silently there, as on a busy machine.
+# Where Quorate has no such limits: how deep a query may lead, and how much and for how long is listed. A list that takes too
+# long ends silently there, as on a busy machine.
 UNLIMITED = ["--resolve-node-limit", "200", "--listObjects-max-results", "0", "--listUsers-max-results", "0"]
 UNLIMITED += ["--listObjects-deadline", "50s", "--listUsers-deadline", "50s", "--request-timeout", "50s"]
 

@@ -24,21 +24,21 @@ class Unwritable(Exception):
 
 
 class Worlds:
-    """Of what a server holds for a case, and of what its question brings along."""
+    """Of what a server holds for a case, and of what its query brings along."""
 
-    def __init__(self, side, question):
+    def __init__(self, side, query):
         self.side = side
         self.scratch = Wire(side.address, side.key)
-        self.question, self.body = question, dict(question["body"])
+        self.query, self.body = query, dict(query["body"])
         if "checks" in self.body:
             model = {name: part for name, part in self.body.items() if name == "authorization_model_id"}
-            self.question, self.body = {"ask": "check"}, {**self.body["checks"][0], **model}
+            self.query, self.body = {"ask": "check"}, {**self.body["checks"][0], **model}
         self.context = self.body.pop("context", None) or {}
         contextual = self.body.pop("contextual_tuples", None) or []
         self.contextual = contextual if isinstance(contextual, list) else contextual.get("tuple_keys") or []
         # Whether a tuple comes along that is stored with another condition. It counts instead of the stored one.
         self.replaces = False
-        # Whether a condition has no parameters. OpenFGA fails on it if the question has a context, whatever that is for.
+        # Whether a condition has no parameters. OpenFGA fails on it if the query has a context, whatever that is for.
         self.has_constants = False
 
     def answers(self):
@@ -58,7 +58,7 @@ class Worlds:
             self.scratch.end()
 
     def model(self):
-        """The model that the question names, or the latest."""
+        """The model that the query names, or the latest."""
         wanted = self.body.pop("authorization_model_id", "")
         place = int(wanted[len("<model ") : -1]) if wanted.startswith("<model") else -1
         stored = self.side.call("GET", f"/stores/{self.side.store}/authorization-models/{self.side.models[place]}")
@@ -132,7 +132,7 @@ class Worlds:
         self._begin(model)
         for key in tuples:
             self._put({**key, "condition": None})
-        return ask(self.scratch, {**self.question, "body": self.body})
+        return ask(self.scratch, {**self.query, "body": self.body})
 
 
 def _identity(key):

@@ -1,4 +1,4 @@
-"""Sends a request (a "question") to one server (SpiceDB or Quorate) and normalizes the answer for comparison: sorts
+"""Sends a query to one server (SpiceDB or Quorate) and normalizes the answer for comparison: sorts
 sets, drops tokens, and reduces an error to its code and reason. This module does not judge answers.
 """
 
@@ -55,10 +55,10 @@ LATEST = Consistency(fully_consistent=True)
 MOST_PAGES = 200
 
 
-def ask(side, question):
+def ask(side, query):
     """The answer in its comparable form."""
     try:
-        return KINDS[question["ask"]](side, question)
+        return KINDS[query["ask"]](side, query)
     except Refused as refusal:
         return refusal.answer()
 
@@ -133,9 +133,9 @@ def _filter(chosen):
     return made
 
 
-def _preconditions(question):
+def _preconditions(query):
     operations = {"match": Precondition.OPERATION_MUST_MATCH, "no_match": Precondition.OPERATION_MUST_NOT_MATCH}
-    chosen = question.get("preconditions", [])
+    chosen = query.get("preconditions", [])
     return [Precondition(operation=operations[operation], filter=_filter(f)) for operation, f in chosen]
 
 
@@ -149,23 +149,23 @@ def _looked_up(answer):
     return [name, sorted(set(answer.partial_caveat_info.missing_required_context))]
 
 
-def _ask_schema(side, question):
-    _schema(side, "WriteSchema", WriteSchemaRequest(schema=question["schema"]))
+def _ask_schema(side, query):
+    _schema(side, "WriteSchema", WriteSchemaRequest(schema=query["schema"]))
     return "written"
 
 
-def _ask_check(side, question):
+def _ask_check(side, query):
     request = CheckPermissionRequest(
         consistency=LATEST,
-        resource=_object(question["resource"]),
-        permission=question["permission"],
-        subject=_subject(question["subject"]),
-        context=_context(question["context"]),
+        resource=_object(query["resource"]),
+        permission=query["permission"],
+        subject=_subject(query["subject"]),
+        context=_context(query["context"]),
     )
     return _permissionship(_permissions(side, "CheckPermission", request))
 
 
-def _ask_bulk(side, question):
+def _ask_bulk(side, query):
     items = [
         CheckBulkPermissionsRequestItem(
             resource=_object(item["resource"]),
@@ -173,7 +173,7 @@ def _ask_bulk(side, question):
             subject=_subject(item["subject"]),
             context=_context(item["context"]),
         )
-        for item in question["items"]
+        for item in query["items"]
     ]
     request = CheckBulkPermissionsRequest(consistency=LATEST, items=items)
     return [_pair(pair) for pair in _permissions(side, "CheckBulkPermissions", request).pairs]
@@ -189,9 +189,9 @@ def _pair(pair):
     }
 
 
-def _ask_expand(side, question):
+def _ask_expand(side, query):
     request = ExpandPermissionTreeRequest(
-        consistency=LATEST, resource=_object(question["resource"]), permission=question["permission"]
+        consistency=LATEST, resource=_object(query["resource"]), permission=query["permission"]
     )
     return _tree(_permissions(side, "ExpandPermissionTree", request).tree_root)
 
@@ -209,17 +209,17 @@ def _tree(node):
     return {operation: where, "children": children}
 
 
-def _ask_lookup_resources(side, question):
+def _ask_lookup_resources(side, query):
     request = LookupResourcesRequest(
         consistency=LATEST,
-        resource_object_type=question["kind"],
-        permission=question["permission"],
-        subject=_subject(question["subject"]),
-        context=_context(question["context"]),
-        optional_limit=question["page"],
+        resource_object_type=query["kind"],
+        permission=query["permission"],
+        subject=_subject(query["subject"]),
+        context=_context(query["context"]),
+        optional_limit=query["page"],
     )
     found = {}
-    for answer in _pages(side, "LookupResources", request, question["page"]):
+    for answer in _pages(side, "LookupResources", request, query["page"]):
         found.setdefault(answer.resource_object_id, []).append(_looked_up(answer))
     return {name: _strongest(answers) for name, answers in sorted(found.items())}
 
@@ -242,17 +242,17 @@ def _pages(side, method, request, size):
     raise Refused("PAGES", "the pages come to no end", "")
 
 
-def _ask_lookup_subjects(side, question):
+def _ask_lookup_subjects(side, query):
     wildcards = LookupSubjectsRequest.WILDCARD_OPTION_INCLUDE_WILDCARDS
-    if not question["wildcards"]:
+    if not query["wildcards"]:
         wildcards = LookupSubjectsRequest.WILDCARD_OPTION_EXCLUDE_WILDCARDS
     request = LookupSubjectsRequest(
         consistency=LATEST,
-        resource=_object(question["resource"]),
-        permission=question["permission"],
-        subject_object_type=question["subject_kind"],
-        optional_subject_relation=question["subject_relation"],
-        context=_context(question["context"]),
+        resource=_object(query["resource"]),
+        permission=query["permission"],
+        subject_object_type=query["subject_kind"],
+        optional_subject_relation=query["subject_relation"],
+        context=_context(query["context"]),
         wildcard_option=wildcards,
     )
     found = {}
@@ -263,56 +263,56 @@ def _ask_lookup_subjects(side, question):
     return {name: answers[0] if answers == answers[:1] * len(answers) else answers for name, answers in sorted(found.items())}
 
 
-def _ask_read(side, question):
+def _ask_read(side, query):
     request = ReadRelationshipsRequest(
-        consistency=LATEST, relationship_filter=_filter(question["filter"]), optional_limit=question["page"]
+        consistency=LATEST, relationship_filter=_filter(query["filter"]), optional_limit=query["page"]
     )
-    answers = _pages(side, "ReadRelationships", request, question["page"])
+    answers = _pages(side, "ReadRelationships", request, query["page"])
     return sorted(_relationship_text(answer.relationship) for answer in answers)
 
 
-def _ask_export(side, question):
-    chosen = _filter(question["filter"]) if question["filter"] else None
+def _ask_export(side, query):
+    chosen = _filter(query["filter"]) if query["filter"] else None
     request = ExportBulkRelationshipsRequest(consistency=LATEST, optional_relationship_filter=chosen)
     answers = _permissions(side, "ExportBulkRelationships", request)
     return sorted(_relationship_text(made) for answer in answers for made in answer.relationships)
 
 
-def _ask_import(side, question):
-    request = ImportBulkRelationshipsRequest(relationships=[_relationship(text) for text in question["relationships"]])
+def _ask_import(side, query):
+    request = ImportBulkRelationshipsRequest(relationships=[_relationship(text) for text in query["relationships"]])
     return _permissions(side, "ImportBulkRelationships", [request]).num_loaded
 
 
-def _ask_count(side, question):
+def _ask_count(side, query):
     """Registers a counter, reads it, and removes it."""
 
     def call(method, request):
         return side.call("ExperimentalService", f"Experimental{method}", request)
 
-    register = ExperimentalRegisterRelationshipCounterRequest(name="all", relationship_filter=_filter(question["filter"]))
+    register = ExperimentalRegisterRelationshipCounterRequest(name="all", relationship_filter=_filter(query["filter"]))
     call("RegisterRelationshipCounter", register)
     counted = call("CountRelationships", ExperimentalCountRelationshipsRequest(name="all"))
     call("UnregisterRelationshipCounter", ExperimentalUnregisterRelationshipCounterRequest(name="all"))
     return counted.read_counter_value.relationship_count
 
 
-def _ask_write(side, question):
+def _ask_write(side, query):
     operations = RelationshipUpdate.Operation
     updates = [
         RelationshipUpdate(operation=operations.Value(f"OPERATION_{name.upper()}"), relationship=_relationship(text))
-        for name, text in question["updates"]
+        for name, text in query["updates"]
     ]
-    request = WriteRelationshipsRequest(updates=updates, optional_preconditions=_preconditions(question))
+    request = WriteRelationshipsRequest(updates=updates, optional_preconditions=_preconditions(query))
     _permissions(side, "WriteRelationships", request)
     return "written"
 
 
-def _ask_delete(side, question):
+def _ask_delete(side, query):
     request = DeleteRelationshipsRequest(
-        relationship_filter=_filter(question["filter"]),
-        optional_limit=question["limit"],
-        optional_allow_partial_deletions=question.get("partial", False),
-        optional_preconditions=_preconditions(question),
+        relationship_filter=_filter(query["filter"]),
+        optional_limit=query["limit"],
+        optional_allow_partial_deletions=query.get("partial", False),
+        optional_preconditions=_preconditions(query),
     )
     answer = _permissions(side, "DeleteRelationships", request)
     return [DeleteRelationshipsResponse.DeletionProgress.Name(answer.deletion_progress), answer.relationships_deleted_count]
@@ -331,34 +331,34 @@ def _in_order(value):
     return value
 
 
-def _ask_reflect(side, question):
+def _ask_reflect(side, query):
     names = {"definition": "definition", "relation": "relation", "permission": "permission", "caveat": "caveat"}
     filters = [
         ReflectionSchemaFilter(**{f"optional_{names[key]}_name_filter": value for key, value in chosen.items()})
-        for chosen in question["filters"]
+        for chosen in query["filters"]
     ]
     answer = _schema(side, "ReflectSchema", ReflectSchemaRequest(consistency=LATEST, optional_filters=filters))
     return [_sorted_messages(answer.definitions), _sorted_messages(answer.caveats)]
 
 
-def _ask_diff(side, question):
-    request = DiffSchemaRequest(consistency=LATEST, comparison_schema=question["schema"])
+def _ask_diff(side, query):
+    request = DiffSchemaRequest(consistency=LATEST, comparison_schema=query["schema"])
     return _sorted_messages(_schema(side, "DiffSchema", request).diffs)
 
 
-def _ask_computable(side, question):
+def _ask_computable(side, query):
     request = ComputablePermissionsRequest(
         consistency=LATEST,
-        definition_name=question["kind"],
-        relation_name=question["relation"],
-        optional_definition_name_filter=question["filter"],
+        definition_name=query["kind"],
+        relation_name=query["relation"],
+        optional_definition_name_filter=query["filter"],
     )
     return _sorted_messages(_schema(side, "ComputablePermissions", request).permissions)
 
 
-def _ask_dependent(side, question):
+def _ask_dependent(side, query):
     request = DependentRelationsRequest(
-        consistency=LATEST, definition_name=question["kind"], permission_name=question["permission"]
+        consistency=LATEST, definition_name=query["kind"], permission_name=query["permission"]
     )
     return _sorted_messages(_schema(side, "DependentRelations", request).relations)
 

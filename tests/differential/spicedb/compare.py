@@ -37,11 +37,11 @@ class SpicedbComparison(Comparison):
         super().__init__(case, pair)
         self.cyclic = has_cycle(case)
 
-    def ask(self, side, question):
-        return ask(side, question)
+    def ask(self, side, query):
+        return ask(side, query)
 
-    def excuse(self, question, expected, got):
-        return excuse(self.case, question, expected, got, self.pair.real)
+    def excuse(self, query, expected, got):
+        return excuse(self.case, query, expected, got, self.pair.real)
 
     def gave_up(self, answer):
         if answer["refused"] not in LOST or not self.cyclic:
@@ -52,17 +52,17 @@ class SpicedbComparison(Comparison):
     def write(self, relationships):
         return {"ask": "write", "updates": [["touch", text] for text in relationships], "preconditions": []}
 
-    def go_on(self, question):
+    def go_on(self, query):
         """Not every change of a schema can be taken back."""
-        if question["ask"] != "schema_change":
+        if query["ask"] != "schema_change":
             return True
         goes_back = {"ask": "schema", "schema": self.case.schema_text()}
         return all(self.ask(side, goes_back) == "written" for side in (self.pair.real, self.pair.quorate))
 
-    def items(self, question, expected, got):
-        if question["ask"] != "bulk":
+    def items(self, query, expected, got):
+        if query["ask"] != "bulk":
             return None
-        pairs = zip(question["items"], expected, got, strict=True)
+        pairs = zip(query["items"], expected, got, strict=True)
         return [({"ask": "bulk", "items": [item]}, self._alone(item, *answers), answers[1]) for item, *answers in pairs]
 
     def _alone(self, item, expected, got):

@@ -9,7 +9,7 @@ from case import Case, identity, relationship_text
 from caveats import random_condition, random_context
 
 from .cycles import has_cycle
-from .questions import random_questions
+from .queries import random_queries
 from .schema import Allowed, Caveat, Definition, Schema
 
 TYPES = ["user", "team", "folder", "doc"]
@@ -37,11 +37,11 @@ def generate(seed):
     schema = random_schema(rng, chances)
     relationships = random_relationships(rng, chances, schema)
     case = Case(schema, relationships, [])
-    # SpiceDB's work grows exponentially where it goes round in circles: little data and few questions there.
+    # SpiceDB's work grows exponentially where it goes round in circles: little data and few queries there.
     cyclic = has_cycle(case)
     if cyclic:
         case.relationships = relationships[:MOST_CYCLIC_RELATIONSHIPS]
-    case.questions = random_questions(rng, schema, case.relationships, 0.1 if cyclic else 1)
+    case.queries = random_queries(rng, schema, case.relationships, 0.1 if cyclic else 1)
     return case
 
 

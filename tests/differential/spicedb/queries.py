@@ -1,6 +1,6 @@
-"""Generates random requests ("questions") about a SpiceDB schema and its relationships, as data. `ask.py` sends them.
+"""Generates random queries about a SpiceDB schema and its relationships, as data. `ask.py` sends them.
 
-Questions that change data come last, so that all others see the same data.
+Queries that change data come last, so that all others see the same data.
 """
 
 import copy
@@ -12,7 +12,7 @@ IDS = ["a", "b", "c", "zz"]
 
 
 class Universe:
-    """The names that questions draw from."""
+    """The names that queries draw from."""
 
     def __init__(self, rng, schema):
         self.rng, self.schema = rng, schema
@@ -48,7 +48,7 @@ class Universe:
         return random_context(self.rng, self.parameters, self.rng.choice([0.3, 0.7, 1]), mistakes=0.01)
 
 
-def random_questions(rng, schema, relationships, share=1):
+def random_queries(rng, schema, relationships, share=1):
     """`share` is how many of the usual number are asked."""
     universe = Universe(rng, schema)
 
@@ -56,22 +56,22 @@ def random_questions(rng, schema, relationships, share=1):
         return [make(universe) for _ in range(max(1, int(count * share)))]
 
     universe.odd = 0  # one of them would refuse the whole request
-    questions = [{"ask": "bulk", "items": some(150, random_check)} for _ in range(2)]
+    queries = [{"ask": "bulk", "items": some(150, random_check)} for _ in range(2)]
     universe.odd = 0.02
-    questions.append({"ask": "bulk", "items": some(20, random_check)})
-    questions += [{"ask": "check", **check} for check in some(25, random_check)]
-    questions += some(12, random_expand)
-    questions += some(20, random_lookup_resources)
-    questions += some(20, random_lookup_subjects)
-    questions += some(6, random_read)
-    questions += some(3, random_export)
-    questions += some(3, lambda u: {"ask": "count", "filter": random_filter(u)})
-    questions += random_reflections(universe)
-    questions += some(6, lambda u: random_odd_write(u, relationships))
-    questions += some(2, lambda u: random_import(u, relationships))
-    questions += some(2, random_delete)
-    questions += some(5, lambda u: random_schema_change(rng, schema))
-    return questions
+    queries.append({"ask": "bulk", "items": some(20, random_check)})
+    queries += [{"ask": "check", **check} for check in some(25, random_check)]
+    queries += some(12, random_expand)
+    queries += some(20, random_lookup_resources)
+    queries += some(20, random_lookup_subjects)
+    queries += some(6, random_read)
+    queries += some(3, random_export)
+    queries += some(3, lambda u: {"ask": "count", "filter": random_filter(u)})
+    queries += random_reflections(universe)
+    queries += some(6, lambda u: random_odd_write(u, relationships))
+    queries += some(2, lambda u: random_import(u, relationships))
+    queries += some(2, random_delete)
+    queries += some(5, lambda u: random_schema_change(rng, schema))
+    return queries
 
 
 def random_check(universe):
@@ -155,16 +155,16 @@ def random_import(universe, relationships):
 def random_reflections(universe):
     rng = universe.rng
     changed = random_schema_change(rng, universe.schema)["schema"]
-    questions = [{"ask": "reflect", "filters": []}, {"ask": "diff", "schema": changed}]
+    queries = [{"ask": "reflect", "filters": []}, {"ask": "diff", "schema": changed}]
     for _ in range(2):
         kind, member = universe.member()
         chosen = rng.choice([{"definition": kind[:2]}, {"definition": kind, "relation": member}, {"definition": kind,
                              "permission": member}, {"caveat": "cav"}, {"relation": member}])
-        questions.append({"ask": "reflect", "filters": [chosen]})
-        questions.append({"ask": "computable", "kind": kind, "relation": member, "filter": rng.choice(["", "", "do"])})
+        queries.append({"ask": "reflect", "filters": [chosen]})
+        queries.append({"ask": "computable", "kind": kind, "relation": member, "filter": rng.choice(["", "", "do"])})
         kind, member = universe.member()
-        questions.append({"ask": "dependent", "kind": kind, "permission": member})
-    return questions
+        queries.append({"ask": "dependent", "kind": kind, "permission": member})
+    return queries
 
 
 def random_odd_write(universe, relationships):
@@ -178,12 +178,12 @@ def random_odd_write(universe, relationships):
     elif universe.schema.caveats and rng.random() < 0.4:
         text += f"[{rng.choice(universe.schema.caveats).name}]"
     operation = rng.choice(["create", "touch", "delete"])
-    question = {"ask": "write", "updates": [[operation, text]], "preconditions": []}
+    query = {"ask": "write", "updates": [[operation, text]], "preconditions": []}
     if rng.random() < 0.1:
-        question["updates"].append([rng.choice(["create", "touch", "delete"]), identity(text)])
+        query["updates"].append([rng.choice(["create", "touch", "delete"]), identity(text)])
     if rng.random() < 0.2:
-        question["preconditions"] = [[rng.choice(["match", "no_match"]), random_filter(universe)]]
-    return question
+        query["preconditions"] = [[rng.choice(["match", "no_match"]), random_filter(universe)]]
+    return query
 
 
 def _twisted(rng, text):
@@ -201,10 +201,10 @@ def _twisted(rng, text):
 
 
 def random_delete(universe):
-    question = {"ask": "delete", "filter": random_filter(universe), "limit": universe.rng.choice([0, 0, 1, 1000, 1001])}
+    query = {"ask": "delete", "filter": random_filter(universe), "limit": universe.rng.choice([0, 0, 1, 1000, 1001])}
     if universe.rng.random() < 0.2:
-        question["preconditions"] = [[universe.rng.choice(["match", "no_match"]), random_filter(universe)]]
-    return question
+        query["preconditions"] = [[universe.rng.choice(["match", "no_match"]), random_filter(universe)]]
+    return query
 
 
 def random_schema_change(rng, schema):

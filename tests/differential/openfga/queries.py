@@ -1,4 +1,4 @@
-"""Generates random requests ("questions") about an OpenFGA model and its tuples, as bodies for the HTTP API. `ask.py`
+"""Generates random queries about an OpenFGA model and its tuples, as bodies for the HTTP API. `ask.py`
 sends them.
 
 In their texts, `<model N>` stands for the id of the model that was written as number N, and `<token>` for the server's
@@ -22,7 +22,7 @@ ODD_VALUES = [None, 0, 1, -1, 1.5, True, "1", [], {}, [None], [{}], {"a": 1}, 10
 
 
 class Universe:
-    """The names that questions draw from."""
+    """The names that queries draw from."""
 
     def __init__(self, rng, model):
         self.rng, self.model = rng, model
@@ -54,7 +54,7 @@ class Universe:
         return random_context(self.rng, self.parameters, self.rng.choice([0.3, 0.7, 1, 1]), mistakes=0.01)
 
     def terms(self, lists=False):
-        """What may stand beside a question: tuples in a list, or in a list in an object."""
+        """What may stand beside a query: tuples in a list, or in a list in an object."""
         made = {}
         if context := self.context():
             made["context"] = context
@@ -67,12 +67,12 @@ class Universe:
         made = [random_tuple(self.rng, self.model, IDS[:3]) for _ in range(count)]
         return [text for text in made if text]
 
-    def maybe_spoilt(self, question):
-        """The question, or one with something odd in its body."""
-        body = copy.deepcopy(question["body"])
+    def maybe_spoilt(self, query):
+        """The query, or one with something odd in its body."""
+        body = copy.deepcopy(query["body"])
         places = list(places_in(body))
         if not places or self.rng.random() >= self.spoilt:
-            return question
+            return query
         holder, name = self.rng.choice(places)
         choice = self.rng.random()
         if choice < 0.2:
@@ -81,7 +81,7 @@ class Universe:
             holder[name] = self.rng.choice(ODD_TEXTS)
         else:
             holder[name] = self.rng.choice([*ODD_VALUES, *ODD_TEXTS[:6]])
-        return {**question, "body": body}
+        return {**query, "body": body}
 
 
 def places_in(value):
@@ -92,7 +92,7 @@ def places_in(value):
         yield from places_in(value[name])
 
 
-def random_questions(rng, model, relationships, other_model):
+def random_queries(rng, model, relationships, other_model):
     universe = Universe(rng, model)
     if not universe.relations:
         return []
@@ -100,21 +100,21 @@ def random_questions(rng, model, relationships, other_model):
     def some(count, make):
         return [universe.maybe_spoilt(make(universe)) for _ in range(count)]
 
-    questions = [random_batch(universe) for _ in range(8)]
-    questions += some(25, lambda u: {"ask": "check", "body": random_check(u)})
-    questions += some(15, random_list_objects)
-    questions += some(5, lambda u: {**random_list_objects(u), "ask": "streamed-list-objects"})
-    questions += some(20, random_list_users)
-    questions += some(10, random_expand)
-    questions += some(8, lambda u: random_read(u, relationships))
-    questions += some(4, random_changes)
-    questions += some(2, random_assertions)
-    questions += some(1, lambda u: {"ask": "models", "body": {"page_size": rng.choice([1, 2, 50])}})
-    questions.append({"ask": "stores", "body": random_stores(rng)})
-    questions += some(12, lambda u: random_write(u, relationships))
-    questions += some(2, random_changes)
-    questions += some(1, lambda u: random_read(u, []))
-    return questions + under_another_model(universe, other_model())
+    queries = [random_batch(universe) for _ in range(8)]
+    queries += some(25, lambda u: {"ask": "check", "body": random_check(u)})
+    queries += some(15, random_list_objects)
+    queries += some(5, lambda u: {**random_list_objects(u), "ask": "streamed-list-objects"})
+    queries += some(20, random_list_users)
+    queries += some(10, random_expand)
+    queries += some(8, lambda u: random_read(u, relationships))
+    queries += some(4, random_changes)
+    queries += some(2, random_assertions)
+    queries += some(1, lambda u: {"ask": "models", "body": {"page_size": rng.choice([1, 2, 50])}})
+    queries.append({"ask": "stores", "body": random_stores(rng)})
+    queries += some(12, lambda u: random_write(u, relationships))
+    queries += some(2, random_changes)
+    queries += some(1, lambda u: random_read(u, []))
+    return queries + under_another_model(universe, other_model())
 
 
 def under_another_model(universe, other):
@@ -122,17 +122,17 @@ def under_another_model(universe, other):
     rng = universe.rng
     smaller = list(universe.model.smaller())
     changed = rng.choice(smaller) if smaller and rng.random() < 0.8 else other
-    questions = [{"ask": "schema", "schema": changed.text()}]
+    queries = [{"ask": "schema", "schema": changed.text()}]
     beside = Universe(rng, changed)
     beside.spoilt = 0
     if not beside.relations:
-        return questions
-    questions.append(random_batch(beside))
+        return queries
+    queries.append(random_batch(beside))
     for _ in range(4):
-        questions += [random_list_objects(beside), random_list_users(beside), random_expand(beside)]
+        queries += [random_list_objects(beside), random_list_users(beside), random_expand(beside)]
     first = random_batch(universe)
     first["body"]["authorization_model_id"] = "<model 0>"
-    return [*questions, first]
+    return [*queries, first]
 
 
 def random_check(universe):
@@ -144,9 +144,9 @@ def random_batch(universe):
     """As many as fit in one request, each with an id of its own."""
     checks = []
     for place in range(50):
-        question = {"body": random_check(universe)}
+        query = {"body": random_check(universe)}
         spoilt, universe.spoilt = universe.spoilt, universe.spoilt / 5
-        checks.append({**universe.maybe_spoilt(question)["body"], "correlation_id": str(place)})
+        checks.append({**universe.maybe_spoilt(query)["body"], "correlation_id": str(place)})
         universe.spoilt = spoilt
     return {"ask": "batch-check", "body": {"checks": checks}}
 
