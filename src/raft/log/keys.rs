@@ -9,13 +9,13 @@
 pub(super) const GROUP: u32 = 1;
 
 pub(super) const ENTRIES: &str = "entries";
-/// Column family of the single records.
+/// Column family of the metadata records.
 pub(super) const META: &str = "meta";
 
 pub(super) const ENTRY_KEY_BYTES: usize = 12;
 const _: () = assert!(ENTRY_KEY_BYTES == size_of::<u32>() + size_of::<u64>());
 
-/// The single records. Numbers are append-only.
+/// The metadata records. Numbers are append-only.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Record {
     /// The vote of this node (Raft paper, figure 2: `currentTerm` and `votedFor`).

@@ -246,7 +246,7 @@ fn options(recovery: DBRecoveryMode, preallocates: bool) -> Result<Options, rock
     options.set_manual_wal_flush(true);
     options.set_wal_recovery_mode(recovery);
     options.set_recycle_log_file_num(0);
-    // The write-ahead log is kept as long as some of its data is only in memory. The single records are few, and would
+    // The write-ahead log is kept as long as some of its data is only in memory. The metadata records are few, and would
     // stay in memory until hundreds of megabytes of log had gathered, which would be kept, and read at each start.
     options.set_atomic_flush(true);
     options.set_max_total_wal_size(256 << 20);

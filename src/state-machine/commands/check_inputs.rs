@@ -2,7 +2,7 @@
 //! tuples or do housekeeping. The tuples that an entry changes are recorded separately, when they are committed,
 //! whatever the command.
 
-use crate::{CommandBody, OpenfgaChange, StoreAlteration};
+use crate::{CommandBody, OpenfgaChange, SourceChange, StoreAlteration};
 
 impl CommandBody {
     /// Whether every linearizable check must wait until this command is stable (applied by every holder of a read
@@ -19,8 +19,23 @@ impl CommandBody {
             | Self::RemoveExpired(_)
             | Self::UndoTuples(_)
             | Self::GuardedUndo(_)
-            | Self::Ingest(_)
-            | Self::ChangeSource(_) => false,
+            | Self::Ingest(_) => false,
+            Self::ChangeSource(source) => match source.change {
+                // These change tuples, or what only the source's connector reads.
+                SourceChange::Register { .. }
+                | SourceChange::Open(_)
+                | SourceChange::Release(_)
+                | SourceChange::BeginReconcile { .. }
+                | SourceChange::StartSweep { .. }
+                | SourceChange::ConfirmSweep
+                | SourceChange::Sweep(_)
+                | SourceChange::Retry { .. }
+                | SourceChange::Forget { .. }
+                | SourceChange::Remove { .. }
+                | SourceChange::RemoveStep { .. } => false,
+                // A maximum silence turns answers into errors, and changes no decision. Connectors report each second.
+                SourceChange::SetMaxSilence { .. } | SourceChange::Current { .. } => false,
+            },
             Self::Modelled(change) => match change {
                 OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. } => false,
                 OpenfgaChange::CreateStore { .. }
