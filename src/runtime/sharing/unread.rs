@@ -188,10 +188,14 @@ impl UnreadAnswer {
         let unread = self.clone();
         tokio::spawn(async move {
             while sending.wait_for(|is_sending| *is_sending).await.is_ok() {
-                tokio::select! {
+                let is_dropped = tokio::select! {
                     biased;
-                    () = sending.wait_for(|is_sending| !is_sending).map(drop) => {}
+                    is_dropped = sending.wait_for(|is_sending| !is_sending).map(|waited| waited.is_err()) => is_dropped,
                     () = unread.evicted() => return close(),
+                };
+                // The channel keeps its last value, so the loop's condition would hold for ever.
+                if is_dropped {
+                    return;
                 }
             }
         });
@@ -316,6 +320,22 @@ mod tests {
             assert!(!is_idle || body.next().now_or_never().is_none());
             sleep(MINUTE).await;
             assert_eq!(closed.try_recv().is_ok(), !is_idle);
+        }
+    }
+
+    #[tokio::test]
+    async fn no_task_outlives_a_body_however_that_ends() {
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        for polls in 0..=2 {
+            let answer = UnreadMemory::new(100).open(Client::default());
+            let mut body = Box::pin(answer.closing_if_evicted(stream::iter([1]), || panic!("nothing is evicted")));
+            for _ in 0..polls {
+                body.next().await;
+            }
+            assert_eq!(tasks(), 1);
+            drop(body);
+            tokio::task::yield_now().await;
+            assert_eq!(tasks(), 0, "after {polls} polls");
         }
     }
 
