@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from functools import partial
 
 import grpc
+import json_gateway
 import messages
 from authzed.api import v1
 from deployment import Client, Deployment
+from google.protobuf.json_format import MessageToJson
 from tally import Violation, describe
 
 # Over 16 KiB, from where on a request waits for memory.
@@ -37,7 +39,7 @@ class Calls:
 
     def __init__(self, client: Client, patience: float) -> None:
         self.client, self.permissions, self.serials = client, client.permissions, itertools.count()
-        self.options = {"metadata": client.metadata, "timeout": patience}
+        self.patience, self.options = patience, {"metadata": client.metadata, "timeout": patience}
         item = partial(v1.CheckBulkPermissionsRequestItem, permission="view", subject=messages.subject("bob"))
         items = [item(resource=messages.reference(messages.document(number))) for number in range(BULK_CHECKS)]
         self.bulk_request = v1.CheckBulkPermissionsRequest(consistency=messages.FAST, items=items)
@@ -53,6 +55,11 @@ class Calls:
 
     def short_list(self) -> None:
         found = list(self.permissions.LookupResources(messages.documents_of("bob"), **self.options))
+        expect("results", len(found), messages.SHORT_LIST)
+
+    def short_list_over_http(self, port: int) -> None:
+        request = MessageToJson(messages.documents_of("bob"))
+        found = json_gateway.stream(port, "/v1/permissions/resources", request, self.client.metadata, self.patience)
         expect("results", len(found), messages.SHORT_LIST)
 
     def page(self) -> None:
@@ -136,8 +143,9 @@ def connect(deployment: Deployment, store: str, patience: float) -> list[Bystand
         "watch": Watcher(node, patience).sees_a_write,
     }
     at_edge = reads(edge) | {"forwarded check": partial(edge.check, messages.CONSISTENT)}
+    over_http = {} if deployment.tls_files else {"short list over HTTP": partial(node.short_list_over_http, deployment.gateways[0])}
     return [
-        *(Bystander(store, name, call) for name, call in reads(node).items()),
+        *(Bystander(store, name, call) for name, call in (reads(node) | over_http).items()),
         *(Bystander(store, name, call, is_change=True) for name, call in changes.items()),
         *(Bystander(store, f"edge: {name}", call, is_at_edge=True) for name, call in at_edge.items()),
     ]

@@ -17,6 +17,8 @@ def faults(result: Result) -> Iterator[str]:
     for (name, store), tally in result.tallies.items():
         for failure, count in tally.failures.most_common(3):
             yield f"{name}, {COLUMNS[store]}: {count} × {failure}"
+    if not result.is_idle_afterwards:
+        yield "the servers stayed busy after all calls had ended"
     if result.peak_mib > MEMORY_MIB:
         yield f"a server used {result.peak_mib} of {MEMORY_MIB} MiB"
 

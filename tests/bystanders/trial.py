@@ -22,6 +22,8 @@ PAUSE = 1
 # The time for all bystanders to work, before and after the disturbance.
 SETTLING_SECONDS = 120
 DISTURBER = "disturber"
+# The servers are idle when they use less than this part of one CPU, together. A task that spins takes a whole CPU.
+IDLE_CPUS = 0.4
 
 
 @dataclass
@@ -29,6 +31,7 @@ class Result:
     # By the name of the client, and its store or DISTURBER.
     tallies: dict[tuple[str, str], Tally] = field(default_factory=dict)
     peak_mib: int = 0
+    is_idle_afterwards: bool = False
     notes: list[str] = field(default_factory=list)
 
 
@@ -69,6 +72,17 @@ def settle(everybody: list[Bystander]) -> dict[Bystander, str]:
     return errors
 
 
+def becomes_idle(deployment: Deployment) -> bool:
+    """Whether the work of the servers ends with that of their clients. Compactions may go on for a while."""
+    deadline = time.monotonic() + SETTLING_SECONDS
+    while (begun := time.monotonic()) < deadline:
+        before = deployment.cpu_seconds()
+        time.sleep(0.5)
+        if deployment.cpu_seconds() - before < IDLE_CPUS * (time.monotonic() - begun):
+            return True
+    return False
+
+
 def run(row: Row, binary: str, demands: Demands) -> Result:
     result, flags = Result(), [*row.flags, *demands.node_flags]
     is_concurrent = demands.is_concurrent or row.needs_busy_bystanders
@@ -94,6 +108,7 @@ def run(row: Row, binary: str, demands: Demands) -> Result:
                         tally.attempt(each.call, demands)
         for bystander, error in settle(everybody).items():
             tallies[bystander].failures[f"after the disturbance: {error}"] += 1
+        result.is_idle_afterwards = becomes_idle(deployment)
         result.tallies = {(each.name, each.store): tally for each, tally in tallies.items()}
         result.tallies |= {(name, DISTURBER): tally for name, tally in disturbance.tallies.items()}
         result.notes = disturbance.notes
