@@ -497,7 +497,7 @@ bench: packages-bench
 
 MEASURED = "$(CARGO_TARGET_DIR)/release/quorate"
 TABLES = --write docs/reference/performance.md
-WITH_TABLES = etcd side_by_side availability failover overload beyond_memory tenants
+WITH_TABLES = etcd side_by_side availability failover overload beyond_memory tenants filter
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)
 benchmark-cost = .ci/packages test && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover && \

@@ -23,10 +23,12 @@ from peers import all_healthy
 
 MARK = "availability"
 BEFORE_S, AFTER_S = 3, 22
-# The chart shows the slowest write of each such interval.
-INTERVAL_S = 0.5
 NOISY_CLIENTS = (0, 8, 48, 300)
 QUIET = {"checks": "--workload flat --rate 100", "lists of 10": "--workload lookup-resources --hits 10 --rate 50"}
+
+# How the chart draws a write. As vectors, thousands of dots would take 300 KB.
+DONE = {"s": 4, "color": charts.BLUE, "rasterized": True}
+FAILED = {"marker": "x", "color": charts.ORANGE}
 
 # A write: when it began, in seconds after the fault; how long it took, in milliseconds; and whether it succeeded.
 Write = tuple[float, float, bool]
@@ -96,6 +98,10 @@ def beside_noise(cluster: Cluster) -> dict[int, dict[str, Any]]:
     return found
 
 
+def quiet_failures(results: dict[str, Any]) -> int:
+    return sum(sum(results[name]["errors"].values()) for name in QUIET)
+
+
 def text(failures: dict[str, list[Write]], noise: dict[int, dict[str, Any]]) -> str:
     def failure_row(name: str, writes: list[Write]) -> list[str]:
         slow = [began + took / 1e3 for began, took, is_done in writes if took > 100 or not is_done]
@@ -104,9 +110,8 @@ def text(failures: dict[str, list[Write]], noise: dict[int, dict[str, Any]]) -> 
 
     def noise_row(clients: int, results: dict[str, Any]) -> list[str]:
         p99 = [tables.time_text(results[name]["answer_us"]["p99"]) for name in QUIET]
-        refused = sum(sum(results[name]["errors"].values()) for name in QUIET)
         noisy = f"{results['noisy']['items_per_second']:.0f}" if clients else "–"
-        return [f"{clients} noisy clients", *p99, str(refused), noisy]
+        return [f"{clients} noisy clients", *p99, str(quiet_failures(results)), noisy]
 
     setting = f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, once for each row."
     leaders = tables.lines(["longest write", "under 100 ms again after", "failed"], [failure_row(*it) for it in failures.items()])
@@ -114,25 +119,32 @@ def text(failures: dict[str, list[Write]], noise: dict[int, dict[str, Any]]) -> 
     return "\n\n".join([textwrap.fill(setting, tables.WIDTH), leaders, tables.lines(headings, [noise_row(*it) for it in noise.items()])])
 
 
-def draw(page: Path, failures: dict[str, list[Write]], noise: dict[int, dict[str, Any]]) -> None:
-    with charts.chart(page, "leader", "Writes at a follower while the leader fails", len(failures)) as panels:
+def draw_failures(page: Path, failures: dict[str, list[Write]]) -> None:
+    """A dot for each write, at the time of its answer: so no write that the fault has delayed lies before the fault."""
+    with charts.chart(page, "leader", "Writes at a follower while the leader fails: a dot for each write", len(failures)) as panels:
         for axes, (name, writes) in zip(panels, failures.items()):
-            slowest: dict[float, float] = {}
-            for began, took, _ in writes:
-                at = began // INTERVAL_S * INTERVAL_S
-                slowest[at] = max(took, slowest.get(at, 0))
-            charts.lines(axes, {name: list(slowest.items())}, marker=".")
-            charts.milliseconds(axes, "slowest write" if axes is panels[0] else "")
-            axes.set(title=f"the leader {name}", xlabel="seconds after the fault", ylim=(1, 5000))
-    with charts.chart(page, "tenants", "A quiet store beside a noisy one, on the same node", 2) as (quiet, noisy):
-        results = list(enumerate(noise.values()))
-        charts.lines(quiet, {name: [(at, it[name]["answer_us"]["p99"] / 1e3) for at, it in results] for name in QUIET})
-        quiet.set(ylabel="p99 of the quiet store, ms", ylim=(0, None))
-        charts.lines(noisy, {"noisy": [(at, it["noisy"]["items_per_second"] / 1e3 if "noisy" in it else 0) for at, it in results]})
-        noisy.set(ylabel="noisy checks a second, thousands", ylim=(0, None))
-        for axes in quiet, noisy:
-            axes.set_xticks(range(len(noise)), map(str, noise))
-            axes.set_xlabel("clients of the noisy store")
+            for is_done, style in ((True, DONE), (False, FAILED)):
+                dots = [(round(began + took / 1e3, 2), round(took, 1)) for began, took, outcome in writes if outcome == is_done]
+                if dots:
+                    axes.scatter(*zip(*dots), label=None if is_done else "failed", **style)
+            axes.axvline(0, color=charts.GREY, linestyle="--", linewidth=1, label="the fault")
+            charts.milliseconds(axes, "latency" if axes is panels[0] else "")
+            axes.set(title=f"the leader {name}", xlabel="answered, seconds after the fault", ylim=(0.5, 10_000))
+            axes.legend(loc="upper right", facecolor="0.93")
+
+
+def draw_noise(page: Path, noise: dict[int, dict[str, Any]]) -> None:
+    failed = sum(map(quiet_failures, noise.values()))
+    title = f"A quiet store beside a noisy one, on the same node: {failed or 'none'} of the quiet store's calls failed"
+    series = [(name, f"quiet {name}", colour) for name, colour in zip(QUIET, (charts.BLUE, charts.GREEN))]
+    with charts.chart(page, "tenants", title, 1, 3.0) as (axes,):
+        for place, (name, label, colour) in enumerate([*series, ("noisy", "the noisy store's own bulk checks", charts.GREY)]):
+            p99 = {at: results[name]["answer_us"]["p99"] for at, results in enumerate(noise.values()) if name in results}
+            bars = axes.bar([at + 0.27 * (place - 1) for at in p99], [us / 1e3 for us in p99.values()], 0.25, color=colour, label=label)
+            axes.bar_label(bars, list(map(tables.time_text, p99.values())), padding=2, fontsize=8)
+        axes.set(ylabel="p99, ms", ylim=(0, 1.15 * axes.dataLim.y1))
+        axes.set_xticks(range(len(noise)), [f"{clients} noisy clients" if clients else "alone (baseline)" for clients in noise])
+        axes.legend(frameon=False, loc="upper left")
 
 
 def main() -> None:
@@ -153,7 +165,8 @@ def main() -> None:
     print(found := text(failures, noise))
     if arguments.write:
         tables.write_into(arguments.write, found, MARK)
-        draw(arguments.write, failures, noise)
+        draw_failures(arguments.write, failures)
+        draw_noise(arguments.write, noise)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ Usage: benches/run charts PAGE.md draws the charts that show the page's own tabl
 """
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -16,6 +16,8 @@ from matplotlib.ticker import FuncFormatter, NullFormatter  # type: ignore[impor
 
 BLUE, ORANGE, GREEN, GREY = "#1f6fb2", "#d9730d", "#2e8b57", "#8a8f98"
 MICROSECONDS = {"µs": 1, "ms": 1e3, "s": 1e6}
+# The rows that repeat their queries, which SpiceDB and OpenFGA therefore answer from their caches.
+CACHE_HITS = {"through 3 groups", "one of 81 groups in a group", "lookup of 10 resources"}
 # For each other system: its table's marks, and the rows to show.
 COMPARED = {
     "SpiceDB": ("measured", ["direct viewer", "through 3 groups", "one of 81 groups in a group", "lookup of 10 resources"]),
@@ -33,7 +35,7 @@ def chart(page: Path, name: str, title: str, panels: int, height: float = 2.7) -
         figure.suptitle(title, x=0.01, ha="left", fontweight="bold")
         yield [figure.add_subplot(1, panels, number + 1) for number in range(panels)]
         (page.parent / "charts").mkdir(exist_ok=True)
-        figure.savefig(page.parent / "charts" / f"{name}.svg", metadata={"Date": None, "Creator": None})
+        figure.savefig(page.parent / "charts" / f"{name}.svg", dpi=200, metadata={"Date": None, "Creator": None})
 
 
 def milliseconds(axes: Axes, label: str) -> None:
@@ -41,15 +43,8 @@ def milliseconds(axes: Axes, label: str) -> None:
     axes.set_yscale("log")
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,g} ms"))
     axes.yaxis.set_minor_formatter(NullFormatter())
-    axes.set_ylabel(f"{label} (log scale)")
+    axes.set_ylabel(label and f"{label} (log scale)")
     axes.grid(axis="y", alpha=0.3)
-
-
-def lines(axes: Axes, series: Mapping[str, Sequence[tuple[float, float]]], marker: str = "o") -> None:
-    for (name, points), colour in zip(series.items(), (BLUE, ORANGE, GREEN)):
-        axes.plot([x for x, _ in points], [y for _, y in points], marker=marker, markersize=4, color=colour, label=name)
-    if len(series) > 1:
-        axes.legend(frameon=False)
 
 
 def rows(page: Path, mark: str) -> Iterator[Row]:
@@ -71,7 +66,8 @@ def cpu_time(page: Path) -> None:
             for system, offset, colour in (("Quorate", 0.0, BLUE), (other, 0.28, GREY)):
                 cells = [found[title][f"{system} CPU/op"] for title in titles]
                 bars = axes.barh([at + offset for at in range(len(titles))], list(map(microseconds, cells)), 0.26, color=colour)
-                axes.bar_label(bars, [f"{system} {cell}" for cell in cells], padding=3)
+                notes = [", cache hits" if system == other and title in CACHE_HITS else "" for title in titles]
+                axes.bar_label(bars, [f"{system} {cell}{note}" for cell, note in zip(cells, notes)], padding=3)
             for at, title in enumerate(titles):
                 axes.annotate(title, (0, at - 0.19), (3, 0), textcoords="offset points")
             axes.set(xlabel="µs", yticks=[], ylim=(3.6, -0.5))
@@ -81,22 +77,29 @@ def cpu_time(page: Path) -> None:
 
 
 def overload(page: Path) -> None:
-    """For each workload and load, a bar of answers and refusals. A workload's first row has its capacity."""
+    """For each workload and load, a bar with what became of the requested calls. A workload's first row has its capacity."""
     workloads: list[list[Row]] = []
     for row in rows(page, "overload"):
         if not row["title"].endswith("×"):
             workloads.append([])
         workloads[-1].append(row)
-    with chart(page, "overload", "A node with one CPU under rising load, with the p99 of its answers", len(workloads), 3.2) as panels:
+    title = "A node with one CPU under rising load. Above each bar: the p99 of the answers"
+    with chart(page, "overload", title, len(workloads), 3.5) as panels:
         for axes, (first, *loads) in zip(panels, workloads):
-            titles, answered = [row["title"] for row in loads], [float(row["answered per second"]) for row in loads]
-            refused = [float(row["errors per second"]) for row in loads]
+            titles = [row["title"] for row in loads]
+            requested, sent, answered, refused = (
+                [float(row[f"{column} per second"]) for row in loads] for column in ("requested", "sent", "answered", "errors")
+            )
+            # Each bar covers the lower part of the one before.
+            whole = axes.bar(titles, requested, color="white", edgecolor=GREY, linestyle=":", label="never sent: too many calls open")
+            axes.bar(titles, sent, color=GREY, label="still waiting at the end")
+            axes.bar(titles, [sum(both) for both in zip(answered, refused)], color=ORANGE, label="refused")
             axes.bar(titles, answered, color=BLUE, label="answered")
-            bars = axes.bar(titles, refused, bottom=answered, color=ORANGE, label="refused")
-            axes.bar_label(bars, [row["p99"] for row in loads], padding=2, fontsize=8)
-            axes.set(title=first["title"], xlabel="requested, as a multiple of capacity", ylabel="calls a second")
-            axes.set_ylim(0, 1.4 * axes.dataLim.y1)
-        panels[0].legend(frameon=False, loc="upper left")
+            axes.bar_label(whole, [row["p99"] for row in loads], padding=2, fontsize=8)
+            axes.set(title=first["title"], xlabel="requested load, in capacities", ylabel="calls a second")
+            axes.set_ylim(0, 1.1 * max(requested))
+        handles, labels = panels[0].get_legend_handles_labels()
+        panels[0].figure.legend(handles[::-1], labels[::-1], frameon=False, loc="outside lower center", ncols=len(labels))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ import re
 
 Row = dict[str, str]
 
-OMITTED_COLUMNS = re.compile(r".* (ops/s|p50)|p90|per second|not answered|p99 of refusals|writes meanwhile.*|elections")
+OMITTED_COLUMNS = re.compile(r".* (ops/s|p50)|p90|not answered|p99 of refusals|writes meanwhile.*|elections")
 # A table that has such a column is left out.
 OMITTED_TABLES = re.compile(r"Quorate (items/s|first)|well-behaved client.*")
 # The beginnings of the rows' titles, by the mark of the report. Other reports keep all rows.

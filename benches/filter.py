@@ -26,7 +26,7 @@ from typing import Any
 from connector import Client
 from expiring import say
 from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
-from tables import WIDTH, lines, time_text
+from tables import WIDTH, lines, time_text, write_into
 
 SCHEMA = """definition user {}
 definition folder {
@@ -115,7 +115,7 @@ class Ways:
     def sql(self) -> dict[str, Any]:
         body = {**self.check, "resourceObjectType": "document", "columns": ["parent"], "format": "FILTER_FORMAT_POSTGRESQL"}
         [answer] = self.post("/quorate/v1/permissions/filter", body)
-        return dict(answer["sql"])
+        return {name: answer["sql"][name] for name in ("condition", "parameters")}
 
     def filter_then_query(self) -> list[str]:
         began = time.perf_counter()
@@ -199,6 +199,7 @@ def main() -> None:
     parser.add_argument("quorate")
     parser.add_argument("--documents", type=int, default=5_000_000, help="a multiple of 1,000")
     parser.add_argument("--times", type=int, default=9)
+    parser.add_argument("--write", metavar="FILE.md", type=Path)
     arguments = parser.parse_args()
     if arguments.documents < LEAVES or arguments.documents % LEAVES:
         parser.error("--documents must be a multiple of 1,000")
@@ -207,6 +208,8 @@ def main() -> None:
     with scratch_folder(binary) as folder, Cluster(folder, binary, 1) as node, Postgres() as database:
         text = measure(node, database, folder, arguments.documents, arguments.times)
     print(text)
+    if arguments.write:
+        write_into(arguments.write, text, "filter")
 
 
 if __name__ == "__main__":

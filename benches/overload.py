@@ -248,14 +248,14 @@ def cpu_of_its_own(cluster: Cluster, number: int) -> Iterator[None]:
 
 def overload(cluster, title, words, seconds):
     """The first node's capacity, and what becomes of more than that."""
-    spans = f"--seconds {seconds} --warm-up 2s"
-    capacity = cluster.bench(f"{words} --clients 64 {spans}", [0])[-1]["operations_per_second"]
+    capacity = cluster.bench(f"{words} --clients 64 --seconds {seconds} --warm-up 2s", [0])[-1]["operations_per_second"]
     rows = [{"title": title, "capacity": capacity}]
     for factor in FACTORS:
         rate = max(1, round(capacity * factor))
         with Watch(cluster) as watch:
-            load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout 5s"
-            level = cluster.bench(f"{words} {load} {spans}", [0])[-1]
+            # The shortest warm-up, since its backlog would be answered, but not sent, in the measured time.
+            load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout 5s --seconds {seconds} --warm-up 1ms"
+            level = cluster.bench(f"{words} {load}", [0])[-1]
         rows.append({"factor": factor, "rate": rate, "level": level} | watch.found())
         say(f"{title} {factor}", rows[-1])
     return rows
@@ -430,13 +430,13 @@ def writes(found):
 
 def load_table(rows, seconds):
     lines = [
-        ("| requested | per second | answered per second | not answered | sent per second | errors per second | p50 | p99 "
+        ("| load | requested per second | sent per second | answered per second | not answered | errors per second | p50 | p99 "
         "| p99 of refusals | writes meanwhile, p50, p99 | elections | memory |"),
         "|---|---|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
         if "capacity" in row:
-            lines.append(f"| **{row['title']}** | 64 clients | {row['capacity']:.0f} | | | | | | | | | |")
+            lines.append(f"| **{row['title']}** | | | {row['capacity']:.0f} | | | | | | | | |")
             continue
         level = row["level"]
         answer, failure = (level[name] for name in ("answer_us", "failure_us"))
@@ -444,8 +444,8 @@ def load_table(rows, seconds):
         sent = level["sent_per_second"]
         times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
-            f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "
-            f"| {percent(asked - level['operations'], asked)} | {sent:.0f} | {sum(level['errors'].values()) / seconds:.0f} "
+            f"| {row['factor']:g} × | {row['rate']} | {sent:.0f} | {level['operations_per_second']:.0f} "
+            f"| {percent(asked - level['operations'], asked)} | {sum(level['errors'].values()) / seconds:.0f} "
             f"| {times} "
             f"| {ms(failure['p99'] / 1e3) if level['errors'] else '–'} | {writes(row)} "
             f"| {row['new_terms']} | {mib(row['memory_most'])} |"
