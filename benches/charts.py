@@ -83,7 +83,7 @@ def overload(page: Path) -> None:
         if not row["title"].endswith("×"):
             workloads.append([])
         workloads[-1].append(row)
-    title = "A node with one CPU under rising load. Above each bar: the p99 of the answers"
+    title = "A node with one CPU under rising load, with the latency of its answers"
     with chart(page, "overload", title, len(workloads), 3.5) as panels:
         for axes, (first, *loads) in zip(panels, workloads):
             titles = [row["title"] for row in loads]
@@ -95,9 +95,9 @@ def overload(page: Path) -> None:
             axes.bar(titles, sent, color=GREY, label="still waiting at the end")
             axes.bar(titles, [sum(both) for both in zip(answered, refused)], color=ORANGE, label="refused")
             axes.bar(titles, answered, color=BLUE, label="answered")
-            axes.bar_label(whole, [row["p99"] for row in loads], padding=2, fontsize=8)
+            axes.bar_label(whole, [f"p99\n{row['p99']}" for row in loads], padding=2, fontsize=8)
             axes.set(title=first["title"], xlabel="requested load, in capacities", ylabel="calls a second")
-            axes.set_ylim(0, 1.1 * max(requested))
+            axes.set_ylim(0, 1.2 * max(requested))
         handles, labels = panels[0].get_legend_handles_labels()
         panels[0].figure.legend(handles[::-1], labels[::-1], frameon=False, loc="outside lower center", ncols=len(labels))
 

@@ -161,7 +161,7 @@ def row(ways: Ways, database: Postgres, times: int) -> list[str]:
     if not expected:
         raise SystemExit("the filter finds nothing")
     whole = median(ways.filter_then_query, times, expected)
-    cells = [time_text(statistics.median(ways.filter_s[1:]) * 1e6), time_text(whole * 1e6) + " (missed)" * (whole > GOAL_S)]
+    cells = [time_text(statistics.median(ways.filter_s[1:]) * 1e6), time_text(whole * 1e6) + f" (over the goal of {GOAL_S * 1e3:.0f} ms)" * (whole > GOAL_S)]
     if whole > GOAL_S:
         explain = ways.select(**ways.sql(), prefix="EXPLAIN (ANALYZE, BUFFERS)")
         psql = database.psql()
@@ -188,10 +188,10 @@ def measure(node: Cluster, database: Postgres, folder: Path, documents: int, tim
         client.end()
     setting = (
         f"{documents:,} documents in PostgreSQL {version} and on one node, which share {os.cpu_count()} CPUs "
-        f"({platform.machine()}). One client, medians of up to {times}."
+        f"({platform.machine()}). One client, medians of up to {times} runs."
     )
     heads = ["filter alone", "filter, then query", "lookup, then query", "query, then check"]
-    return f"{textwrap.fill(setting, WIDTH)}\n\n{lines(heads, rows).replace('| |', '| may see |', 1)}"
+    return f"{textwrap.fill(setting, WIDTH)}\n\n{lines(heads, rows).replace('| |', '| documents that the user may see |', 1)}"
 
 
 def main() -> None:

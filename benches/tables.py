@@ -169,7 +169,7 @@ def pace(setting):
     if not setting["seconds"]:
         return ""
     seconds = " to ".join(str(each) for each in sorted({min(setting["seconds"]), max(setting["seconds"])}))
-    return f", {seconds} s for each row after {setting['warm_up']} ms, 64 clients unless it says otherwise, 8 connections"
+    return f", {seconds} s for each row after a warm-up of {setting['warm_up']} ms, 64 clients unless it says otherwise, 8 connections"
 
 
 def text(results):
