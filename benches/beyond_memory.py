@@ -30,7 +30,7 @@ from typing import Any
 import tables
 import upkeep
 from expiring import say
-from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
+from harness import KEY, Cluster, calm, end_on_signals, scratch_folder, wait_for
 from memory_limit import MemoryLimit, cold_files, uncache
 from size import bench
 from tables import write_into
@@ -73,7 +73,7 @@ class Nodes(Cluster):
         super().spawn(key, self.limited(int(key), command), **options)
 
     def cool(self) -> None:
-        upkeep.calm([self], patience_s=PATIENCE_S, pause_s=1)
+        calm([self], patience_s=PATIENCE_S, pause_s=1)
         if self.limits:
             uncache(self.folder)
 
@@ -144,11 +144,11 @@ def measure(nodes: Nodes, kept: Path, size: int, seconds: int) -> Costs:
     nodes.start(FIRST)
     wait_for("a node that is ready", lambda: nodes.figures(FIRST).get("quorate_ready") == 1)
     costs.seconds["from the start until it is ready"] = time.monotonic() - began
-    upkeep.calm([nodes], patience_s=PATIENCE_S, pause_s=1)
+    calm([nodes], patience_s=PATIENCE_S, pause_s=1)
     costs.seconds["until it has filled its memory"] = time.monotonic() - began
     costs.share_in_memory = nodes.figures(FIRST)["quorate_graph_relationships"] / size
     for title, words in ROWS:
-        upkeep.calm([nodes], patience_s=PATIENCE_S, pause_s=1)
+        calm([nodes], patience_s=PATIENCE_S, pause_s=1)
         warm_up_s = WARM_UP_S if nodes.limits and (title, words) in WARM else 1
         with cold_files(nodes.folder) if nodes.limits and (title, words) in COLD else nullcontext():
             report = bench(nodes, size, f"--no-load --warm-up {warm_up_s}s --seconds {seconds} {words}", PATIENCE_S)

@@ -18,7 +18,7 @@ from pathlib import Path
 import rounds
 import tables
 import upkeep
-from harness import KEY, Cluster, Processes, end_on_signals, scratch_folder
+from harness import KEY, Cluster, Processes, calm, end_on_signals, scratch_folder
 from rounds import Level
 from upkeep import field
 
@@ -71,7 +71,7 @@ def measure(system: Processes, port: int, people: int, permission: str, seconds:
     """Whole lists, one after the other, until `seconds` have passed."""
     request = field(1, field(1, 1)) + field(2, field(1, "handbook") + field(2, "a")) + field(3, permission) + field(4, "user")
     everybody = {b"%07d" % number for number in range(people)}
-    upkeep.calm([system])
+    calm([system])
     taken_us: list[float] = []
     cpu_before, began = system.cpu_seconds(), time.monotonic()
     while not taken_us or time.monotonic() - began < seconds:

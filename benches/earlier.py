@@ -17,9 +17,8 @@ from functools import partial
 
 import rounds
 import tables
-import upkeep
 from expiring import say
-from harness import Cluster, end_on_signals, scratch_folder
+from harness import Cluster, calm, end_on_signals, scratch_folder
 from memory_limit import cold_files
 from rounds import Level
 from side_by_side import CHECKS, fits
@@ -52,7 +51,7 @@ def main() -> None:
         nodes = (this, earlier)
 
         def level(node: Cluster, words: str) -> Level:
-            upkeep.calm(nodes)
+            calm(nodes)
             words = f"--no-load --warm-up 500ms --seconds {arguments.seconds} {words}"
             with cold_files(node.data(0)) if arguments.cold else nullcontext():
                 found: Level = bench(node, size, words, PATIENCE_S, binary)["levels"][-1]
@@ -62,13 +61,13 @@ def main() -> None:
         bench(earlier, size, "--seconds 1 --warm-up 100ms --clients 1 --workload flat", PATIENCE_S, binary)
         # A snapshot moves the newest relationships into table files too.
         earlier.command(0, "cluster", "snapshot", f"--timeout={PATIENCE_S}s")
-        upkeep.calm([earlier], patience_s=PATIENCE_S, pause_s=1)
+        calm([earlier], patience_s=PATIENCE_S, pause_s=1)
         earlier.stop(0)
         shutil.copytree(earlier.data(0), this.data(0))
         for node in nodes:
             node.start(0)
             node.await_ready(0)
-        upkeep.calm(nodes, patience_s=PATIENCE_S, pause_s=1)
+        calm(nodes, patience_s=PATIENCE_S, pause_s=1)
         for title, words in CHECKS:
             if fits(words, size) and re.search(arguments.only, title):
                 words += f" --clients {arguments.clients}" if arguments.clients and "--clients" not in words else ""

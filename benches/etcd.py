@@ -22,7 +22,7 @@ from typing import Any
 import rounds
 import tables
 import upkeep
-from harness import KEY, Cluster, end_on_signals, scratch_folder
+from harness import KEY, Cluster, calm, end_on_signals, scratch_folder
 from peers import Etcd, all_healthy, election_flags, etcd_program, etcd_version
 from tables import write_into
 
@@ -76,7 +76,7 @@ def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace)
     sized: list[tuple[Cluster | Etcd, int]] = [(cluster, TUPLES), (etcd, ETCD_KEYS)]
 
     def level(system: Cluster | Etcd, size: int, title: str, words: str) -> Report:
-        upkeep.calm([cluster, etcd])
+        calm([cluster, etcd])
         words = f"--no-load --tuples {size} --seconds {arguments.seconds} {words}"
         found: Report = bench(binary, system, words, "follower" in title)["levels"][-1]
         return found

@@ -21,7 +21,7 @@ from pathlib import Path
 import tables
 import upkeep
 from expiring import Load, a_check, a_write, say
-from harness import KEY, Cluster, end_on_signals, scratch_folder
+from harness import KEY, Cluster, calm, end_on_signals, scratch_folder
 from peers import all_healthy
 
 SCHEMA = """definition user {}
@@ -68,7 +68,7 @@ def write_relationships(file: Path, size: int) -> None:
 
 def beside_others(cluster: Cluster, numbers: list[int], work: Callable[[], object]) -> Cost:
     """Does `work` while clients use these nodes."""
-    upkeep.calm([cluster], patience_s=CALM_S)
+    calm([cluster], patience_s=CALM_S)
     checks = [Load(cluster.gateways[number], "/v1/permissions/check", a_check, RATE) for number in numbers * CHECKERS]
     writes = [Load(cluster.gateways[number], "/v1/relationships/write", a_write, RATE) for number in numbers]
     for load in checks + writes:

@@ -31,7 +31,7 @@ import rounds
 import spicedb
 import tables
 import upkeep
-from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
+from harness import KEY, Cluster, Postgres, calm, end_on_signals, scratch_folder
 from peers import election_flags, peer_program
 from tables import write_into
 
@@ -163,7 +163,7 @@ class Bench:
 
     def run(self, name, words, rounds_of_row=1, by_openfga=False):
         """One level of load."""
-        upkeep.calm(self.systems.values())
+        calm(self.systems.values())
         system = self.systems[name]
         command = self.command(system) + ["--no-load", "--warm-up", f"{self.arguments.warm_up}ms"]
         command += ["--seconds", str(self.pace.next(words, rounds_of_row))]
@@ -227,7 +227,7 @@ def company_rows(bench):
         company.load(bench.binary, system, system.clients[0], people)
     for peer in systems[1:]:
         peer.settle()
-    upkeep.calm(systems, patience_s=60)
+    calm(systems, patience_s=60)
     seconds = arguments.seconds / arguments.rounds
     own, *others = (partial(company.measure, system, system.clients[0], people, "view", seconds) for system in systems)
     levels = rounds.alternate(own, *others, arguments.rounds) if others else (own(), None)
@@ -247,13 +247,13 @@ def load(bench, systems):
             loaded = bench.load(systems[name])
             if name == "spicedb":
                 systems[name].settle()
-            upkeep.calm(systems.values(), patience_s=20)
+            calm(systems.values(), patience_s=20)
             found[name] = {"loaded": loaded, "memory_before": before, "memory": upkeep.memory(systems[name])}
     disk["loaded"] = upkeep.disk(folder)
     if "spicedb" in systems and systems["spicedb"].postgres:
         found["spicedb"]["disk"] = {"loaded": upkeep.disk(systems["spicedb"].postgres.data)}
     cluster.command(cluster.numbers[-1], "cluster", "snapshot")
-    upkeep.calm(systems.values(), patience_s=20)
+    calm(systems.values(), patience_s=20)
     disk["after a snapshot, which purges the log"] = upkeep.disk(folder)
     found["quorate"]["disk"] = disk
     return found | {"loaded": found["quorate"]["loaded"]}

@@ -23,7 +23,7 @@ from typing import Any
 import tables
 import upkeep
 from expiring import say
-from harness import KEY, Cluster, end_on_signals, scratch_folder
+from harness import KEY, Cluster, calm, end_on_signals, scratch_folder
 
 # Title, words for `quorate bench`.
 ROWS = [
@@ -61,7 +61,7 @@ def load(node: Cluster, size: int) -> dict[str, Any]:
     node.form()
     patience_s = PATIENCE_S * max(1, size // 1_000_000)
     loaded = bench(node, size, "--seconds 1 --clients 1 --workload flat", patience_s)["loaded"]
-    upkeep.calm([node], patience_s=COMPACTION_S)
+    calm([node], patience_s=COMPACTION_S)
     graph = node.figures(0)["quorate_graph_relationships"]
     found = {"loaded": loaded, "memory": upkeep.memory(node)[0], "disk": disk(node), "graph": graph, "rows": {}}
     say(f"{found}")
@@ -75,7 +75,7 @@ def disk(node: Cluster) -> int:
 def end(node: Cluster, found: dict[str, Any]) -> None:
     """What the data takes without a log, and how long a node needs that was killed."""
     node.command(0, "cluster", "snapshot")
-    upkeep.calm([node], patience_s=60)
+    calm([node], patience_s=60)
     found["disk_after"] = disk(node)
     document = f"loaded-{found['loaded']['relationships']}-1"
     found["restart_s"] = upkeep.restart(node, [0], document, "fullyConsistent")
@@ -86,7 +86,7 @@ def measure(nodes: list[Cluster], sizes: list[int], seconds: int) -> list[dict[s
     results = [load(node, size) for node, size in zip(nodes, sizes)]
     for title, words in ROWS:
         for node, size, found in zip(nodes, sizes, results):
-            upkeep.calm(nodes)
+            calm(nodes)
             level = bench(node, size, f"--no-load --warm-up 1s --seconds {seconds} {words}", 300)["levels"][-1]
             found["rows"][title] = level["server_cpu_us_per_operation"]
             say(f"{title}, {size}: {found['rows'][title]:.0f} µs")

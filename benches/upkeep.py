@@ -68,19 +68,6 @@ def round_trip_floor(times=2000):
 # --- Processes.
 
 
-def calm(systems, patience_s=3.0, pause_s=0.25, most=0.15):
-    """Waits until the servers do little but beat: what one of them still has to do, compactions or garbage, is none of the next
-    one's business. Not for ever: returns after `patience_s` in any case."""
-    until = time.monotonic() + patience_s
-    before = sum(system.cpu_seconds() for system in systems)
-    while time.monotonic() < until:
-        time.sleep(pause_s)
-        now = sum(system.cpu_seconds() for system in systems)
-        if (now - before) / pause_s < most:
-            return
-        before = now
-
-
 def memory(system):
     """Resident bytes of each process, without those of a database."""
     sizes = []

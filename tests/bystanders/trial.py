@@ -13,7 +13,7 @@ import grpc
 from bystanders import Bystander
 from deployment import OTHER, OWN, Deployment
 from disturbance import Disturbance
-from harness import scratch_folder
+from harness import calm, scratch_folder
 from rows import Row
 from tally import LATE, Demands, Tally, Violation, describe
 
@@ -72,17 +72,6 @@ def settle(everybody: list[Bystander]) -> dict[Bystander, str]:
     return errors
 
 
-def becomes_idle(deployment: Deployment) -> bool:
-    """Whether the work of the servers ends with that of their clients. Compactions may go on for a while."""
-    deadline = time.monotonic() + SETTLING_SECONDS
-    while (begun := time.monotonic()) < deadline:
-        before = deployment.cpu_seconds()
-        time.sleep(0.5)
-        if deployment.cpu_seconds() - before < IDLE_CPUS * (time.monotonic() - begun):
-            return True
-    return False
-
-
 def run(row: Row, binary: str, demands: Demands) -> Result:
     result, flags = Result(), [*row.flags, *demands.node_flags]
     is_concurrent = demands.is_concurrent or row.needs_busy_bystanders
@@ -108,7 +97,7 @@ def run(row: Row, binary: str, demands: Demands) -> Result:
                         tally.attempt(each.call, demands)
         for bystander, error in settle(everybody).items():
             tallies[bystander].failures[f"after the disturbance: {error}"] += 1
-        result.is_idle_afterwards = becomes_idle(deployment)
+        result.is_idle_afterwards = calm([deployment], SETTLING_SECONDS, pause_s=0.5, most=IDLE_CPUS)
         result.tallies = {(each.name, each.store): tally for each, tally in tallies.items()}
         result.tallies |= {(name, DISTURBER): tally for name, tally in disturbance.tallies.items()}
         result.notes = disturbance.notes

@@ -10,7 +10,7 @@ Scripts source `prepare`, which puts this package on Python's path.
 from .cluster import KEY, Cluster
 from .network import accepts, call, claim_block, fetch, free_ports
 from .postgres import Postgres
-from .processes import TICKS, Processes, end_on_signals, scratch_folder, wait_for
+from .processes import TICKS, Processes, calm, end_on_signals, scratch_folder, wait_for
 
 __all__ = [
     "KEY",
@@ -20,6 +20,7 @@ __all__ = [
     "Processes",
     "accepts",
     "call",
+    "calm",
     "claim_block",
     "end_on_signals",
     "fetch",

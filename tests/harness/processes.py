@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -114,3 +114,17 @@ class Processes:
     def end(self) -> None:
         for key in reversed(list(self.processes)):
             self.kill(key)
+
+
+def calm(systems: Collection[Processes], patience_s: float = 3.0, pause_s: float = 0.25, most: float = 0.15) -> bool:
+    """Waits until the servers together use less than `most` CPUs, as when their compactions have ended. Returns whether that
+    happened within `patience_s`."""
+    until = time.monotonic() + patience_s
+    before = sum(system.cpu_seconds() for system in systems)
+    while time.monotonic() < until:
+        time.sleep(pause_s)
+        now = sum(system.cpu_seconds() for system in systems)
+        if (now - before) / pause_s < most:
+            return True
+        before = now
+    return False
