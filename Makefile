@@ -74,6 +74,8 @@ export CARGO_INCREMENTAL ?= 0
 # a new lint in a later Rust does not stop the tests. Cargo recompiles our crates whenever these variables change.
 export RUSTC_WORKSPACE_WRAPPER = clippy-driver
 export CLIPPY_ARGS ?= $(if $(CI),-Dwarnings)
+# So a build from another checkout is never taken for one of this checkout, whatever the file times say.
+export CLIPPY_CONF_DIR = $(CURDIR)
 # Other builds run without clippy, and take `incremental` from their profiles.
 WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
 RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
