@@ -46,7 +46,7 @@ const MIN_OUTDATED_AGE: Duration = Duration::from_secs(3);
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) instance: u64,
-    /// Whether it is in shadow for the types that other points enforce.
+    /// Whether this edge's gateways are in shadow mode for the types that other edges enforce.
     pub(crate) is_shadow: bool,
     /// Replaced when the edge follows another history: the indexes of two cannot be compared.
     pub(crate) point: ArcSwap<EnforcementPoint>,

@@ -3,7 +3,7 @@
 
 use quorate_core::engine::CancelToken;
 
-/// Steps before the next look at whether anyone still waits.
+/// The number of steps between two checks for cancellation.
 const STEPS_PER_CANCEL_CHECK: u64 = 4096;
 
 /// What one call may spend. A step is about a tenth of a microsecond.
@@ -32,7 +32,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// For the warnings about a schema, which nobody asked for.
+    /// A smaller budget, for the warnings that are computed unasked whenever a schema is validated.
     pub fn for_warnings() -> Self {
         Self { steps: 3_000_000, steps_per_query: 100_000, ..Self::default() }
     }
@@ -43,7 +43,7 @@ impl Budget {
     }
 }
 
-/// The steps have run out, or nobody waits any more.
+/// The steps have run out, or the call was cancelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Exhausted;
 

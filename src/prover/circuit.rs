@@ -31,7 +31,7 @@ impl Callbacks for ConflictLimit {
     }
 }
 
-/// Clauses, and the gates that they define. A gate of constants is a constant, and equal gates are one.
+/// Clauses, and the gates that they define. Constants are folded, and equal gates share one literal.
 pub(crate) struct Circuit {
     solver: Box<Solver<ConflictLimit>>,
     truth: Lit,
@@ -139,7 +139,7 @@ impl Circuit {
         self.solver.value_lit(literal) == lbool::TRUE
     }
 
-    /// If the last call found no solution: whether this assumed literal is among those that suffice for that.
+    /// After an unsatisfiable call: whether this assumed literal is in the unsatisfiable core.
     pub(crate) fn is_in_core(&self, assumed: Lit) -> bool {
         self.solver.unsat_core().contains(&!assumed)
     }

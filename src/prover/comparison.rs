@@ -1,5 +1,8 @@
 //! Compares two schemas for all possible relationships. For each *member* (relation or permission), tries to prove that
 //! the new schema allows nothing more (no *gains*) and nothing less (no *losses*), or finds a counterexample.
+//!
+//! Example: `view = viewer` becomes `view = viewer - banned`. "No gains" is proved for `view`. "No losses" has a
+//! counterexample: a user who is both `viewer` and `banned`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,8 +53,9 @@ pub enum Presence {
     Removed,
 }
 
-/// Compares two valid schemas, for all relationships that either accepts. Each reads those that only the other accepts as a
-/// version does that is not active: in SpiceDB's language they grant nothing but still exclude, and OpenFGA ignores them.
+/// Compares two valid schemas, for all relationships that either accepts. A relationship that only the other schema
+/// accepts is read as under an inactive schema version: in SpiceDB's language it grants nothing but still excludes, and
+/// in OpenFGA's it is ignored.
 ///
 /// The subjects are the objects of every type, every userset that both schemas define, and every one that either accepts.
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
@@ -85,8 +89,8 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
     Comparison { members, steps: meter.spent }
 }
 
-/// Like [`compare`], and what is proved also holds once the relationships are deleted that only `old` accepts. A schema in
-/// SpiceDB's language cannot be written before, and deleting a ban lets somebody in.
+/// Like [`compare`], but each proof also holds after the relationships that only `old` accepts have been deleted. In
+/// SpiceDB's language, they must be deleted before `new` can be written, and deleting a ban grants access.
 pub fn compare_for_write(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
     let Comparison { mut members, steps } = compare(old, new, budget);
     let Some(cleared) = after_deletions(old, new) else { return Comparison { members, steps } };
@@ -118,7 +122,7 @@ pub(crate) fn after_deletions(old: &Schema, new: &Schema) -> Option<Schema> {
         .then(|| Schema { invalid_tuples: InvalidTuples::Ignored, ..new.clone() })
 }
 
-/// For how many of objects, accepted usersets and other usersets, in this order, the verdict is a proof.
+/// The number of tiers (objects, accepted usersets, other usersets, in this order) for which the verdict is a proof.
 fn proved_tiers(verdict: &ProofResult) -> usize {
     match verdict {
         ProofResult::Proved => 3,
@@ -132,7 +136,7 @@ fn proved_tiers(verdict: &ProofResult) -> usize {
     }
 }
 
-/// The place of a member, and the schema that is to allow nothing more than the other.
+/// A query: the index of a member, and the schema whose version of the member is the premise.
 type Asked = (usize, Side);
 
 fn verdict_mut(members: &mut [MemberComparison], (index, side): Asked) -> &mut ProofResult {
@@ -149,7 +153,7 @@ fn decide(
     let Ok(mut prover) = Prover::of_change(old, new, meter) else {
         return asked.into_iter().map(|it| (it, ProofResult::Undecided(Reason::OutOfBudget))).collect();
     };
-    // If the steps run out, then rather on a member that is new or gone, about which there is less to learn.
+    // Edited members come first, and added or removed ones last: they matter least if the steps run out.
     asked.sort_by_key(|(index, _)| (!members[*index].is_edited, members[*index].presence != Presence::Kept));
     let query = |(index, side): &Asked| {
         let MemberComparison { object_type, name, .. } = &members[*index];

@@ -39,7 +39,7 @@ pub(crate) fn components(edges: &[Vec<usize>]) -> Vec<Vec<usize>> {
     found
 }
 
-/// Whether a way leads from a node of the component back to that node.
+/// Whether the component contains a cycle: it has several nodes, or one node with an edge to itself.
 pub(crate) fn is_cycle(component: &[usize], edges: &[Vec<usize>]) -> bool {
     component.len() > 1 || edges[component[0]].contains(&component[0])
 }

@@ -1,5 +1,8 @@
 //! Finds the probable mistakes in a schema (*findings*) that take a proof, such as a permission that no subject can
 //! have, or an operand that never matters. Only proved findings are reported.
+//!
+//! Example: in `view = viewer + (viewer & editor)`, the second operand never matters. To show that, the operand is
+//! removed, and the prover proves that the whole permission implies the remainder, `viewer`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +17,8 @@ use crate::subjects::is_person;
 use crate::translation::Reading;
 use crate::vocabulary::{Atom, Tier, Vocabulary};
 
-/// The most findings. A comment may silence each, so they are more than the warnings that are shown.
+/// The limit on findings. It exceeds the number of warnings that are shown, since comments in the schema can silence
+/// some.
 const MAX_FINDINGS: usize = 1000;
 
 /// What was found in a schema.
@@ -89,7 +93,8 @@ fn accepted<'a>(
     written.into_iter().filter(|it| it.attribute.is_none()).flat_map(|it| &it.allowed).map(|it| &it.subject)
 }
 
-/// The types whose objects are meant to ask. A `folder` is a subject of `parent` too, but only so that arrows lead to it.
+/// The types that are probably the subjects of checks, such as `user`. Not `folder`, if only `parent` accepts folders
+/// and only arrows read `parent`.
 fn plain_subjects(schema: &Schema) -> BTreeSet<&TypeName> {
     let mut followed = BTreeSet::new();
     let mut operands = BTreeSet::new();
@@ -122,7 +127,7 @@ fn plain_subjects(schema: &Schema) -> BTreeSet<&TypeName> {
             }
         }
     }
-    // Somebody asks, even if the arrow is all that the schema says of people.
+    // Every schema has subjects. If only arrows lead to them, take the types that look like people.
     if plain.is_empty() {
         plain.extend(schema.definitions.keys().filter(|it| is_person([schema; 2], it)));
     }
@@ -136,7 +141,7 @@ fn wildcard_types(schema: &Schema) -> BTreeSet<&TypeName> {
     subjects.filter(|it| matches!(it, AllowedSubject::Wildcard(_))).map(AllowedSubject::subject_type).collect()
 }
 
-/// Whether the atom can be true for one object that asks, and false for another of its type.
+/// Whether the atom can be true for one subject, and false for another subject of the same type.
 fn tells_subjects_apart(atom: &Atom) -> bool {
     match atom {
         Atom::IsSubject { relation, .. } => relation.is_none(),
@@ -219,8 +224,9 @@ impl Inspection<'_> {
         Ok(())
     }
 
-    /// `Some` if calls or wildcards decide the member, and nothing that tells one object that asks from another; true if
-    /// wildcards alone do. Only those of its own type count: a role with `relation read: user:*` is meant to ignore who asks.
+    /// `Some` if the member is the same for all subjects of a type, since only calls or wildcards decide it;
+    /// `Some(true)` if wildcards alone do. Only wildcards of `object_type` count: a role with `relation read: user:*`
+    /// is meant to ignore the subject.
     fn ignores_subject(&mut self, object_type: &TypeName, name: &RelationName) -> Result<Option<bool>, Exhausted> {
         let formula = self.prover.term(0, object_type, name).formula;
         let cone = self.prover.system.cone(&self.prover.translation.vocabulary, [formula], &mut self.meter)?;
@@ -229,7 +235,8 @@ impl Inspection<'_> {
         Ok(((has_call || has_wildcard) && !cone.atoms().any(tells_subjects_apart)).then_some(!has_call))
     }
 
-    /// Reports a permission that nobody can have, unless it says so itself, or the core warns of its arrow.
+    /// Reports a permission that nobody can have, unless it is `nil` on purpose, or schema validation already warns of
+    /// its arrow.
     fn is_dead(&mut self, rule: Rule<'_>) -> Result<bool, Exhausted> {
         self.meter.spend(1)?;
         let (object_type, name, rewrite) = rule;
@@ -285,7 +292,7 @@ impl Inspection<'_> {
         };
         for (at, operand) in operands.iter().copied().enumerate() {
             let is_wider = matches!(part, Rewrite::Union(_)) == is_negated;
-            // What is constantly false stands there on purpose, or has a warning of its own.
+            // Skip an operand that is always false: it is `nil` on purpose, or has a warning of its own.
             if self.formula(rule, operand, is_negated != (is_exclusion && at == 1))? != Formula::FALSE {
                 if (!is_exclusion || at == 1)
                     && self.is_same(rule, Shortened { operand, leaf, rest: replaced(at, None), is_wider })?
@@ -314,8 +321,8 @@ impl Inspection<'_> {
         system.import(translation, translated, &mut self.meter)
     }
 
-    /// Reports the operand if the permission is the same without it: when it is asked for, and where it excludes, since a call
-    /// that is unknown counts there.
+    /// Reports the operand if the permission is the same without it in both polarities: in a check, and on the right
+    /// side of an exclusion, where a call with an unknown result counts as true.
     fn is_same(&mut self, rule: Rule<'_>, shortened: Shortened<'_>) -> Result<bool, Exhausted> {
         let (object_type, name, rewrite) = rule;
         let Shortened { operand, leaf, rest, is_wider } = shortened;
@@ -340,8 +347,9 @@ impl Inspection<'_> {
         Ok(true)
     }
 
-    /// Where a permission refers to itself, `rest` was compared with the whole still in that place. The operand may be where
-    /// the recursion ends, so only a comparison with the changed schema tells.
+    /// Compares the schema with a copy in which `rest` replaces a recursive permission. The first comparison does not
+    /// suffice there: its recursive references still meant the whole permission, and the removed operand may be the
+    /// base case.
     fn is_same_throughout(&mut self, at: &Reading, rest: &Rewrite) -> Result<bool, Exhausted> {
         let mut changed = self.schema.clone();
         if let Some(Member::Permission(permission)) =

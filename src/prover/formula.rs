@@ -1,6 +1,9 @@
 //! The schema prover's formulas: modal logic about one object and its *neighbours*, the objects that its relationships
 //! lead to. Equal formulas are stored once.
 //!
+//! Example: `edit + parent->view` is `Or(Here(edit), Any(parent, view))`: this object is in the set `edit`, or one of
+//! its `parent` relationships leads to an object in the set `view`.
+//!
 //! Invariants: a formula has a higher number than its operands. Simplification uses only laws that also hold where a value
 //! is undefined, so two negations do not cancel, and `a ∧ ¬a` stays.
 
@@ -129,7 +132,8 @@ impl Formulas {
         }
     }
 
-    /// The roots and all their parts, sorted, so that operands come first. `beyond` adds a formula to go on with.
+    /// The roots and all their subformulas, sorted so that operands come first. `beyond` can name a further formula to
+    /// visit.
     pub(crate) fn parts(
         &self,
         roots: impl IntoIterator<Item = Formula>,

@@ -3,6 +3,10 @@
 //! premise and a conclusion; the *askers* are the subjects that a proof is about, and a *tier* is a group of them, such
 //! as all objects.
 //!
+//! Example: the old `view = viewer + parent->view` implies the new `view = viewer + owner + parent->view` if each old
+//! operand implies a new one. For `viewer` that is evident. For `parent->view` it depends on the pair (old `view`, new
+//! `view`) itself, which is assumed. No pair that is needed fails, so the implication holds.
+//!
 //! Most schema changes add or remove an operand. Induction would prove what follows from that along each path through
 //! the types that inherit from each other, and their paths are exponentially many. Here each pair of formulas is looked
 //! at once: it is taken to hold until a pair that it rests on has failed. A pair that fails claims nothing.
@@ -38,14 +42,14 @@ type Kinds = Rc<HashSet<(TypeName, Option<RelationName>)>>;
 struct Entry {
     pair: Pair,
     has_failed: bool,
-    /// How many of its reasons have failed, if one suffices.
+    /// For a pair that needs only one of its reasons: how many of them have failed.
     failed_reasons: usize,
-    /// The entries that rest on it.
+    /// The entries that depend on this one.
     dependents: Vec<usize>,
 }
 
-/// What is known of pairs: for each tier, and for the first types of object that ask. A change that lets another type into a
-/// relation leaves the pairs of every other type standing.
+/// The results for pairs: for each tier, and for up to [`MAX_KINDS`] single object types. If a relation newly accepts
+/// `bot`, a pair can fail for the tier of all objects, and still hold for `user`.
 #[derive(Debug)]
 pub(crate) struct InclusionCache {
     tiers: [Inclusions; 3],
@@ -68,7 +72,8 @@ impl InclusionCache {
         &mut self.tiers[tier as usize]
     }
 
-    /// What fits the askers best. A whole tier stands for those of its subjects that both schemas know.
+    /// The most specific results that cover the askers. Those of a tier cover only the subjects that both schemas
+    /// define.
     pub(crate) fn of(&mut self, askers: &Askers) -> Option<&mut Inclusions> {
         match askers {
             Askers::Kind(kind) if kind.is_known != [true; 2] => None,
@@ -86,7 +91,7 @@ impl InclusionCache {
 #[derive(Debug)]
 pub(crate) struct Inclusions {
     askers: Askers,
-    /// The kinds among the askers that are not meant.
+    /// The kinds among the askers that these results do not cover.
     left_out: Kinds,
     numbers: HashMap<Pair, usize>,
     entries: Vec<Entry>,
@@ -158,7 +163,7 @@ impl Inclusions {
         Ok(())
     }
 
-    /// Lets an entry rest on a pair, unless that has failed.
+    /// Records that the entry `dependent` depends on `pair`, unless `pair` has failed.
     fn rest(&mut self, dependent: usize, pair: Pair) -> bool {
         let number = self.number(pair);
         let entry = &mut self.entries[number];
@@ -190,7 +195,7 @@ impl Rules<'_> {
         (self.system.formulas.node(premise), self.system.formulas.node(conclusion))
     }
 
-    /// The answer, if it rests on no other pair.
+    /// Whether the pair holds, if that depends on no other pair.
     fn at_a_glance(&self, pair: Pair) -> Option<bool> {
         let (premise, conclusion) = pair;
         match self.nodes(pair) {
@@ -204,7 +209,7 @@ impl Rules<'_> {
         }
     }
 
-    /// The pairs that it rests on, and whether it needs all of them, or one.
+    /// Whether `pair` needs all of its reasons or only one, and the reasons: the pairs that it depends on.
     fn reasons(&self, pair: Pair) -> (bool, Vec<Pair>) {
         let (premise, conclusion) = pair;
         let premises = |operands: &[Formula]| operands.iter().map(|it| (*it, conclusion)).collect::<Vec<_>>();

@@ -2,6 +2,10 @@
 //! conditions, such as "has `edit` but not `view`". An object's *neighbours* are the objects that its relationships
 //! lead to, a *label* is a kind of relationship, and a *member* is a relation or permission.
 //!
+//! Example: `edit = owner + parent->edit` and `view = owner + parent->view`. Suppose that a folder has `edit` but not
+//! `view`. Then `owner` is false there, so some parent has `edit`, and no parent has `view`. That parent meets the same
+//! conditions, and has `edit` by a shorter chain. Chains cannot shrink for ever, so there is no such folder.
+//!
 //! A *goal* says which formulas hold of an object and which do not. The solver chooses values for the object's own facts,
 //! and for what its neighbours have. Each neighbour that the choice demands is a goal too. If one of them is refuted, the
 //! solver learns so and chooses again. When no choice is left, the goal is refuted.
@@ -50,7 +54,7 @@ const MAX_DEPTH: usize = 128;
 /// A formula, and whether it holds.
 type Condition = (Formula, bool);
 
-/// What an object is to be.
+/// Conditions on one object. To refute the goal is to show that no object meets them all.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Goal {
     object_type: TypeName,
@@ -63,7 +67,7 @@ struct Goal {
 #[derive(Debug)]
 enum Outcome {
     Refuted {
-        /// The conditions that suffice for that; sorted.
+        /// The conditions that suffice for the refutation; sorted.
         core: Vec<Condition>,
         /// The depth of the first unfinished goal whose hypothesis is needed.
         hypothesis: Option<usize>,
@@ -86,12 +90,12 @@ pub(crate) struct Induction<'a> {
     assumptions: &'a [(TypeName, Formula)],
     askers: &'a Askers,
     lemmas: &'a mut Lemmas,
-    /// For the askers, or more subjects.
+    /// Proofs by structure, which cover at least the askers.
     inclusions: Option<&'a mut Inclusions>,
     unfinished: Vec<Goal>,
     /// The goals that this attempt has added to the open ones, in their order.
     opened: Vec<Goal>,
-    /// How often a goal was taken for open since it is unfinished.
+    /// How often a goal was treated as open because it was reached again while unfinished.
     loops: usize,
 }
 
@@ -209,7 +213,8 @@ impl<'a> Induction<'a> {
         Ok(None)
     }
 
-    /// Lets the solver choose until a choice stands, or none is left.
+    /// Asks the solver for assignments until one has no refuted neighbour (the goal is open), or none is left (it is
+    /// refuted).
     fn choose(&mut self, goal: &Goal, restart: usize, meter: &mut Meter<'_>) -> Result<Outcome, Exhausted> {
         let depth = self.unfinished.len() - 1;
         let mut frame = Frame::new(self, goal, meter)?;
@@ -390,7 +395,8 @@ impl<'a> Frame<'a> {
         self.early.push(early);
     }
 
-    /// The values of the solver's choice that suffice for the roots. The others are arbitrary, and demand nothing.
+    /// What the solver's assignment requires of the neighbours. Only the values that make the roots true count: the
+    /// other values are arbitrary.
     fn demands(&self, meter: &mut Meter<'_>) -> Result<Demands, Exhausted> {
         let mut is_needed = vec![[false; 2]; self.parts.len()];
         for (formula, descends) in &self.roots {

@@ -1,5 +1,9 @@
 //! Proves or refutes the invariants of one schema, such as `document: edit => view`, under assumptions about its data.
 //! Also finds *vacuous* claims (invariants or assumptions), such as one whose left side no subject can have.
+//!
+//! Example: for `document: edit => view`, the schema gets two hidden permissions, one defined as `edit` and one as
+//! `view`. The prover then decides whether the first implies the second, and the engine can check both in a
+//! counterexample.
 
 use quorate_core::model::RelationName;
 use quorate_core::schema::{Implication, MAX_WARNINGS, Member, Permission, Rewrite, Schema};
@@ -44,17 +48,17 @@ pub fn decide_invariants(
     InvariantVerdicts { verdicts, steps: meter.spent }
 }
 
-/// A claim that says nothing.
+/// A vacuous claim: an invariant or assumption that holds for a trivial reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vacuity {
-    /// The place of the claim among the assumptions, which the invariants follow.
+    /// The index of the claim in the list of all assumptions, followed by all invariants.
     pub claim: usize,
     /// The part of it that is the cause.
     pub part: Rewrite,
     pub kind: VacuityKind,
 }
 
-/// Why a claim says nothing.
+/// Why a claim is vacuous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VacuityKind {
     /// No object can have the left side, or an operand of it, while the assumptions hold.
@@ -63,9 +67,10 @@ pub enum VacuityKind {
     NoCommonSubject,
 }
 
-/// Finds the claims that say nothing, as far as the budget reaches. An assumption is one if it contradicts itself or others.
+/// Finds the vacuous claims, as far as the budget reaches. An assumption is vacuous if it contradicts itself or others.
 ///
-/// `A => nil` is meant to say that nobody has A, so it is none; but an invariant `A & B => nil` is one if nobody can have A.
+/// `A => nil` is meant to say that nobody has A, so it is not vacuous. The invariant `A & B => nil` is, if nobody can
+/// have A.
 pub fn vacuities(
     schema: &Schema,
     invariants: &[Implication],
@@ -96,7 +101,8 @@ pub fn vacuities(
     found
 }
 
-/// The parts of a claim that make it easier to prove if no subject has all their operands, each with these.
+/// The intersections and exclusions that make a claim easier to prove if their operands share no subject, each with its
+/// operands.
 fn meetings(claim: &Implication) -> Vec<(&Rewrite, Vec<&Rewrite>)> {
     let mut found = Vec::new();
     // Each part, and whether the claim is easier to prove if fewer subjects have it.
@@ -115,7 +121,8 @@ fn meetings(claim: &Implication) -> Vec<(&Rewrite, Vec<&Rewrite>)> {
     found
 }
 
-/// Whether each of the operands, which are within `query`, is for some type of subject, and none is for all of them.
+/// Whether some type of subject can have each operand, but no type can have them all. The operands are parts of
+/// `query`.
 fn are_apart(
     prover: &mut Prover<'_>,
     query: &Query,

@@ -2,9 +2,13 @@
 //! invariants hold, and which parts of a schema have no effect. A *member* is a relation or permission, a *world* is a
 //! data set, and an *example* is a counterexample.
 //!
+//! Example: a change turns `view = viewer` into `view = viewer + editor`. The prover asks two *queries*. "Does the old
+//! `view` imply the new `view`?" is proved, so nobody loses access. The opposite query has no proof, so the prover
+//! searches for a counterexample, and finds the world with the one relationship `document:d#editor@user:ann`.
+//!
 //! With the subject fixed, a schema speaks only of an object and its neighbours (the objects that its relationships
-//! lead to): it is a system of equations in modal logic, and a check asks for its least solution. Every query here is
-//! whether one formula implies another.
+//! lead to): the schema is a system of equations in modal logic, and a check asks for the least solution. Every query
+//! is whether one formula implies another.
 //!
 //! | step | in |
 //! |---|---|

@@ -6,7 +6,7 @@ use quorate_core::model::{CaveatName, ObjectRef, RelationName, SubjectRef, Times
 
 use crate::vocabulary::Tier;
 
-/// The answer to "does whoever has this also have that, whatever is stored?".
+/// The answer to "does every subject that has the premise also have the conclusion, whatever is stored?".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProofResult {
     /// Yes: for complete contexts, subjects that are not suspended, and checks that end without an error.
@@ -34,11 +34,11 @@ pub enum Reason {
     },
     /// The answer depends on this caveat, whose expression or parameters differ between the schemas.
     ChangedCaveat(CaveatName),
-    /// The steps ran out, or nobody waits for the answer any more.
+    /// The steps ran out, or the call was cancelled.
     OutOfBudget,
 }
 
-/// A check and the relationships under which it has the first thing and lacks the second.
+/// A counterexample: a check, and relationships under which the subject has the premise but not the conclusion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Example {
     /// The object that is asked about.

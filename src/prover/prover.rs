@@ -1,6 +1,12 @@
-//! Decides one query ("does A imply B?") for every kind of subject: tries to prove it, and searches for a
-//! counterexample where that fails. Subjects come in *tiers* (objects first, then usersets); a *class* is the kinds of
-//! subject that the query cannot tell apart; a *doubt* is a class without a proof.
+//! Decides one query ("does the premise imply the conclusion?") for every kind of subject: tries to prove the query,
+//! and searches for a counterexample where that fails.
+//!
+//! Example: `view = viewer` becomes `view = viewer + editor`, where `editor` accepts `user | group#member`. The query
+//! is whether the new `view` implies the old one. Subjects are taken in *tiers*, and the first tier is the objects:
+//! users, groups and documents. The formulas mention neither groups nor documents as plain subjects, so these two kinds
+//! form one *class*, and share one proof. For users the proof fails, which makes their class a *doubt*. The search then
+//! finds `document:d#editor@user:ann`. Without a counterexample among the objects, the next tier would follow: usersets
+//! such as `group#member`.
 //!
 //! Invariant: a query is proved only if [`Reasoner::doubts`] or [`Prover::proves_by_shape`] has found a proof for each
 //! class of subjects. Running out of steps leaves a class in doubt.
@@ -26,11 +32,12 @@ use crate::translation::{Reading, Translation};
 use crate::vocabulary::{Side, Tier};
 use crate::world::{MAX_OBJECTS, StoredContexts, gates};
 
-/// The objects of each type that suffice for nearly every example. More are tried only if these give none.
+/// The number of objects of each type that suffices for nearly every counterexample. Larger worlds are searched only if
+/// these have none.
 const USUAL_OBJECTS: usize = 3;
 /// With more classes of subjects than this, one proof for all of them is tried first.
 const FEW_CLASSES: usize = 2;
-/// Worlds whose circuit takes more gates than this are searched only if those without cycles have no example.
+/// If the circuit for worlds with cycles takes more gates than this, worlds without cycles are searched first.
 const FEW_GATES: usize = 60_000;
 /// The longest chain of objects in a world without cycles.
 const LONGEST_CHAIN: usize = 6;
@@ -43,7 +50,7 @@ pub(crate) struct Prover<'a> {
     pub(crate) assumptions: Vec<Query>,
     /// What the assumptions say of each object of a type.
     assumed: Vec<(TypeName, Formula)>,
-    /// For each schema, once it is asked for: the formulas that hold for no subject that only this schema knows.
+    /// For each schema, the formulas for which [`Prover::is_closed_to_own_subjects`] is true. Computed on first use.
     closed_to_own_subjects: [Option<HashSet<Formula>>; 2],
     inclusions: InclusionCache,
     lemmas: HashMap<Askers, Lemmas>,
@@ -76,7 +83,7 @@ impl<'a> Prover<'a> {
         })
     }
 
-    /// A member of one schema. Nobody has it if the schema lacks it.
+    /// A relation or permission of one schema, as a side of a query. The term is false if the schema lacks the name.
     pub(crate) fn term(&self, side: Side, object_type: &TypeName, name: &RelationName) -> Term {
         self.term_of(Reading::asked(side, object_type, name))
     }
@@ -92,7 +99,7 @@ impl<'a> Prover<'a> {
         }
     }
 
-    /// Takes a claim for granted. Lemmas stay true, since there is only less data to consider.
+    /// Adds an assumption about the data. Earlier lemmas stay true, since an assumption only rules data out.
     pub(crate) fn assume(&mut self, assumption: Query) {
         let formulas = &mut self.system.formulas;
         let lacks_premise = formulas.not(assumption.premise.formula);
@@ -119,13 +126,17 @@ impl<'a> Prover<'a> {
         premise.formula == Formula::FALSE || (holds && self.is_closed_to_own_subjects(premise, meter) == Ok(true))
     }
 
-    /// Whether no subject has the term that the other schema does not know, and so allows nothing.
+    /// Whether `term` is false for every kind of subject that only the term's own schema defines.
+    ///
+    /// Suppose that the new schema adds the type `bot`. The old schema denies everything to bots, so "the new `view`
+    /// implies the old `view`" also needs that no bot can have the new `view`. A proof by shape does not show that: it
+    /// covers only the subjects that both schemas define.
     fn is_closed_to_own_subjects(&mut self, term: &Term, meter: &mut Meter<'_>) -> Result<bool, Exhausted> {
         let Self { translation, system, closed_to_own_subjects, .. } = self;
         let own = || translation.subjects.kinds.iter().filter(|kind| !kind.is_known[1 - term.side]);
         let known = &mut closed_to_own_subjects[term.side];
         if known.is_none() {
-            // If the steps run out, nothing is known, and nobody tries again.
+            // If the steps run out below, the empty set stays: it proves nothing, and the work is not repeated.
             *known = Some(HashSet::default());
             let mut bodies = system.bodies.clone();
             if own().next().is_some() {
@@ -170,14 +181,15 @@ impl<'a> Prover<'a> {
         let usual = most.clamp(1, USUAL_OBJECTS);
         let mut searched = Ok(usual);
         for tier in TIERS {
-            // Such a userset would only hide that nothing is known of the subjects that matter.
+            // A counterexample for a userset that no relation accepts would hide that real subjects are still
+            // undecided.
             if tier == Tier::OtherUsersets && !unproved.is_empty() {
                 break;
             }
             let doubts = reasoner.doubts(tier, usize::MAX, meter)?;
             match reasoner.example(&doubts, usual, contexts, meter) {
                 Ok(Some(example)) => {
-                    // A larger example for an object says more than one for a userset.
+                    // Prefer a counterexample for an earlier tier, such as a user, even if it needs a larger world.
                     let larger = (most > usual).then(|| reasoner.example(&unproved, most, contexts, meter).ok()?);
                     return Ok(larger
                         .flatten()
@@ -212,7 +224,7 @@ impl<'a> Prover<'a> {
                 Err(Exhausted) => {}
             }
         }
-        // The usersets that were left out come last: "no example" would be untrue if they have one.
+        // Search the tier that the loop skipped: `NoExample` would be untrue if that tier has a counterexample.
         if tier != Tier::OtherUsersets {
             let doubts = reasoner.doubts(Tier::OtherUsersets, usize::MAX, meter);
             if let Ok(Some(example)) = doubts.and_then(|it| reasoner.example(&it, objects_per_type, contexts, meter)) {
@@ -265,14 +277,15 @@ struct Reasoner<'p> {
     mentions: Mentions<'p>,
     /// A variable that excludes itself, and that the query or an assumption depends on.
     paradox: Option<Variable>,
-    /// Whether a search has passed over a world for want of values.
+    /// Whether a search has skipped a world because no parameter values gave its caveats the required results.
     lacks_values: Cell<bool>,
     /// Whether the last attempt at a proof ran out of steps.
     is_exhausted: bool,
 }
 
 impl<'p> Reasoner<'p> {
-    /// A kind for each class of the tier for which there is no proof, but at most `limit`.
+    /// The classes of the tier for which the query has no proof, at most `limit`. One kind of subject represents each
+    /// class.
     fn doubts(&mut self, tier: Tier, limit: usize, meter: &mut Meter<'_>) -> Result<Vec<&'p SubjectKind>, Exhausted> {
         let Query { premise, conclusion, .. } = self.query;
         let kinds = &self.translation.subjects.kinds;
@@ -304,14 +317,14 @@ impl<'p> Reasoner<'p> {
         Ok(doubts)
     }
 
-    /// Whether the shapes of the two sides prove the query for those of the askers that both schemas know.
+    /// Whether the structure of premise and conclusion proves the query, for those `askers` that both schemas define.
     fn is_included(&mut self, askers: &Askers, meter: &mut Meter<'_>) -> bool {
         let pair = (self.query.premise.formula, self.query.conclusion.formula);
         self.paradox.is_none()
             && self.inclusions.of(askers).is_some_and(|it| it.proves(pair, self.system, self.cone.vocabulary, meter))
     }
 
-    /// One attempt may take a part of the steps only, so that an example can still be found.
+    /// Tries a proof by induction. Spends at most a third of the remaining steps, to leave some for a counterexample.
     fn proves(&mut self, askers: Askers, conclusion: Formula, meter: &mut Meter<'_>) -> bool {
         self.is_exhausted = false;
         if self.paradox.is_some() {

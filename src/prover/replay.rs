@@ -20,7 +20,7 @@ use crate::vocabulary::Side;
 use crate::world::{Object, Relationship, Target};
 
 const STEPS_PER_CHECK: usize = 50;
-/// The engine's own limit counts on the large stacks of a node's threads for evaluation.
+/// Lower than the engine's own depth limit, which relies on the large stacks of a node's evaluation threads.
 const MAX_DEPTH: u32 = 250;
 /// The engine also evaluates calls that no formula has, because they cannot decide anything.
 const MAX_CAVEAT_STEPS: u64 = 200_000;
@@ -187,7 +187,7 @@ impl<'a> Replay<'a> {
         Ok(Replayed::Confirmed)
     }
 
-    /// A schema allows nothing that it has no name for.
+    /// Runs one check. It is denied if the schema does not define one of its names.
     fn check(
         &self,
         side: Side,
@@ -203,7 +203,8 @@ impl<'a> Replay<'a> {
         }
         let plan = self.plans[side].get_or_init(|| {
             if schema.invalid_tuples == InvalidTuples::Ignored && !schema.outline.is_model {
-                // It stands for the time after the deletions, and its view has nothing to ignore.
+                // This schema describes the time after the deletions, so its data has no invalid relationships to
+                // ignore.
                 return Plan::new(Arc::new(Schema { invalid_tuples: InvalidTuples::Never, ..schema.clone() }));
             }
             Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side])

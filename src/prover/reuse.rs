@@ -1,6 +1,9 @@
 //! Reuses the counterexample (*example*) of one prover query for other queries: unchanged, or with one more
 //! relationship that leads to its resource.
 //!
+//! Example: `folder:f#editor@user:ann` shows that `folder#view` gains access. With `document:d#parent@folder:f` added,
+//! it shows the same for a `document#view` that is defined as `parent->view`.
+//!
 //! A change near the root of a hierarchy reaches hundreds of permissions, each through one that has an example already. The
 //! engine confirms such an example in a thousandth of the steps that a search would take.
 
@@ -20,7 +23,7 @@ use crate::replay::{Candidate, Replayed};
 use crate::vocabulary::{LabelId, Tier};
 use crate::world::{Relationship, Target, qualifiers};
 
-/// A query that so many examples of its own type have not served is offered no more of them.
+/// After this many counterexamples of its own object type have failed for a query, no more of them are tried.
 const MAX_MISSES: u8 = 8;
 
 /// The queries that wait for an example.
@@ -61,7 +64,7 @@ impl<'q> Reuse<'q> {
         this
     }
 
-    /// Passes the example of the query at `first` on to all that it serves, the nearest first.
+    /// Tries the counterexample of the query at `first` on the other queries, breadth first.
     pub(crate) fn spread(
         &mut self,
         prover: &mut Prover<'_>,
@@ -103,7 +106,8 @@ impl<'q> Reuse<'q> {
     }
 }
 
-/// The example again; with a label, for a new resource that has such a relationship to the old one, if there can be one.
+/// A copy of the counterexample. With a label, the copy has a new resource, with a relationship of that label to the
+/// old resource; `None` if there can be no such relationship.
 fn candidate(
     prover: &mut Prover<'_>,
     example: &Example,

@@ -11,11 +11,12 @@ use crate::query::Query;
 use crate::reuse::Reuse;
 use crate::vocabulary::Tier;
 
-/// With more queries than this without a proof, an example that was passed on is not replaced by the smallest.
+/// If more queries than this lack a proof, a reused counterexample is kept, and no smaller one is searched.
 const MANY_QUERIES: usize = 48;
-/// A first attempt at a proof has one in so many of the steps of a query.
+/// The first attempt at a proof gets a query's steps divided by this number.
 const FIRST_ATTEMPT: u64 = 64;
-/// One in so many of all steps is kept for the examples of urgent queries. The others get no more than that together.
+/// All steps divided by this number are reserved for counterexamples. Beyond [`MANY_QUERIES`], the queries that are not
+/// urgent share at most that amount.
 const EXAMPLES: u64 = 10;
 
 /// The verdict on each query. The first `urgent` ones are those that somebody has asked, or whose permission is edited.
@@ -37,14 +38,14 @@ pub(crate) fn decide_all(
             if has_example && unproved.len() > MANY_QUERIES {
                 continue;
             }
-            // A hard query leaves something for those behind it.
+            // Leave steps for the later queries, in case this one is hard.
             let steps = meter.left() / (indexes.len() - done).min(8) as u64;
             let verdict = meter.within(steps, |meter| prover.decide(&queries[index], meter));
             if !has_example || matches!(&verdict, ProofResult::Example(it) if !it.is_open_for_objects) {
                 verdicts[index] = verdict;
             }
             if matches!(verdicts[index], ProofResult::Example(_)) {
-                // What was passed on before the steps ran out is still true.
+                // If the steps run out, the counterexamples that were reused until then stay valid.
                 let _ = reuse.spread(prover, index, &mut verdicts, meter);
             }
         }

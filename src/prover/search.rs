@@ -1,5 +1,9 @@
 //! Searches small data sets (*worlds*) with a SAT solver for the counterexample to a prover query that has the fewest
 //! relationships. Keeps only counterexamples that the evaluation engine has confirmed.
+//!
+//! Example: for "`view` implies `edit`", the solver must make `view` true and `edit` false on the first document. Its
+//! first solution may store five relationships. The search asks for fewer and fewer, until only
+//! `document:d#viewer@user:ann` is left.
 
 use std::cell::Cell;
 
@@ -23,7 +27,7 @@ const MAX_REJECTIONS: usize = 40;
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     pub(crate) query: &'a Query,
-    /// Has the query and the assumptions.
+    /// The formulas of the query and of the assumptions, with all that they depend on.
     pub(crate) cone: &'a Cone<'a>,
     pub(crate) assumptions: &'a [Query],
     /// What the assumptions say of each object of a type.
@@ -35,7 +39,7 @@ pub(crate) struct Search<'a> {
     pub(crate) is_acyclic: bool,
     /// Whether a member excludes itself. The circuit is then right only for data without cycles.
     pub(crate) has_paradox: bool,
-    /// Is set once a world has been passed over for want of values.
+    /// Set when a world is skipped because no parameter values gave its caveats the required results.
     pub(crate) lacks_values: &'a Cell<bool>,
 }
 
@@ -48,7 +52,8 @@ impl Search<'_> {
         contexts: &mut StoredContexts,
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
-        // The resource is the first object of its type. A subject of the same type is another one, or that one.
+        // The resource is the first object of its type. A subject of the same type is a second object, or the resource
+        // itself.
         let is_alike = kind.object_type == self.query.object_type && self.size > 1;
         for subject in [self.size - 1].into_iter().chain(is_alike.then_some(0)) {
             if best.as_ref().is_some_and(|it| it.relationships.is_empty()) {
@@ -153,7 +158,8 @@ impl Attempt<'_> {
             let Some(smaller) = self.solve(Some(fewer), &[], meter)? else { break };
             *found = smaller;
         }
-        // Among the smallest, one is easier to read without a mark, a cycle within a type, a caveat and a wildcard.
+        // Among the smallest counterexamples, prefer those that are easy to read: without an unreadable attribute
+        // value, a cycle within a type, a caveat or a wildcard.
         let blemishes: [fn(&Relationship) -> bool; 4] = [
             |it| matches!(&it.target, Target::Spelled(_, id) if id == ValueType::UNKNOWN_ID),
             leads_back,

@@ -1,6 +1,10 @@
 //! Lists the kinds of subject that the schema prover considers: each object type and each userset. One proof is about
 //! one kind, or about a whole *tier*: all objects, the usersets that a relation accepts, or all other usersets. The
 //! *askers* are the subjects that a proof is about.
+//!
+//! Example: with `relation viewer: user | group#member` on `document`, the first tier is `user`, `group` and
+//! `document`, the second is `group#member`, and the third is `document#viewer`, which a check can name but no relation
+//! stores.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +21,7 @@ pub(crate) struct SubjectKind {
     pub(crate) object_type: TypeName,
     pub(crate) relation: Option<RelationName>,
     pub(crate) tier: Tier,
-    /// Whether each schema defines it. One that does not, allows it nothing.
+    /// For each schema, whether it defines this kind. A schema denies everything to a kind that it does not define.
     pub(crate) is_known: [bool; 2],
 }
 
@@ -25,7 +29,7 @@ pub(crate) struct SubjectKind {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Askers {
     Kind(SubjectKind),
-    /// What tells the kinds of the tier apart is left open, so a proof holds for each of them.
+    /// All kinds of a tier. Atoms that differ between these kinds stay unassigned, so a proof holds for each kind.
     Tier(Tier),
 }
 
@@ -58,9 +62,9 @@ impl Askers {
 /// All kinds of subject of two schemas.
 #[derive(Debug)]
 pub(crate) struct Subjects {
-    /// By tier; within one, those first that look like people.
+    /// Sorted by tier. Within a tier, types that look like people come first, since they make the best counterexamples.
     pub(crate) kinds: Vec<SubjectKind>,
-    /// The last tier that asks.
+    /// Queries cover the tiers up to this one, and ignore subjects of later tiers.
     pub(crate) last_tier: Tier,
     accepted: BTreeSet<(TypeName, RelationName)>,
 }
@@ -87,7 +91,8 @@ impl Subjects {
                         None => it.definitions.contains_key(object_type),
                         Some(name) => it.member(object_type.as_str(), name.as_str()).is_some(),
                     });
-                    // Otherwise each new permission, and the first attribute of a type, would be a new kind of subject.
+                    // These kinds count only if both schemas define them. Otherwise each new permission, and the first
+                    // attribute of a type, would add a kind of subject.
                     let is_by_product = tier == Tier::OtherUsersets || schema.is_value_type(object_type.as_str());
                     let asks = tier <= last_tier && (is_known == [true; 2] || !is_by_product);
                     if asks && seen.insert((object_type, relation)) {
@@ -97,7 +102,7 @@ impl Subjects {
                 }
             }
         }
-        // Once for each type: it has a kind for each of its members, and `is_person` reads them all.
+        // Computed once for each type, not for each kind, since `is_person` reads all members of the type.
         let people: HashSet<_> = definitions().map(|it| &it.name).filter(|name| is_person(schemas, name)).collect();
         subjects.kinds.sort_by_cached_key(|kind| {
             (kind.tier, !kind.object_type.as_str().ends_with("user"), !people.contains(&kind.object_type))
@@ -131,7 +136,7 @@ pub(crate) fn is_person(schemas: [&Schema; 2], object_type: &TypeName) -> bool {
     object_type.as_str().ends_with("user") || schemas.into_iter().all(has_no_relation)
 }
 
-/// Tells which kinds of subject some formulas can tell apart.
+/// The kinds and types of subject that some formulas name. The formulas treat all other kinds alike.
 #[derive(Debug, Default)]
 pub(crate) struct Mentions<'a> {
     kinds: HashSet<(&'a TypeName, Option<&'a RelationName>)>,
@@ -139,7 +144,7 @@ pub(crate) struct Mentions<'a> {
 }
 
 impl<'a> Mentions<'a> {
-    /// Of the formulas that have these atoms.
+    /// Collects the names from the atoms of the formulas.
     pub(crate) fn of(atoms: impl Iterator<Item = &'a Atom>) -> Self {
         let mut mentions = Self::default();
         for atom in atoms {

@@ -2,6 +2,9 @@
 //! to members of the same object are inlined (*written out*), and members with the same structure are merged. A *cone*
 //! is some formulas with all that they depend on.
 //!
+//! Example: `view = viewer + edit` with `edit = owner` is written out as `viewer + owner`. If the other schema says
+//! `view = owner + viewer`, both versions of `view` become the same formula, and nothing is left to prove.
+//!
 //! # Why the solution stays the same
 //! - *Writing out.* Members of one object may refer to each other in a cycle. If no exclusion is on it, their least solution is
 //!   reached from "false" in as many rounds as they are, since each round but the last makes one more true. After that, all
@@ -72,7 +75,8 @@ impl References {
         references
     }
 
-    /// A variable of the component that names one of the component below a negation, or below several.
+    /// A variable that excludes itself: its equation names a variable of the same component below at least one
+    /// negation.
     fn paradox(&self, component: &[usize]) -> Option<Variable> {
         let is_inside = |variable: &usize| component.binary_search(variable).is_ok();
         component.iter().find(|variable| self.negated[**variable].iter().any(is_inside)).copied().map(Variable)
@@ -268,8 +272,8 @@ impl<'a> Cone<'a> {
         })
     }
 
-    /// For each part, whether it may hold for `askers`. Each negation is taken as true, so what does not hold in the least
-    /// solution of that holds nowhere, even where a member excludes itself.
+    /// For each part, whether it may hold for `askers`. This over-approximates by taking each negation as true. So a
+    /// part that is false here is false in all data, even where a member excludes itself.
     pub(crate) fn possible(&self, askers: &Askers, meter: &mut Meter<'_>) -> Result<Vec<bool>, Exhausted> {
         let mut possible = vec![false; self.parts.len()];
         loop {

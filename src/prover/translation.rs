@@ -1,6 +1,10 @@
 //! Translates two schemas to the prover's equations over the same data: one for each *member* (relation or permission),
 //! schema and *polarity* (granting or excluding).
 //!
+//! Example: `view = viewer - banned` becomes "`viewer`, read as granting, and not `banned`, read as excluding". The
+//! readings differ for a relationship that only the other schema accepts: in SpiceDB's language it grants nothing, but
+//! still bans.
+//!
 //! The data is any set of relationships that either schema accepts. Each schema reads them as `Plan::beside` does, and every
 //! rule here mirrors one of `src/core/engine/plan/compile.rs`. For a fixed subject and request, the least solution of the
 //! equations is then what the engine answers. A caveat that fails with an error is neither true nor false in the
@@ -34,12 +38,13 @@ pub(crate) struct Reading {
     pub(crate) side: Side,
     pub(crate) object_type: TypeName,
     pub(crate) name: RelationName,
-    /// Whether it stands on the right side of an odd number of exclusions. What is unknown or not accepted counts there.
+    /// Whether the member is on the right side of an odd number of exclusions. There, calls with an unknown result and
+    /// relationships that the schema does not accept count as true.
     pub(crate) excludes: bool,
 }
 
 impl Reading {
-    /// As a check asks for it.
+    /// The reading at the root of a check, outside any exclusion.
     pub(crate) fn asked(side: Side, object_type: &TypeName, name: &RelationName) -> Self {
         Self { side, object_type: object_type.clone(), name: name.clone(), excludes: false }
     }
@@ -160,7 +165,8 @@ impl<'a> Translation<'a> {
                 }
             }
         }
-        // A userset has itself, whatever its rewrite says. That also covers a relationship that names the userset.
+        // The subject `document:d#view` always has `view` on `document:d`, whatever the rewrite says. That also covers
+        // a relationship that names the userset.
         let tier = self.subjects.tier_of(&at.object_type, &at.name);
         let can_be_subject = if Mutant::UsersetLacksItself.is_on() { false } else { tier <= self.subjects.last_tier };
         if can_be_subject {
@@ -209,7 +215,7 @@ impl<'a> Translation<'a> {
         })
     }
 
-    /// The labels of all that either schema lets be stored under a name.
+    /// The labels of all relationships that either schema accepts for this relation.
     fn labels(&mut self, object_type: &TypeName, relation: &RelationName) -> Rc<[LabelId]> {
         let key = (object_type.clone(), relation.clone());
         if let Some(known) = self.labels.get(&key) {
@@ -284,7 +290,7 @@ impl<'a> Translation<'a> {
         Some(at.excludes && (lacks_caveat || label.holds[at.side]))
     }
 
-    /// The subject is among those of the relationships under the name of `at`.
+    /// The formula for "a relationship stored in the relation `at` includes the subject".
     fn stored(&mut self, at: &Reading, meter: &mut Meter<'_>) -> Result<Formula, Exhausted> {
         let schema = self.schemas[at.side];
         let mut reasons = Vec::new();
@@ -410,7 +416,8 @@ impl<'a> Translation<'a> {
         Ok(self.formulas.and(vec![known, holds]))
     }
 
-    /// Where `has`, or else a `bool` that stands for itself, is unknown, and where it holds otherwise.
+    /// Two formulas for `has(attribute)`, or for a `bool` attribute used as an operand: when the result is unknown, and
+    /// when it is true if known.
     fn fact(&mut self, side: Side, attribute: Attribute, is_presence: bool) -> (Formula, Formula) {
         let stored = self.atom(Atom::Stored(attribute.clone()));
         let unknown = self.unknown(&attribute, true);
@@ -430,7 +437,7 @@ impl<'a> Translation<'a> {
         (unknown, self.formulas.choice(stored, flag, otherwise))
     }
 
-    /// Where a call of a caveat is unknown, and where it holds otherwise.
+    /// Two formulas for a call of a caveat: when the result is unknown, and when it is true if known.
     ///
     /// A default counts only where nothing is stored. So where each attribute is stored whose default differs between the
     /// schemas, both make the same call: that without these defaults.

@@ -1,6 +1,9 @@
 //! Searches for parameter values that make caveats true or false, for the prover's counterexamples. Only the constants
 //! of the schema and values next to them are tried, so finding none proves nothing. Only [`result_for_default`] enters
 //! proofs.
+//!
+//! Example: to make `level > 3` true, the constant 3 and its neighbours are tried for the *unknown* `level`, and 4
+//! fits.
 
 use std::collections::BTreeMap;
 
@@ -288,7 +291,7 @@ impl Constants {
                 let several =
                     [2, 3, elements.len()].into_iter().filter(|_| is_flat).filter_map(|it| elements.get(..it));
                 let single = elements.iter().take(MAX_CONSTANTS).map(|it| json!([it]));
-                // Two roles without a third, whichever they are.
+                // Try each pair of elements: a caveat may require two roles in a list, and forbid a third.
                 let indexes = (0..elements.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
                 let pairs = indexes.filter(|_| is_flat).take(MAX_CANDIDATES);
                 let pairs = pairs.map(|(first, second)| json!([elements[first], elements[second]]));

@@ -1,6 +1,9 @@
 //! Numbers the building blocks of the prover's formulas: *labels* (kinds of relationships) and *atoms* (facts about an
 //! object or the subject, such as "the attribute is stored").
 //!
+//! Example: `relation viewer: user | user with on_site` gives three labels: without a caveat, with `on_site` true for
+//! the request, and with `on_site` false.
+//!
 //! Both schemas use one vocabulary. Soundness rests on one rule: two things get the same number only if they have the same
 //! value in every state of the data. Things with different numbers are taken to be independent, which can only lose proofs.
 

@@ -1,6 +1,10 @@
 //! Encodes all *worlds* (data sets over a few objects of each type, with or without cycles) as a SAT circuit, for the
 //! prover's search for counterexamples. A solution of the circuit is turned into relationships.
 //!
+//! Example: with two documents and two users, `relation viewer: user` has four possible relationships (*rows*), each an
+//! input of the circuit. `viewer - banned` on one document is then a gate: the subject's `viewer` row is stored, and
+//! its `banned` row is not.
+//!
 //! Nothing here can make a proof wrong, and the engine confirms each example.
 
 use std::collections::BTreeMap;
@@ -70,7 +74,7 @@ struct StoredAttribute {
     /// The unknown for its value.
     unknown: usize,
     is_stored: Lit,
-    /// The mark of a value that could not be read stands for all that is not usable.
+    /// Whether the marker of an unreadable value is stored. The marker represents every kind of unusable value.
     is_marked: Lit,
     /// For a `bool`.
     is_true: Lit,
@@ -442,7 +446,7 @@ impl<'a> World<'a> {
         find_values(&group.iter().map(|it| &it.0).collect::<Vec<_>>(), &is_storable, meter)
     }
 
-    /// Forbids the fewest of the constraints that still have no values.
+    /// Shrinks the constraints to a minimal set for which no values are found, and forbids that set in the solver.
     fn learn_conflict(
         &mut self,
         mut group: Vec<&(Constraint<'_>, Vec<Lit>)>,

@@ -4,8 +4,8 @@
 use crate::mapping::{BoundTable, Mapping, Problem, TableMapping};
 use crate::row::{Column, ColumnKind, ElementKind};
 
-/// The types that are not plain text, by their number and name in `pg_type`, and the number of arrays of them. All are the
-/// same on all servers.
+/// The types that are not plain text: the type's OID, the OID of its array type, its name in `pg_type`, and its kind.
+/// OIDs of built-in types are the same on all servers.
 const KINDS: [(u32, u32, &str, ColumnKind); 14] = [
     (16, 1000, "bool", ColumnKind::Bool),
     (20, 1016, "int8", ColumnKind::Int),
@@ -22,12 +22,12 @@ const KINDS: [(u32, u32, &str, ColumnKind); 14] = [
     (1700, 1231, "numeric", ColumnKind::Double),
     (3802, 3807, "jsonb", ColumnKind::Json),
 ];
-/// Arrays of text, varchar and uuid.
+/// The OIDs of `text[]`, `varchar[]` and `uuid[]`.
 const LISTS_OF_TEXT: [u32; 3] = [1009, 1015, 2951];
-/// The greatest number of a type that is built in.
+/// The greatest OID of a built-in type.
 pub(super) const LAST_BUILT_IN: u32 = 9_999;
 
-/// The kind of a column whose type has this number, if it is built in.
+/// The kind of a column whose built-in type has this OID.
 pub(super) fn kind_of(type_id: u32) -> ColumnKind {
     let one = KINDS.iter().find(|(id, ..)| *id == type_id).map(|(.., kind)| *kind);
     let list =

@@ -149,7 +149,8 @@ impl Draft {
                 {
                     return Err(invalid_path(text, &error));
                 }
-                // A request that also shuts somebody out must not fail for what is not stored.
+                // Ignore attributes that we do not store. An error would also reject a deactivation in the same
+                // request.
                 Err(FilterError::UnknownAttribute(_)) if !resembles(text, access_attributes(kind)) => {}
                 Err(FilterError::UnknownPart(_)) if kind == ResourceKind::User && op != Operation::Remove => {}
                 Err(error) => return Err(invalid_path(text, &error)),
@@ -261,7 +262,8 @@ impl Draft {
 }
 
 impl Patched<'_> {
-    /// An unknown member is gone already. But one that is named by something else than its id would stay.
+    /// Checks a member that is to be removed. An unknown id is fine: that member is gone already. A member that is
+    /// named by anything but its id is refused, since the removal would silently leave the member in the group.
     fn check_member_id(&self, text: &str) -> Result<(), ScimError> {
         let directory = &*self.operations.directory;
         if directory.get(text).is_some() {
@@ -284,7 +286,8 @@ impl Patched<'_> {
     }
 }
 
-/// Whether a request about a user says `active: false`, whatever else in it is wrong. In a PATCH, the last word counts.
+/// Whether a request about a user says `active: false`, even if other parts are invalid. In a PATCH, the last operation
+/// on `active` decides.
 pub(super) fn deactivates(request: &Value, is_patch: bool) -> bool {
     let kind = ResourceKind::User;
     let active = |(text, value): (&str, &Value)| {
@@ -350,7 +353,8 @@ fn resembles(path: &str, names: &[&str]) -> bool {
     standard_words(path).iter().any(|word| names.contains(&word.as_str()))
 }
 
-/// Whether such a path may mean something else of a user that mappings grant by, as `role` and `User.department` do.
+/// Whether a path that was not understood may mean a stored attribute of a user, as `role` and `User.department` do.
+/// Mappings can grant access by such attributes.
 fn ends_like_stored(path: &str) -> bool {
     let words = standard_words(path);
     let last = words.iter().rfind(|word| !["value", "ref"].contains(&word.as_str()));

@@ -24,10 +24,10 @@ use crate::telemetry::METRICS;
 
 /// An answer is *stalled* when its client has read nothing of it for this long. A lossy link can be silent for a second or two.
 const STALL_TIME: Duration = Duration::from_secs(3);
-/// How often a stalled answer checks whether it must go.
+/// How often a stalled answer checks whether it is evicted.
 const STALL_CHECK: Duration = Duration::from_secs(1);
 
-/// A clone is the same memory.
+/// The memory budget that all unread answers share. Clones are handles to the same budget.
 #[derive(Debug, Clone)]
 pub struct UnreadMemory(Arc<Budget>);
 
@@ -221,7 +221,7 @@ impl<'a> Stalled<'a> {
         Self { budget, rank }
     }
 
-    /// Whether memory would still be lacking without all larger stalled answers.
+    /// Whether this answer must be evicted: evicting all larger stalled answers would not free enough memory.
     fn must_go(&self) -> bool {
         let mut lacking = self.budget.limit.lacking();
         for (bytes, _) in self.budget.stalled.lock().iter().rev().take_while(|rank| **rank > self.rank) {

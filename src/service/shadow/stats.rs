@@ -46,11 +46,12 @@ struct DifferenceGroup {
 pub(super) struct ShadowStats {
     pub(super) store: StoreId,
     pub(super) shadow: Arc<Shadow>,
-    /// Checks that were answered while it runs.
+    /// The number of checks that were answered during the shadow test.
     seen: AtomicU64,
     dropped: AtomicU64,
     found: Mutex<DifferenceGroup>,
-    /// Prepared for the first check, and released when no checks come for long.
+    /// The compiled shadow schema, with the revision of the active schema that it was compiled against. Released when
+    /// idle.
     ready: Mutex<Option<(Option<Revision>, Arc<ReadySchema>)>>,
     /// The name of the store in metrics.
     label: OnceLock<String>,
@@ -96,7 +97,8 @@ impl ShadowStats {
         METRICS.shadow_checks.get_or_create(&ShadowLabels { outcome: "dropped" }).inc_by(checks as u64);
     }
 
-    /// The schema that is tried, for relationships as the active one allows them.
+    /// The compiled shadow schema. Stored relationships follow the active schema, and the shadow schema may not accept
+    /// them all, so it is compiled against the active schema, and again whenever that changes.
     pub(super) fn ready(&self, read_context: &ReadContext) -> Result<Arc<ReadySchema>, Error> {
         let current = read_context.active_schema()?;
         let mut ready = self.ready.lock();
@@ -113,7 +115,7 @@ impl ShadowStats {
         Ok(made)
     }
 
-    /// Releases what takes memory and can be made again.
+    /// Frees the compiled shadow schema. The next check compiles it again.
     pub(super) fn rest(&self) {
         *self.ready.lock() = None;
     }

@@ -94,7 +94,9 @@ impl<'a> Sandbox<'a> {
         let open =
             |name: &CaveatName| Caveat::compile(name, &parameters, UNKNOWN).expect("a parameter is an expression");
         let mut schema = Schema::clone(self.plan.schema());
-        // Calls need their caveats as they are, so relationships then get another one, which no text can define.
+        // Permissions that call a caveat on attributes need its real definition. In that case, keep the caveats, and
+        // give the relationships an extra caveat that is always unknown. Its name has a hyphen, so that it cannot clash
+        // with a caveat of the schema.
         let other = schema.outline.uses_attributes.then(|| CaveatName::new("left-open").expect("a constant"));
         match &other {
             Some(name) => schema.caveats.extend([(name.clone(), Arc::new(open(name)))]),

@@ -24,6 +24,20 @@ const TABLE: &str = "000002.sst";
 const MANIFEST: &str = "MANIFEST-000001";
 /// The type of a record that is not split.
 const WHOLE_RECORD: u8 = 1;
+/// The tags of the fields in a manifest's record, as RocksDB's `VersionEdit` numbers them.
+const TAG_LOG_NUMBER: u64 = 2;
+const TAG_NEXT_FILE_NUMBER: u64 = 3;
+const TAG_LAST_SEQUENCE: u64 = 4;
+const TAG_NEW_FILE: u64 = 7;
+/// The level of the table file in the scratch database.
+const LEVEL: u64 = 0;
+/// A sequence number above that of any real key, so that a scan sees all keys. Sequence numbers have 56 bits.
+const SEQUENCE_AFTER_ALL_KEYS: u64 = 1 << 55;
+/// An internal key ends with one byte for its type and seven for its sequence number.
+const KEY_TRAILER_BYTES: u64 = 8;
+const KEY_TYPE_VALUE: u64 = 1;
+/// RocksDB rotates each CRC and adds this constant before storing it.
+const CHECKSUM_MASK: u32 = 0xa282_ead8;
 /// Bytes of a table file that are read at a time.
 const READAHEAD_BYTES: usize = 1 << 20;
 /// The error number with which a disk reports a sector that it cannot read.
@@ -88,17 +102,18 @@ fn lone_database(path: &Path, bytes: u64, directory: &Path) -> io::Result<()> {
     fs::write(directory.join("CURRENT"), format!("{MANIFEST}\n"))
 }
 
-/// The manifest for one table file of this size: a single record of tagged numbers, in the form that LevelDB has already.
+/// A RocksDB manifest that lists one table file of this size. It has a single record, a `VersionEdit`: a sequence of
+/// fields, each a tag followed by its values, all as varints. Only tags that RocksDB inherited from LevelDB are used.
 fn manifest(bytes: u64) -> Vec<u8> {
-    let log_number = [2_u64, 0];
-    let next_file_number = [3, TABLE_NUMBER + 1];
-    let last_sequence = [4, 1_u64 << 55];
-    let file_of_first_level = [7, 0, TABLE_NUMBER, bytes];
-    // An empty key with its trailer, as the smallest and the largest. A scan of the first level ignores them, but they
-    // confine the file's range deletions, so that those let it skip nothing.
-    let key = [8, 1, 0, 0, 0, 0, 0, 0, 0];
+    let log_number = [TAG_LOG_NUMBER, 0];
+    let next_file_number = [TAG_NEXT_FILE_NUMBER, TABLE_NUMBER + 1];
+    let last_sequence = [TAG_LAST_SEQUENCE, SEQUENCE_AFTER_ALL_KEYS];
+    let new_file = [TAG_NEW_FILE, LEVEL, TABLE_NUMBER, bytes];
+    // The file's smallest and largest key: an empty user key, followed by the trailer of a value with sequence number
+    // 0. A scan of level 0 ignores these bounds, but they confine the file's range deletions, which so hide no block.
+    let key = [KEY_TRAILER_BYTES, KEY_TYPE_VALUE, 0, 0, 0, 0, 0, 0, 0];
     let mut record = vec![WHOLE_RECORD];
-    for mut number in [&log_number[..], &next_file_number, &last_sequence, &file_of_first_level, &key, &key].concat() {
+    for mut number in [&log_number[..], &next_file_number, &last_sequence, &new_file, &key, &key].concat() {
         while number >= 0x80 {
             record.push(number as u8 | 0x80);
             number >>= 7;
@@ -111,7 +126,7 @@ fn manifest(bytes: u64) -> Vec<u8> {
 
 /// The checksum of the type and the content of a record.
 fn checksum(record: &[u8]) -> u32 {
-    crc32c::crc32c(record).rotate_right(15).wrapping_add(0xa282_ead8)
+    crc32c::crc32c(record).rotate_right(15).wrapping_add(CHECKSUM_MASK)
 }
 
 fn scan(directory: &Path) -> Result<(), rocksdb::Error> {
