@@ -179,6 +179,27 @@ mutants! {
         ObjectKeepsUsersets,
     }
 
+    /// Lookups and their circuits. The tests in `engine/lookup/tests/` must catch each.
+    LOOKUPS {
+        /// A batch that reads nothing does not see a cancellation.
+        BatchIgnoresCancellation,
+        /// A candidate that needs a check waits for the unfinished draft of another candidate.
+        CircuitWaitsForOtherDraft,
+        /// A circuit leaves out the right side of an exclusion.
+        CircuitIgnoresExclusion,
+        /// A circuit follows a relationship whose caveat lacks context, as if the caveat held.
+        CircuitIgnoresMissingContext,
+        /// In a circuit, `all` holds for an arrow without objects.
+        CircuitAllowsEmptyAll,
+        /// In a circuit, an exclusion within a cycle excludes nobody.
+        CircuitIgnoresExclusionCycle,
+        /// A circuit is still used after one of its relationships has expired.
+        CircuitOutlivesExpiration,
+        /// A union that several gates read is merged into one of them.
+        CircuitMergesSharedUnion,
+        /// A member of a large group is evaluated with the baseline of those outside the group.
+        CircuitKeepsBaseline,
+    }
     /// List filters and permission tables.
     FILTERS {
         /// A filter has the NULL of SQL.
