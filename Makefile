@@ -109,8 +109,15 @@ EXHAUSTIVE_TESTS = model_check::nothing_revoked_is_allowed_below_a_relay_that_mo
 FEW_CASES = 4
 MORE_CASES = 8
 
-# All crates but the chaos harness, with the features of the whole workspace.
-WITHOUT_CHAOS = --workspace --exclude quorate-jepsen --features quorate-features/shared
+# Set if `make test-slow` follows, as in CI. `make test` then leaves out the few cases that are the first of MORE_CASES, and takes the
+# API's tests from the binary of all integration tests.
+BEFORE_SLOW ?=
+API_TESTS = --test $(if $(BEFORE_SLOW),integration,api)
+
+# `quorate-wire` is generated, and has no tests.
+TESTED_CRATES = --workspace --exclude quorate-wire
+# Those crates without the chaos harness, with the features of the whole workspace.
+WITHOUT_CHAOS = $(TESTED_CRATES) --exclude quorate-jepsen --features quorate-features/shared
 
 # The tests that need SpiceDB's case files.
 CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
@@ -202,13 +209,13 @@ test-lint: test-format test-python test-build-all
 
 ## test-build: compile and lint what `make test` runs
 test-build: packages-test
-	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib --test tidy --test api --no-run
+	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib --test tidy $(API_TESTS) --no-run
 	$(BINARIES)
 	$(SLOW)
 
 ## test-build-all: compile and lint all tests and benchmarks, and run any tests in a `main.rs`
 test-build-all: packages-test
-	$(CARGO_TEST) --workspace --all-targets --no-run
+	$(CARGO_TEST) $(TESTED_CRATES) --all-targets --no-run
 	$(CARGO_TEST) --workspace --bins
 	$(BINARIES)
 	$(SLOW)
@@ -216,7 +223,9 @@ test-build-all: packages-test
 ## test-clockless: the unit tests of evaluation and storage, with few cases of the expensive ones
 test-clockless: packages-test
 	$(CLOCKLESS_TESTS) -- $(addprefix --skip ,$(RANDOM_TESTS) $(EXHAUSTIVE_TESTS))
+ifeq ($(BEFORE_SLOW),)
 	PROPTEST_CASES=$(FEW_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
+endif
 
 ## test-expensive: the exhaustive tests, more cases of the random ones, and the unit tests of the chaos harness
 test-expensive: packages-test
@@ -236,12 +245,12 @@ test-features: packages-test
 
 ## test-api: the integration tests of the API and the command line
 test-api: packages-test
-	$(CARGO_TEST) --test api -- --test-threads 4 api::
+	$(CARGO_TEST) $(API_TESTS) -- --test-threads 4 api::
 
 ## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; ignored if that is not set
 test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
-	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib --test api -- --ignored $(CONFORMANCE_TESTS)
+	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib $(API_TESTS) -- --ignored $(CONFORMANCE_TESTS)
 else
 	@echo "ignored: the tests with SpiceDB's case files; CONTRIBUTING.md says how to get these"
 endif

@@ -32,6 +32,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
       - run: .ci/run
+        # A hosted runner keeps no build directory.
+        env: { CARGO_INCREMENTAL: "0" }
 
   doc:
     runs-on: ubuntu-24.04
