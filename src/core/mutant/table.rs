@@ -159,6 +159,16 @@ mutants! {
         PositionsOutlastAMove,
         /// A ban that an incomplete read of Kafka did not find counts as deleted.
         UnseenBansAreDeleted,
+        /// A reload holds deleted rows of an intact Kafka topic, if the last snapshot lacks the end of their table.
+        DeletedRowsAreHeld,
+        /// A restarted Kafka connector forgets which rows it holds.
+        HoldsAreForgotten,
+        /// A restarted Kafka connector that holds rows reads all topics again.
+        HoldsForceReloads,
+        /// A Kafka connector that holds rows accepts a new loss of unread messages.
+        HoldsExcuseLosses,
+        /// A reload of Kafka topics stores new grants before the deletions that preceded them.
+        ReloadsGrantFirst,
     }
 
     /// Undo, and the deletion of objects.
