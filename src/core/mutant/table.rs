@@ -95,6 +95,10 @@ mutants! {
         IndexBeforeData,
         /// Only the leader's process remembers which requests took effect.
         DedupeInMemory,
+        /// The idempotency keys of `Suspend` and `Resume` are accepted, but not remembered.
+        SuspensionKeysForgotten,
+        /// The idempotency key of an undo is accepted, but not remembered.
+        UndoKeysForgotten,
         /// Preconditions are checked when a write is proposed, but not again when it is applied.
         ValidatedAtPropose,
         /// A check uses the schema that was used last, even if another is in force.
