@@ -39,6 +39,8 @@ relationships = ["group:{id -> groups.displayName|lower|escape}#member@user:{ext
 struct Provider {
     home: TempDir,
     authority: Authority,
+    /// Further flags for the next connectors.
+    flags: Vec<String>,
 }
 
 /// A running connector.
@@ -49,7 +51,8 @@ struct Connector {
 
 impl Provider {
     fn new() -> Self {
-        let provider = Self { home: TempDir::new().expect("there is room"), authority: Authority::new() };
+        let home = TempDir::new().expect("there is room");
+        let provider = Self { home, authority: Authority::new(), flags: Vec::new() };
         provider.authority.issue(provider.home.path(), "scim");
         std::fs::write(provider.path("scim.token"), format!("{TOKEN}\r\n")).expect("writable");
         std::fs::write(provider.path("idp.toml"), MAPPING).expect("writable");
@@ -75,7 +78,7 @@ impl Provider {
         command
             .args(["connect", "run", "--name", name, "--takeover", takeover, "--key", KEY])
             .arg(self.path("idp.toml"));
-        command.args(["--endpoint", endpoint]).stdin(Stdio::null());
+        command.args(["--endpoint", endpoint]).args(&self.flags).stdin(Stdio::null());
         command.stderr(std::fs::File::create(self.path(name)).expect("writable"));
         let process = Command::from(command).kill_on_drop(true).spawn().expect("the binary starts");
         let address = eventually("the connector listens", SETTLE_LIMIT, async || {
