@@ -385,8 +385,8 @@ test-peers: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/third-party/run $(PROGRAM)
 
-## test-services: random filters in MySQL and OpenSearch, and a continuous backup with restores on Azurite. It installs these;
-## ARGS=opensearch selects one. Not in CI: it needs micromamba
+## test-services: random filters in MySQL and OpenSearch, searches with pgvector, and a continuous backup with restores on Azurite.
+## It installs these; ARGS=opensearch selects one. Not in CI: it needs micromamba
 test-services: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/services/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
