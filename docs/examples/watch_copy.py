@@ -63,7 +63,8 @@ def follow() -> None:
             if error.code() in (grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.FAILED_PRECONDITION) and token:
                 token = None  # The cluster cannot continue from this token.
             elif error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED,
-                                      grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.CANCELLED):
+                                      grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.CANCELLED,
+                                      grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN):  # A proxy has reset the stream.
                 raise
             print(f"reconnecting after {error.code().name}: {error.details()}", file=sys.stderr)
         time.sleep(1)

@@ -267,12 +267,6 @@ def a_write_whose_answer_is_lost_takes_effect_once(store: Store) -> None:
         with raises("Unavailable", effect="unknown"):
             client.grant("note:1", "viewer", "user:ann", timeout=1)
 
-        client.suspend("user:ann", reason="leave")
-        relay.script("Resume", lose_response(lambda: store.command("subject", "suspend", "user:ann", "--reason", "incident")))
-        with raises("Unavailable", effect="unknown"):
-            client.resume("user:ann")
-        assert relay.sent("Resume", KEY_HEADER) == [None] and "incident" in store.command("subject", "list")
-
         relay.script("CreateStore", lose_response())
         assert client.create_store(f"{store.name}-new", SCHEMA).check(*ANN) is False
         relay.script("CreateStore", lose_request)
@@ -281,12 +275,12 @@ def a_write_whose_answer_is_lost_takes_effect_once(store: Store) -> None:
         assert client.check(*ANN) is False
 
 
-def a_slow_call_gets_more_time_and_a_rate_limit_a_pause(store: Store) -> None:
+def a_proxys_error_is_retried_and_a_rate_limit_gets_a_pause(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port, timeout=100)
-        relay.script("CheckPermission", lambda call: call.fail(grpc.StatusCode.DEADLINE_EXCEEDED))
+        codes = grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN
+        relay.script("CheckPermission", *(cut_after(0, code) for code in codes))
         client.check(*ANN)
-        assert relay.calls[0].seconds_left < 21 < relay.calls[1].seconds_left
         relay.script("WriteRelationships", exhausted("RATE_LIMITED", "key", retry_after_ms=400))
         client.grant("note:1", "viewer", "user:ann")
         assert relay.calls[1].arrived_at - relay.calls[0].arrived_at > 0.35
@@ -321,7 +315,7 @@ def a_long_list_that_breaks_goes_on_or_raises(store: Store) -> None:
 def a_watch_resumes_without_gaps_or_raises(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
-        relay.script("Watch", lose_request, cut_after(1), cut_after(1))
+        relay.script("Watch", lose_request, cut_after(1, grpc.StatusCode.INTERNAL), cut_after(1))
         changes = client.watch()
         (start,) = changes.next(1)
         store.client.grant("note:1", "viewer", "user:ann")
@@ -333,14 +327,31 @@ def a_watch_resumes_without_gaps_or_raises(store: Store) -> None:
         assert next_updates(client.watch(existing=True), 1) == expected[1:2]
         changes.close()
 
-        relay.script("Watch", cut_after(1))
-        with raises("Unavailable"):
-            client.watch(existing=True).next(2)
+        for code in grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL:
+            relay.script("Watch", cut_after(1, code))
+            with raises("Unavailable"):
+                client.watch(existing=True).next(2)
         relay.script("Watch", then=lose_request)
         with raises("Unavailable"):
             client.watch(after=start["zookie"], timeout=1).next(1)
     with raises("ZookieRefused"):
         store.client.watch(after="nonsense").next(1)
+
+
+def a_derived_client_has_its_own_actor_and_watches(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port, actor="shop")
+        zoe, tenant = client.with_actor("Zoë"), client.with_store(store.name)
+        watches = [it.watch() for it in (zoe, tenant, client)]
+        assert all(it.next(1) for it in watches)
+        for it in zoe, tenant, zoe.with_store(store.name):
+            it.check(*ANN)
+        assert relay.sent("CheckPermission", "quorate-actor") == ["Zo%C3%AB", "shop", "Zo%C3%AB"]
+        zoe.close()
+        tenant.grant("note:1", "viewer", "user:ann")
+        assert watches[0].all() == [] and all(next_updates(it, 1) for it in watches[1:])
+        client.close()
+        assert [it.all() for it in watches] == [[], [], []]
 
 
 def next_updates(changes: Handle, count: int) -> list[str]:
@@ -369,8 +380,9 @@ SCENARIOS = [
     the_generic_call_reaches_the_whole_api,
     reads_are_fully_consistent_and_revocations_wait,
     a_write_whose_answer_is_lost_takes_effect_once,
-    a_slow_call_gets_more_time_and_a_rate_limit_a_pause,
+    a_proxys_error_is_retried_and_a_rate_limit_gets_a_pause,
     a_long_list_that_breaks_goes_on_or_raises,
     a_watch_resumes_without_gaps_or_raises,
+    a_derived_client_has_its_own_actor_and_watches,
     plain_text_reaches_another_machine_only_on_request,
 ]

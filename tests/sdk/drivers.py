@@ -3,7 +3,8 @@
 A command is {"client": NAME, "call": "check", "args": […], "options": {…}}, with names in snake_case and times in seconds.
 Among the arguments, {"$": "touch", "args": […], "options": {…}} is a call of that function of the package, or one of the
 conversions `pair`, `time` and `bigint`. `connect` and `from_env` make the client NAME. With "as": NAME, a call's client or
-iterator gets that name; an iterator has the calls `next` (up to so many items) and `close`.
+iterator gets that name; an iterator has the calls `next` (up to so many items) and `close`. `resolve` has no client: it sets the
+addresses that the driver's resolver gives for a name.
 
 The answer is {"result": …} or {"error": {"type", "message", "code", "reason", "effect", "zookie", "missing_context"}}.
 A relationship is a string, and other results are objects with the package's fields.
@@ -19,9 +20,9 @@ from typing import Any
 
 from harness import KEY
 
-# No test demands a speed: a first attempt gets a fifth of this time, which only a call that hangs takes.
+# No test demands a speed: a second attempt starts after a fifth of this time, which only a call that hangs takes.
 PATIENT = {"timeout": 300, "wait_timeout": 300}
-RETURN_A_HANDLE = ("with_store", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
+RETURN_A_HANDLE = ("with_store", "with_actor", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
 
 
 class Failure(Exception):
@@ -82,6 +83,9 @@ class Driver:
         self.send({"client": client.name, "call": "from_env", "args": [variables], "options": PATIENT | options})
         self.clients.append(client)
         return client
+
+    def resolve(self, name: str, *addresses: str) -> None:
+        self.send({"call": "resolve", "args": [name, addresses]})
 
     def close_clients(self) -> None:
         """They would keep connecting to servers that are gone."""

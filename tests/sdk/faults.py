@@ -54,8 +54,9 @@ def no_call_fails_when_the_leader_is_killed(stores: list[Store]) -> None:
         work(store.client, "after")
         assert next_updates(changes, 3) == [f"touch note:after{number}#viewer@user:ann" for number in range(3)]
         changes.close()
-        # A write that cannot be repeated gets past a dead node too.
         assert store.connect(*leader_first).resume("user:ann")["ended"] == 0
+        # A write that cannot be repeated gets past a dead node too.
+        store.connect(*leader_first).call("DeleteStore", {"store": store.name})
 
     watching = together(stores, watch_at_the_leader)
     cluster.kill(leader)
@@ -96,7 +97,7 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
         with raises("Unavailable", effect="unknown"):
             store.client.grant("note:1", "owner", "user:bob", timeout=1)
         with raises("Unavailable", effect="none"):
-            store.client.resume("user:ann", timeout=1)
+            store.client.call("DeleteStore", {"store": "absent"}, timeout=1)
 
     cluster = stores[0].cluster
     together(stores, lambda store: store.client.grant("note:1", "viewer", "user:ann"))
@@ -145,9 +146,9 @@ def a_revocation_is_enforced_beside_an_edge(stores: list[Store]) -> None:
     together(stores, revoke_beside_edges)
 
 
-def self_signed(certificate: Path) -> Path:
+def self_signed(certificate: Path, names: str = "DNS:localhost,IP:127.0.0.1") -> Path:
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
-    extensions = "-addext subjectAltName=DNS:localhost,IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
+    extensions = f"-addext subjectAltName={names} -addext basicConstraints=critical,CA:FALSE"
     files = ["-out", str(certificate), "-keyout", f"{certificate}.key"]
     subprocess.run([*request.split(), *extensions.split(), *files], check=True, capture_output=True)
     return certificate

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 
 import calls
+import failover
 import faults
 from calls import Store
 from drivers import Driver
@@ -34,7 +35,8 @@ def main() -> None:
     binary, *words = sys.argv[1:]
     commands = dict(word.split("=", 1) for word in words if "=" in word)
     wanted = [word for word in words if "=" not in word] or [""]
-    scenarios: dict[str, Callable[[list[Store]], None]] = {it.__name__: partial(with_each, it) for it in calls.SCENARIOS}
+    each_alone = calls.SCENARIOS + failover.SCENARIOS
+    scenarios: dict[str, Callable[[list[Store]], None]] = {it.__name__: partial(with_each, it) for it in each_alone}
     scenarios |= {it.__name__: it for it in faults.SCENARIOS}
     names = [name for name in scenarios if any(part in name for part in wanted)]
     assert names, f"no scenario has the name {wanted}"

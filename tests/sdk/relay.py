@@ -1,11 +1,13 @@
 """A proxy in front of a real node, which records calls, and loses or cuts their responses as a scenario says."""
 
 import itertools
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from importlib import import_module
+from pathlib import Path
 from typing import Any, NoReturn, Self
 
 import grpc
@@ -19,7 +21,7 @@ class Call:
     context: Any
     forward: Callable[[], Iterator[bytes]]
     arrived_at: float
-    seconds_left: float
+    authority: str
 
     def fail(self, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> NoReturn:
         self.context.abort(code, "as scripted")
@@ -46,35 +48,67 @@ def lose_response(meanwhile: Callable[[], object] = lambda: None) -> Fault:
     return fault
 
 
-def exhausted(reason: str, limit_of: str, retry_after_ms: int = 0) -> Fault:
-    """Refuses a call as a node does that has reached a limit."""
-    details, status = import_module("google.rpc.error_details_pb2"), import_module("google.rpc.status_pb2").Status(code=8)
-    status.details.add().Pack(details.ErrorInfo(reason=reason, domain="quorate", metadata={"limit_of": limit_of}))
+def freeze(call: Call) -> Iterator[bytes]:
+    has_ended = threading.Event()
+    if call.context.add_callback(has_ended.set):
+        has_ended.wait()
+    call.fail()
+
+
+def answer_after(seconds: float) -> Fault:
+    def fault(call: Call) -> Iterator[bytes]:
+        responses = list(call.forward())
+        time.sleep(max(call.arrived_at + seconds - time.monotonic(), 0))
+        return iter(responses)
+
+    return fault
+
+
+def reset_when_idle(call: Call) -> Iterator[bytes]:
+    """Like a proxy whose time limit ends a watch before its first checkpoint."""
+    call.context.send_initial_metadata([("server", "relay")])
+    time.sleep(1.2)
+    call.fail(grpc.StatusCode.INTERNAL)
+
+
+def refusal(code: grpc.StatusCode, reason: str, retry_after_ms: int = 0, **metadata: str) -> Fault:
+    """Refuses a call as a node does."""
+    details = import_module("google.rpc.error_details_pb2")
+    status = import_module("google.rpc.status_pb2").Status(code=code.value[0])
+    status.details.add().Pack(details.ErrorInfo(reason=reason, domain="quorate", metadata=metadata))
     if retry_after_ms:
         status.details.add().Pack(details.RetryInfo(retry_delay={"nanos": retry_after_ms * 1_000_000}))
 
     def fault(call: Call) -> Iterator[bytes]:
         call.context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
-        call.fail(grpc.StatusCode.RESOURCE_EXHAUSTED)
+        call.fail(code)
 
     return fault
 
 
-def cut_after(count: int) -> Fault:
+def exhausted(reason: str, limit_of: str, retry_after_ms: int = 0) -> Fault:
+    return refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, reason, retry_after_ms, limit_of=limit_of)
+
+
+def cut_after(count: int, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> Fault:
     def fault(call: Call) -> Iterator[bytes]:
         yield from itertools.islice(call.forward(), count)
-        call.fail()
+        call.fail(code)
 
     return fault
 
 
 class Relay(grpc.GenericRpcHandler):
-    def __init__(self, node_port: int) -> None:
+    def __init__(self, node_port: int, address: str = "127.0.0.1:0", certificate: Path | None = None) -> None:
         self.calls: list[Call] = []
         self.faults: dict[str, Iterator[Fault]] = {}
         self.node: Any = grpc.insecure_channel(f"127.0.0.1:{node_port}", [("grpc.enable_http_proxy", 0)])
         self.server = grpc.server(ThreadPoolExecutor(16), [self])
-        self.port = self.server.add_insecure_port("127.0.0.1:0")
+        if certificate:
+            identity = Path(f"{certificate}.key").read_bytes(), certificate.read_bytes()
+            self.port = self.server.add_secure_port(address, grpc.ssl_server_credentials([identity]))
+        else:
+            self.port = self.server.add_insecure_port(address)
 
     def __enter__(self) -> Self:
         self.server.start()
@@ -88,6 +122,11 @@ class Relay(grpc.GenericRpcHandler):
         """What happens to the next calls of `method`. Forgets the recorded calls."""
         self.calls.clear()
         self.faults = {method: itertools.chain(faults, itertools.repeat(then))}
+
+    def script_like(self, other: "Relay") -> None:
+        """Both relays follow one script, in the order in which calls arrive."""
+        self.calls.clear()
+        self.faults = other.faults
 
     def sent(self, method: str, name: str) -> list[str | None]:
         """The metadata `name` of each call of `method`."""
@@ -105,8 +144,8 @@ class Relay(grpc.GenericRpcHandler):
                     context.set_trailing_metadata(responses.trailing_metadata())
                     context.abort(responses.code(), responses.details())
 
-            method = details.method.rpartition("/")[2]
-            call = Call(method, request, metadata, context, forward, time.monotonic(), context.time_remaining())
+            method, authority = details.method.rpartition("/")[2], context._rpc_event.call_details.host.decode()
+            call = Call(method, request, metadata, context, forward, time.monotonic(), authority)
             self.calls.append(call)
             yield from next(self.faults.get(call.method, iter([pass_on])))(call)
 

@@ -7,7 +7,7 @@ from quorate_client import Client
 
 SCHEMA = """
 use attributes
-definition user {}
+definition user { attribute staff: bool }
 definition org { relation member: user }
 definition note {
     relation org: org
@@ -20,6 +20,7 @@ definition note {
     attribute lasts: duration
     attribute address: ipaddress
     permission view = (owner + viewer + org->member) - banned
+    permission moderate = subject.staff
 }"""
 
 

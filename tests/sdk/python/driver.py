@@ -6,6 +6,7 @@ import inspect
 import itertools
 import json
 import os
+import socket
 import sys
 from collections.abc import AsyncIterator, Iterator
 from datetime import datetime
@@ -17,6 +18,14 @@ from quorate_client import AsyncClient, Client, QuorateError, Relationship, Writ
 CLIENT = AsyncClient if "--asyncio" in sys.argv else Client
 CONVERSIONS: dict[str, Any] = {"pair": lambda *parts: parts, "time": datetime.fromisoformat, "bigint": int}
 named: dict[str, Any] = {}
+addresses: dict[str, list[str]] = {}
+system_lookup = socket.getaddrinfo
+
+
+def look_up(name: Any, *args: Any, **options: Any) -> Any:
+    if addresses.get(name) == []:
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+    return [found for it in addresses.get(name, [name]) for found in system_lookup(it, *args, **options)]
 
 
 def decoded(given: Any) -> Any:
@@ -48,8 +57,11 @@ async def take(iterator: Any, count: int) -> list[Any]:
 
 
 async def perform(command: dict[str, Any]) -> Any:
-    name, call = command["client"], command["call"]
+    name, call = command.get("client", ""), command["call"]
     args, options = decoded(command.get("args", [])), decoded(command.get("options", {}))
+    if call == "resolve":
+        addresses[args[0]] = args[1]
+        return None
     if call == "from_env":
         os.environ.update(args[0])
     if call in ("connect", "from_env"):
@@ -75,4 +87,5 @@ async def main() -> None:
         print(json.dumps(answer), flush=True)
 
 
+vars(socket).update(getaddrinfo=look_up)
 asyncio.run(main())

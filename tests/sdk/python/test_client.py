@@ -1,6 +1,7 @@
 """What only the Python package must get right: truth values, event loops, forks, and other packages in the process."""
 
 import asyncio
+import logging
 import os
 import pickle
 import socket
@@ -12,12 +13,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
+from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from quorate_client import (
+    AlreadyExists,
     AsyncClient,
     Client,
     Denied,
@@ -54,7 +58,72 @@ def test_one_async_client_serves_tasks_and_several_loops(client: Client, async_q
     asyncio.run(async_quorate.grant("note:1", "viewer", "user:ann"))
     for _ in range(5):
         assert asyncio.run(check_in_tasks()) == [False, True]
-    assert len(async_quorate._channels) == 1, "the channels of closed loops are kept"
+    assert len(async_quorate._channels._by_loop) == 1, "the channels of closed loops are kept"
+
+
+def test_background_tasks_and_mocks_await_an_async_clients_methods(client: Client, async_quorate: AsyncClient) -> None:
+    client.grant("note:1", "viewer", "user:ann")
+    tasks = import_module("fastapi").BackgroundTasks()
+    tasks.add_task(async_quorate.revoke, "note:1", "viewer", "user:ann")
+    asyncio.run(tasks())
+    assert not client.check(*ANN)
+    for double in mock.create_autospec(AsyncClient, instance=True), mock.AsyncMock(spec=AsyncClient):
+        asyncio.run(double.check(*ANN))
+        asyncio.run(double.create_store("notes", ""))
+        double.check.assert_awaited_once()
+
+
+def test_closing_a_client_fails_no_other_call(client: Client, async_quorate: AsyncClient) -> None:
+    def request(number: int) -> bool:
+        with client.with_actor("ann") if number % 10 else client as own:
+            return own.check(*ANN)
+
+    async def async_request(number: int) -> bool:
+        async with async_quorate.with_actor("ann") if number % 10 else async_quorate as own:
+            return await own.check(*ANN)
+
+    async def all_requests() -> list[bool]:
+        return await asyncio.gather(*map(async_request, range(30)))
+
+    with ThreadPoolExecutor(8) as threads:
+        assert list(threads.map(request, range(30))) == asyncio.run(all_requests()) == [False] * 30
+
+
+def test_closing_a_client_ends_a_watch_that_is_being_read(client: Client, async_quorate: AsyncClient) -> None:
+    async def read(changes: Any) -> object:
+        return [it async for it in changes]
+
+    async def close_meanwhile() -> None:
+        changes, async_changes = client.watch(existing=True), async_quorate.watch(existing=True)
+        assert next(changes).updates == (await anext(async_changes)).updates
+        reading = asyncio.gather(asyncio.to_thread(list, changes), read(async_changes))
+        await async_quorate.check(*ANN)
+        client.close()
+        await async_quorate.close()
+        await asyncio.wait_for(reading, 120)
+
+    asyncio.run(close_meanwhile())
+
+
+def test_failed_nodes_and_retries_are_logged(client: Client, quorate_endpoint: str, caplog: pytest.LogCaptureFixture) -> None:
+    with socket.socket() as unused, caplog.at_level(logging.INFO, "quorate_client"):
+        unused.bind(("127.0.0.1", 0))
+        dead = f"127.0.0.1:{unused.getsockname()[1]}"
+        with Client.from_env(endpoints=[dead, quorate_endpoint], timeout=300) as other:
+            assert [other.check(*ANN), other.check(*ANN)] == [False, False]
+    assert [(it.levelname, dead in it.message) for it in caplog.records[:2]] == [("WARNING", True), ("INFO", True)]
+    assert os.environ["QUORATE_KEY"] not in caplog.text
+
+
+def test_create_store_can_be_repeated_with_the_key_of_its_error(client: Client) -> None:
+    name, schema = f"store-{os.environ['QUORATE_KEY']}", "definition user {}"
+    with pytest.raises(InvalidRequest) as refused:
+        client.create_store(name, "definition {")
+    client.create_store(name, schema, idempotency_key=refused.value.idempotency_key).write_schema("definition newer {}")
+    store = client.create_store(name, schema, idempotency_key=refused.value.idempotency_key)
+    with pytest.raises(AlreadyExists):
+        client.create_store(name, schema, idempotency_key="another")
+    assert "newer" in store.call("ReadSchema")["schemaText"]
 
 
 def test_a_cancelled_call_is_not_retried() -> None:

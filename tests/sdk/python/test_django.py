@@ -2,18 +2,23 @@
 
 import asyncio
 import pickle
+import sys
 import uuid
 from collections.abc import Iterator
 from typing import Any
 
 import django
 import pytest
+from django.apps import AppConfig
 from django.conf import settings
 from django.db import connection, models
 from quorate_client import AsyncClient, Client, InvalidRequest, Resource, touch
 from quorate_client.django import assert_filter_matches_checks, permitted
 
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}, USE_TZ=True)
+# Only the models of an installed application have reverse relations.
+APPLICATION = AppConfig("notes", sys.modules[__name__])
+DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+settings.configure(INSTALLED_APPS=[APPLICATION], DATABASES={"default": DATABASE}, USE_TZ=True)
 django.setup()
 
 
@@ -44,6 +49,22 @@ class Shouting(models.TextField):
 class Loud(Model):
     __quorate__ = Resource("note", columns={"owner": "author"})
     author = Shouting()
+
+
+class Paper(Model):
+    __quorate__ = Resource("note")
+
+
+class Memo(Paper):
+    class Meta:
+        proxy, app_label = True, "notes"
+
+
+class Contract(Paper):
+    __quorate__ = Resource("contract")
+
+    class Meta:
+        app_label = "notes"
 
 
 @pytest.fixture(autouse=True)
@@ -96,6 +117,37 @@ def test_a_filter_refuses_another_model_and_a_truth_test(client: Client) -> None
     assert Org.objects.filter(models.Exists(Note.objects.filter(ann, org=models.OuterRef("pk")))).count() == 1
     with pytest.raises(TypeError, match="not with `and`"):
         Note.objects.filter(ann and models.Q(id__gt=0))
+
+
+def test_a_path_that_leads_to_no_row_selects_nothing(client: Client) -> None:
+    client.set_attribute("user:ann", "staff", True)
+    for path, expected in ("reply_to", [2, 3, 4]), ("reply_to__reply_to", [3, 4]):
+        assert ids(Note.objects.filter(permitted(client, Note, "moderate", "user:ann", through=path))) == expected
+
+
+def test_a_path_to_many_rows_shares_its_join_or_is_refused(client: Client) -> None:
+    ann = permitted(client, Note, "view", "user:ann", through="note")
+    if django.VERSION < (5, 0):
+        with pytest.raises(InvalidRequest, match="Exists"):
+            Org.objects.filter(ann)
+    else:
+        assert list(Org.objects.filter(ann, note__author="bob").values_list("note__id", flat=True)) == [2]
+
+
+def test_an_annotation_does_not_hide_a_column(client: Client) -> None:
+    ann, parent = (permitted(client, Note, "view", "user:ann", through=path) for path in ("", "reply_to"))
+    hidden = Note.objects.values("id").annotate(author=models.Value("ann"), reply_to__author=models.Value("nobody"))
+    assert ids(hidden.filter(ann)) == [1, 2] and ids(hidden.filter(parent)) == [2, 3]
+    assert {row["author"] for row in hidden.filter(ann)} == {"ann"}
+
+
+def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> None:
+    with pytest.raises(InvalidRequest, match="Contract declares another"):
+        permitted(client, Paper, "view", "user:ann")
+    memos = permitted(client, Memo, "view", "user:ann")
+    Memo.objects.filter(memos)
+    with pytest.raises(InvalidRequest, match="Contract declares another"):
+        Contract.objects.filter(memos)
 
 
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:

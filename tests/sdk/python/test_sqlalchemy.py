@@ -3,6 +3,7 @@
 import asyncio
 import uuid
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -28,6 +29,28 @@ class Note(Base):
     author: Mapped[str]
     reply_to: Mapped[int | None] = mapped_column(sa.ForeignKey("notes.note id"))
     replies: Mapped[list["Note"]] = relationship()
+
+
+class Org(Base):
+    __tablename__ = "orgs"
+    id: Mapped[uuid.UUID] = mapped_column(primary_key=True)
+    notes: Mapped[list[Note]] = relationship(primaryjoin="foreign(Note.org_id) == Org.id")
+
+
+class Paper(Base):
+    __tablename__, __quorate__ = "papers", Resource("paper")
+    __mapper_args__: Any = {"polymorphic_on": "kind", "polymorphic_identity": "paper"}  # noqa: RUF012 (SQLAlchemy's attribute)
+    id: Mapped[int] = mapped_column(primary_key=True)
+    kind: Mapped[str]
+
+
+class Memo(Paper):
+    __quorate__, __mapper_args__ = Resource("note"), {"polymorphic_identity": "memo"}
+
+
+class SignedMemo(Memo):
+    __quorate__, __mapper_args__ = Resource("note", columns={"owner": "signer"}), {"polymorphic_identity": "signed"}
+    signer: Mapped[str | None]
 
 
 def add_notes(client: Client) -> list[Note]:
@@ -96,6 +119,41 @@ def test_related_rows_are_filtered_by_a_loaders_criteria(client: Client, session
         notes = session.scalars(sa.select(Note).options(load(Note.replies.and_(condition)))).unique()
         assert {note.id: [reply.id for reply in note.replies] for note in notes} == expected
         session.expunge_all()
+
+
+@pytest.mark.parametrize("load", [joinedload, selectinload, sa.orm.lazyload])
+def test_the_manuals_recipe_for_related_rows_outlasts_a_commit(client: Client, session: Session, load: Any) -> None:
+    session.add(org := Org(id=ORG))
+    session.commit()
+    assert len(org.notes) == 2
+    for user, expected in ("ann", [2]), ("cleo", []):
+        criteria = sa.orm.with_loader_criteria(Note, permitted(client, session, Note, "view", ("user", user)))
+        session.scalars(
+            sa.select(Org).options(load(Org.notes), criteria).execution_options(populate_existing=True)
+        ).unique().one()
+        for step in session.flush, session.commit, partial(session.refresh, org):
+            step()
+            assert [note.id for note in org.notes] == expected
+
+
+def test_an_outer_join_without_a_row_selects_nothing(client: Client, session: Session) -> None:
+    client.set_attribute("user:ann", "staff", True)
+    parent = aliased(Note)
+    query = sa.select(Note.id).outerjoin(parent, parent.id == Note.reply_to).order_by(Note.id)
+    assert session.scalars(query.where(permitted(client, session, parent, "moderate", "user:ann"))).all() == [2, 3, 4]
+
+
+def test_a_filter_never_selects_a_class_of_another_type(client: Client, session: Session) -> None:
+    session.add_all([Paper(id=2), Memo(id=3), SignedMemo(id=4, signer="bob")])
+    with pytest.raises(InvalidRequest, match="Memo declares another"):
+        permitted(client, session, Paper, "view", "user:bob")
+    alias, both = aliased(Memo), sa.orm.with_polymorphic(Paper, [Memo], aliased=True)
+    pairs: list[Any] = [(Paper, Memo), (Memo, Memo), (alias, alias), (both, both.Memo)]
+    for selected, model in pairs:
+        assert session.scalars(sa.select(selected.id).where(permitted(client, session, model, "view", "user:bob"))).all() == [
+            3,
+            4,
+        ]
 
 
 def test_a_table_and_its_alias_can_be_filtered(client: Client, session: Session) -> None:

@@ -8,11 +8,14 @@
 The modules `sqlalchemy` and `django` filter queries by permission.
 """
 
-from ._async import AsyncClient
-from ._columns import Column, Resource
+from ._async import AsyncClient, AsyncItems
+from ._base import Zookies
+from ._columns import Column, ColumnType, Resource
+from ._endpoints import File
 from ._errors import (
     AlreadyExists,
     Denied,
+    Effect,
     InvalidRequest,
     KeyRefused,
     NotEnforced,
@@ -22,8 +25,10 @@ from ._errors import (
     Unavailable,
     ZookieRefused,
 )
-from ._references import Reference, everyone, members, value
+from ._models import FilterOptions
+from ._references import Id, Name, Reference, Value, everyone, members, value
 from ._relationships import (
+    Context,
     Match,
     Precondition,
     Relationship,
@@ -35,24 +40,35 @@ from ._relationships import (
     must_not_exist,
     touch,
 )
-from ._results import Change, Decision, Deleted, DeletedObject, Everyone, Filter, Resumed, Suspended, Written
-from ._sync import Client
+from ._results import Change, Decision, Deleted, DeletedObject, Everyone, Filter, Resumed, Suspended, WriteResult, Written
+from ._steps import Metadata
+from ._sync import Client, Items
 
 __all__ = [
     "AlreadyExists",
     "AsyncClient",
+    "AsyncItems",
     "Change",
     "Client",
     "Column",
+    "ColumnType",
+    "Context",
     "Decision",
     "Deleted",
     "DeletedObject",
     "Denied",
+    "Effect",
     "Everyone",
+    "File",
     "Filter",
+    "FilterOptions",
+    "Id",
     "InvalidRequest",
+    "Items",
     "KeyRefused",
     "Match",
+    "Metadata",
+    "Name",
     "NotEnforced",
     "NotFound",
     "Precondition",
@@ -65,8 +81,11 @@ __all__ = [
     "Suspended",
     "Unavailable",
     "Update",
+    "Value",
+    "WriteResult",
     "Written",
     "ZookieRefused",
+    "Zookies",
     "create",
     "delete",
     "everyone",

@@ -27,7 +27,7 @@ _READ_PREFIXES = (
 )  # fmt: skip
 _KEYED_WRITES = (
     "CreateStore", "DeleteObject", "DeleteRelationships", "ExperimentalRegisterRelationshipCounter",
-    "ExperimentalUnregisterRelationshipCounter", "KeepSchema", "ReplaceSchema", "Suspend", "UndoRelationships",
+    "ExperimentalUnregisterRelationshipCounter", "KeepSchema", "ReplaceSchema", "Resume", "Suspend", "UndoRelationships",
     "WriteRelationships", "WriteSchema",
 )  # fmt: skip
 
@@ -41,6 +41,10 @@ class Method:
     takes_idempotency_key: bool = False
     streams_requests: bool = False
     streams_responses: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.path.rpartition("/")[2]
 
 
 @cache

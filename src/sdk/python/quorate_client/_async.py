@@ -1,25 +1,25 @@
-"""The client for asyncio, which performs the steps of flows with `grpc.aio`."""
+"""The client for asyncio."""
 
 import asyncio
-import os
+import inspect
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-import grpc
-
 from . import _reads, _writes
+from ._async_io import AsyncIo, LoopChannels
 from ._base import BaseClient
-from ._endpoints import Channel, Channels
-from ._errors import QuorateError, from_rpc_error
+from ._errors import QuorateError
 from ._results import NoTruthValue
-from ._steps import Emit, Flow, ItemFlow, Receive, Send, Sleep, Subscribe
+from ._steps import Emit, Flow, ItemFlow
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 P = ParamSpec("P")
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Pending(NoTruthValue, Coroutine[Any, Any, T]):
@@ -69,6 +69,15 @@ class AsyncItems(NoTruthValue, AsyncIterator[T]):
         await self._items.aclose()
 
 
+def _coroutine_function(function: F) -> F:
+    """Frameworks and mocks await only a coroutine function's result. An `async def` could not return a `Pending`."""
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(function)
+    else:
+        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function
+
+
 def _awaitable(
     flow: Callable[Concatenate[BaseClient, P], Flow[T]],
 ) -> "Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]":
@@ -79,7 +88,7 @@ def _awaitable(
         coroutine.__qualname__ = f"AsyncClient.{flow.__name__}"
         return Pending(coroutine)
 
-    return call
+    return _coroutine_function(call)
 
 
 def _iterating(
@@ -87,13 +96,18 @@ def _iterating(
 ) -> "Callable[Concatenate[AsyncClient, P], AsyncItems[T]]":
     @wraps(flow)
     def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
-        return AsyncItems(self._iterate(flow(self, *args, **kwargs)))
+        io = AsyncIo(self._channels)
+        if flow.__name__ == "watch":
+            self._add_watch(io)
+        return AsyncItems(_iterate(flow(self, *args, **kwargs), io))
 
     return call
 
 
 class AsyncClient(BaseClient):
     """The calls of `Client`, for `await` and `async for`. It may be created outside an event loop, and used in several."""
+
+    _channels_class = LoopChannels
 
     check = _awaitable(_reads.check)
     authorize = _awaitable(_reads.authorize)
@@ -116,14 +130,18 @@ class AsyncClient(BaseClient):
     write_schema = _awaitable(_writes.write_schema)
     call = _awaitable(_writes.call)
 
-    def create_store(self, name: str, schema: str, *, timeout: float | None = None) -> "Coroutine[Any, Any, AsyncClient]":
+    @_coroutine_function
+    def create_store(
+        self, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None
+    ) -> "Coroutine[Any, Any, AsyncClient]":
         """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
-        return Pending(self._run(_writes.create_store(self, name, schema, timeout=timeout)))
+        return Pending(self._run(_writes.create_store(self, name, schema, idempotency_key=idempotency_key, timeout=timeout)))
 
     async def close(self) -> None:
-        """Closes the connections of this event loop, which a later call opens again."""
-        for channel in list(self._channels.pop((os.getpid(), asyncio.get_running_loop()), {}).values()):
-            await channel.grpc.close()
+        """Ends this client's watches. The original client ends all, and closes this loop's connections until the next call."""
+        self._stop_watches()
+        if self._is_original:
+            await self._channels.close()
 
     async def __aenter__(self) -> "Self":
         return self
@@ -132,77 +150,29 @@ class AsyncClient(BaseClient):
         await self.close()
 
     async def _run(self, flow: Flow[T]) -> T:
+        io = AsyncIo(self._channels)
         try:
             step = next(flow)
             while True:
-                try:
-                    result = await self._perform(step)
-                except QuorateError as error:
-                    step = flow.throw(error)
-                else:
-                    step = flow.send(result)
+                step = flow.send(await io.perform(step))
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
-
-    async def _iterate(self, flow: ItemFlow[T]) -> AsyncGenerator[T, None]:
-        subscription = _Subscription()
-        try:
-            step = next(flow)
-            while True:
-                try:
-                    if isinstance(step, Emit):
-                        result = yield step.item
-                    elif isinstance(step, Subscribe | Receive):
-                        result = await subscription.perform(step)
-                    else:
-                        result = await self._perform(step)
-                except QuorateError as error:
-                    step = flow.throw(error)
-                else:
-                    step = flow.send(result)
-        except StopIteration:
-            return
         finally:
-            await subscription.close()
-
-    def _own_channels(self) -> Channels:
-        owner = os.getpid(), asyncio.get_running_loop()
-        if owner not in self._channels:
-            # Django runs each async view of a WSGI server in a new loop, and tests often do.
-            for pid, loop in list(self._channels):
-                if pid == owner[0] and loop.is_closed():
-                    self._channels.pop((pid, loop), None)
-            self._channels[owner] = Channels()
-        return self._channels[owner]
-
-    async def _perform(self, step: Send | Sleep) -> Any:
-        if isinstance(step, Sleep):
-            return await asyncio.sleep(step.seconds)
-        method, send = step.method, self._own_channels().to(step.endpoint, grpc.aio).callable(step.method)
-        call = send(step.request, timeout=step.timeout, metadata=tuple(step.metadata))
-        try:
-            if method.streams_responses:
-                return [response async for response in call], ()
-            return await call, () if method.is_read else list(await call.initial_metadata())
-        except grpc.RpcError as error:
-            raise from_rpc_error(error, method.is_read, str(step.endpoint), step.request) from None
+            flow.close()
 
 
-class _Subscription:
-    _channel: Channel | None = None
-
-    async def perform(self, step: Subscribe | Receive) -> Any:
-        if isinstance(step, Subscribe):
-            await self.close()
-            self._channel, self._endpoint = Channel(step.endpoint, grpc.aio), step.endpoint
-            self._stream = self._channel.callable(step.method)(step.request, metadata=tuple(step.metadata))
-            return None
-        try:
-            received = await self._stream.read()
-        except grpc.RpcError as error:
-            raise from_rpc_error(error, True, str(self._endpoint)) from None
-        return None if received is grpc.aio.EOF else received
-
-    async def close(self) -> None:
-        if self._channel:
-            await self._channel.grpc.close()
+async def _iterate(flow: ItemFlow[T], io: AsyncIo) -> AsyncGenerator[T, None]:
+    try:
+        step = next(flow)
+        while not io.is_stopped:
+            try:
+                result = (yield step.item) if isinstance(step, Emit) else await io.perform(step)
+            except QuorateError as error:
+                step = step if io.is_stopped else flow.throw(error)
+            else:
+                step = step if io.is_stopped else flow.send(result)
+    except StopIteration:
+        return
+    finally:
+        flow.close()
+        await io.close()

@@ -4,18 +4,20 @@ import copy
 import math
 import os
 import string
+import time
 import uuid
+import weakref
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
 from urllib.parse import quote
 
 from ._api import Method, method
-from ._endpoints import Channels, Endpoints, File, TlsFiles
+from ._endpoints import Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
-from ._retries import call_nodes
-from ._steps import Flow, Metadata
+from ._retries import call_hedged, call_once
+from ._steps import Attempt, Flow, Metadata
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -25,9 +27,16 @@ Zookies: TypeAlias = _Zookie | Iterable[_Zookie]
 
 _FULL = {"fully_consistent": True}
 _MAX_ZOOKIES = 1_000
+_KEY_HEADER = "quorate-idempotency-key"
+
+
+class _Watch(Protocol):
+    def stop(self) -> None: ...
 
 
 class BaseClient:
+    _channels_class: ClassVar[type[Any]]
+
     def __init__(
         self,
         endpoints: str | Iterable[str],
@@ -57,9 +66,9 @@ class BaseClient:
             raise InvalidRequest(f'the consistency is "full" or "fast", not {consistency!r}')
         files = TlsFiles(ca, certificate_key, certificate)
         self._nodes, self._edges = Endpoints(endpoints, files, bool(key)), Endpoints(edges, files, bool(key))
-        if not self._nodes.all:
+        if not self._nodes.hosts:
             raise InvalidRequest("no endpoint is named")
-        if self._edges.all and not store:
+        if self._edges.hosts and not store:
             raise InvalidRequest('with `edges`, name the `store`, even "default": an edge would answer from its own store')
         self._metadata = [
             *header("authorization", f"Bearer {key.strip()}" if key else None),
@@ -69,8 +78,10 @@ class BaseClient:
         self._default_consistency = _FULL if consistency == "full" else {"minimize_latency": True}
         self._spelling = Spelling(escape_ids)
         self._timeout, self._wait_timeout = seconds(timeout, 0), seconds(wait_timeout, 0)
-        # By process id, and for asyncio by event loop too. A forked child leaves its parent's channels alone.
-        self._channels: dict[Any, Channels] = {}
+        self._channels, self._is_original = self._channels_class(), True
+        # This client's watches, and those of the original client and of all that were derived from it.
+        self._watches: set[weakref.ref[_Watch]] = set()
+        self._all_watches = self._watches
 
     @classmethod
     def from_env(cls, **overrides: Any) -> "Self":
@@ -81,9 +92,25 @@ class BaseClient:
 
     def with_store(self, store: str) -> "Self":
         """A client of another store, which shares this client's connections."""
+        return self._derived(header("quorate-store", required(store, "store")))
+
+    def with_actor(self, actor: str) -> "Self":
+        """A client whose calls the audit log attributes to `actor`. It shares this client's connections, and is cheap to make."""
+        return self._derived(header("quorate-actor", percent_encoded(required(actor, "actor"))))
+
+    def _derived(self, metadata: Metadata) -> "Self":
         other = copy.copy(self)
-        other._metadata = replaced(self._metadata, header("quorate-store", required(store, "store")))
+        other._metadata, other._is_original, other._watches = replaced(self._metadata, metadata), False, set()
         return other
+
+    def _add_watch(self, watch: _Watch) -> None:
+        for watches in self._watches, self._all_watches:
+            watches.add(weakref.ref(watch, watches.discard))
+
+    def _stop_watches(self) -> None:
+        for reference in self._watches.copy():
+            if watch := reference():
+                watch.stop()
 
     def _consistency(self, at_least: Zookies) -> Mapping[str, Any]:
         if at_least is None:
@@ -99,23 +126,30 @@ class BaseClient:
     def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None) -> Flow[Any]:
         called = method(name)
         limit = seconds(timeout, self._timeout)
-        return (yield from call_nodes(self._nodes, called, called.request(**fields), self._metadata, limit))[0]
+        return (yield from call_hedged(self._nodes, called, called.request(**fields), self._metadata, limit)).response
 
     def _send(self, called: Method, request: Any, metadata: Metadata, timeout: float | None) -> Flow[tuple[Any, tuple[str, ...]]]:
         """Makes any call. Returns the response, and the names of the unawaited edges."""
-        given = dict(metadata)
-        key = given.get("quorate-idempotency-key")
-        if called.takes_idempotency_key and key is None:
-            metadata = [*metadata, ("quorate-idempotency-key", key := str(uuid.uuid4()))]
-        waits = "quorate-await" in given
-        limit = seconds(timeout, self._wait_timeout if waits else self._timeout)
-        try:
-            reply = yield from call_nodes(self._nodes, called, request, replaced(self._metadata, metadata), limit, waits)
-        except QuorateError as error:
-            error.idempotency_key = key if isinstance(key, str) else None
+        limit = seconds(timeout, self._wait_timeout if "quorate-await" in dict(metadata) else self._timeout)
+        send = call_hedged if called.is_read else _call_with_key if called.takes_idempotency_key else call_once
+        attempt = yield from send(self._nodes, called, request, replaced(self._metadata, metadata), limit)
+        unawaited = str(dict(attempt.headers).get("quorate-unawaited-points", "")).partition(": ")[2]
+        return attempt.response, tuple(unawaited.split(",") if unawaited else ())
+
+
+def _call_with_key(nodes: Endpoints, called: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
+    deadline, given = time.monotonic() + timeout, dict(metadata).get(_KEY_HEADER)
+    key = str(uuid.uuid4()) if given is None else given
+    try:
+        return (yield from call_hedged(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
+    except QuorateError as error:
+        error.idempotency_key = key if isinstance(key, str) else None
+        refuses_keys = called.name == "Resume" and error.details.get("metadata") == _KEY_HEADER
+        # A caller who has chosen the key relies on it.
+        if not refuses_keys or given is not None:
             raise
-        unawaited = str(dict(reply[1]).get("quorate-unawaited-points", "")).partition(": ")[2]
-        return reply[0], tuple(unawaited.split(",") if unawaited else ())
+    # The cluster is below feature level 16, so it also refuses the attempts that got no answer.
+    return (yield from call_once(nodes, called, request, metadata, deadline - time.monotonic()))
 
 
 def seconds(timeout: float | None, default: float) -> float:

@@ -1,43 +1,31 @@
-"""The addresses of nodes and edges: which one gets the next attempt, and how to connect to it."""
+"""The addresses of nodes and edges: which one gets the next attempt."""
 
 import ipaddress
 import itertools
+import logging
 import math
 import os
+import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import TypeAlias
 from urllib.parse import urlsplit
 
-import grpc
-
-from ._api import Method
-from ._errors import InvalidRequest
+from . import _threads
+from ._errors import InvalidRequest, Unavailable, unavailable
 
 File: TypeAlias = str | os.PathLike[str]
 Pems: TypeAlias = tuple[bytes | None, ...]
 
-AVOID_SECONDS = 10
-_CHANNEL_OPTIONS = [
-    # One name may have the addresses of several nodes.
-    ("grpc.service_config", '{"loadBalancingConfig": [{"round_robin": {}}]}'),
-    # Otherwise channels share connections: a watch with checks, and a forked child with its parent.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.max_receive_message_length", -1),
-    # Keepalive pings detect a frozen node, which keeps its connections open but never answers.
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
-    ("grpc.http2.ping_timeout_ms", 5_000),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
-    # After an outage, gRPC would wait up to two minutes before it connects again. The last option limits each attempt.
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.min_reconnect_backoff_ms", 5_000),
-]
+LOG = logging.getLogger("quorate_client")
+LOG.addHandler(logging.NullHandler())
+
+_AVOID_SECONDS = 10
+# The time between two lookups of a name: after a failure, and otherwise.
+_MIN_LOOKUP_SECONDS, _MAX_LOOKUP_SECONDS = 1, 30
+_FIRST_LOOKUP_SECONDS = 0.5
 
 
 @dataclass(frozen=True)
@@ -56,9 +44,41 @@ class TlsFiles:
 
 
 class Endpoint:
+    """One IP address of a host, which counts as one node or edge."""
+
+    def __init__(self, host: "Host", ip: str) -> None:
+        self.host, self.ip, self.is_ipv6 = host, ip, ":" in ip
+        self.address = f"[{ip}]:{host.port}" if self.is_ipv6 else f"{ip}:{host.port}"
+        self.failed_at = -math.inf
+
+    def __str__(self) -> str:
+        where = "" if self.ip == self.host.name else f" at {self.ip}"
+        return f"{self.host.authority} ({'with' if self.host.pems else 'without'} TLS){where}"
+
+    def is_avoided(self) -> bool:
+        return time.monotonic() - self.failed_at <= _AVOID_SECONDS
+
+    def is_standby(self) -> bool:
+        """A name's IPv4 and IPv6 addresses are usually the same nodes, and often only one family works, as with `localhost`."""
+        return self.is_ipv6 != self.host.prefers_ipv6
+
+    def record_success(self) -> None:
+        self.failed_at, self.host.prefers_ipv6 = -math.inf, self.is_ipv6
+
+    def record_failure(self, cause: str) -> None:
+        if not self.is_avoided():
+            LOG.warning("avoiding %s for %d s: %s", self, _AVOID_SECONDS, cause.removeprefix(f"{self}: "))
+        self.failed_at = time.monotonic()
+        self.host.expire()
+        self.host.reload_certificates()
+
+
+class Host:
+    """A HOST:PORT of the client's settings, with an endpoint for each of its addresses."""
+
     def __init__(self, name: str, files: TlsFiles, has_key: bool) -> None:
-        scheme, _, self.address = name.removesuffix("/").rpartition("://")
-        host = _host(self.address)
+        scheme, _, self.authority = name.removesuffix("/").rpartition("://")
+        host = _host(self.authority)
         if not host or scheme not in ("", "http", "https"):
             raise InvalidRequest(f"{name!r} is not an endpoint: write HOST:PORT, https://HOST:PORT or http://HOST:PORT")
         uses_tls = scheme == "https" or not scheme and bool(files.ca or files.certificate or files.certificate_key)
@@ -69,20 +89,50 @@ class Endpoint:
             )
         self._files = files
         self.pems = files.read() if uses_tls else None
-        self.failed_at = -math.inf
+        self.name, self.port = host, int(self.authority.rpartition(":")[2])
+        self._is_ip, self.prefers_ipv6 = _ip(host) is not None, ":" in host
+        self.endpoints = [Endpoint(self, host)] if self._is_ip else []
+        self.lookup_error: str | None = None
+        self._looked_up_at, self._is_expired = -math.inf, True
+        # The process in which a lookup runs. A fork loses the lookup's thread.
+        self._lookup_pid: int | None = None
 
-    def __str__(self) -> str:
-        return f"{self.address} ({'with' if self.pems else 'without'} TLS)"
+    def is_new(self) -> bool:
+        """Whether the first lookup has just begun."""
+        return not self.endpoints and not self.lookup_error and time.monotonic() - self._looked_up_at < _FIRST_LOOKUP_SECONDS
 
-    def connect(self, library: Any) -> Any:
-        """A new channel of `grpc` or `grpc.aio`."""
-        if self.pems is None:
-            return library.insecure_channel(f"dns:///{self.address}", _CHANNEL_OPTIONS)
-        return library.secure_channel(f"dns:///{self.address}", grpc.ssl_channel_credentials(*self.pems), _CHANNEL_OPTIONS)
+    def expire(self) -> None:
+        self._is_expired = True
+        self.refresh()
 
-    def record_failure(self) -> None:
-        """The cause may be a rotation of certificates, so this reads the files again."""
-        self.failed_at = time.monotonic()
+    def refresh(self) -> None:
+        """Starts a lookup if one is due. It runs in the background, since the system's resolver takes no timeout."""
+        interval = _MIN_LOOKUP_SECONDS if self._is_expired or not self.endpoints else _MAX_LOOKUP_SECONDS
+        if self._is_ip or time.monotonic() - self._looked_up_at < interval or self._lookup_pid == os.getpid():
+            return
+        self._looked_up_at, self._is_expired, self._lookup_pid = time.monotonic(), False, os.getpid()
+        if not _threads.spawn(self._look_up):
+            self._look_up()
+
+    def _look_up(self) -> None:
+        try:
+            found = dict.fromkeys(str(it[4][0]) for it in socket.getaddrinfo(self.name, self.port, type=socket.SOCK_STREAM))
+            known = {endpoint.ip: endpoint for endpoint in self.endpoints}
+            self.endpoints, self.lookup_error = [known.get(ip) or Endpoint(self, ip) for ip in found], None
+        except Exception as error:  # noqa: BLE001 (whatever the cause, the former addresses are the best there are)
+            if not self.lookup_error:
+                LOG.warning("%s cannot be resolved: %s", self.name, error)
+            self.lookup_error = str(error)
+        finally:
+            self._lookup_pid = None
+
+    def healthy(self, busy: Collection[Endpoint]) -> list[Endpoint]:
+        self.refresh()
+        usable = [endpoint for endpoint in self.endpoints if not endpoint.is_avoided() and endpoint not in busy]
+        return [endpoint for endpoint in usable if not endpoint.is_standby()] or usable
+
+    def reload_certificates(self) -> None:
+        """The cause of a failure may be their rotation."""
         if self.pems:
             try:
                 self.pems = self._files.read()
@@ -98,11 +148,15 @@ def _host(address: str) -> str | None:
         return None
 
 
-def _is_loopback(host: str) -> bool:
+def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
-        return ipaddress.ip_address(host).is_loopback
+        return ipaddress.ip_address(host)
     except ValueError:
-        return host == "localhost"
+        return None
+
+
+def _is_loopback(host: str) -> bool:
+    return ip.is_loopback if (ip := _ip(host)) else host == "localhost"
 
 
 class Endpoints:
@@ -110,38 +164,23 @@ class Endpoints:
 
     def __init__(self, names: str | Iterable[str], files: TlsFiles, has_key: bool) -> None:
         listed = names.split(",") if isinstance(names, str) else names
-        self.all = [Endpoint(name.strip(), files, has_key) for name in listed if name.strip()]
+        self.hosts = [Host(name.strip(), files, has_key) for name in listed if name.strip()]
         self._turns = itertools.count()
 
-    def healthy(self) -> Endpoint | None:
-        avoid_after = time.monotonic() - AVOID_SECONDS
-        healthy = [endpoint for endpoint in self.all if endpoint.failed_at < avoid_after]
+    def all(self) -> list[Endpoint]:
+        return [endpoint for host in self.hosts for endpoint in host.endpoints]
+
+    def healthy(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:
+        healthy = [endpoint for host in self.hosts for endpoint in host.healthy(busy)]
+        if busy:
+            healthy = [endpoint for endpoint in healthy if not endpoint.is_standby()] or healthy
         return healthy[next(self._turns) % len(healthy)] if healthy else None
 
-    def best(self) -> Endpoint:
-        return self.healthy() or min(self.all, key=lambda endpoint: endpoint.failed_at)
+    def best(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:
+        """A `busy` endpoint has an attempt of this call already. It may get another, since it may be a proxy of several nodes."""
+        return self.healthy(busy) or min(
+            self.all(), key=lambda it: (bool(busy) and it.is_standby(), it in busy, it.failed_at), default=None
+        )
 
-
-class Channel:
-    """A connection to one endpoint, with the callables of its methods."""
-
-    def __init__(self, endpoint: Endpoint, library: Any) -> None:
-        self.pems, self.grpc = endpoint.pems, endpoint.connect(library)
-        self._callables: dict[str, Any] = {}
-
-    def callable(self, method: Method) -> Any:
-        if method.path not in self._callables:
-            shape = "_".join("stream" if it else "unary" for it in (method.streams_requests, method.streams_responses))
-            create = getattr(self.grpc, shape)
-            self._callables[method.path] = create(method.path, method.request.SerializeToString, method.response.FromString)
-        return self._callables[method.path]
-
-
-class Channels(dict[Endpoint, Channel]):
-    """The channels of one process or one event loop, each opened when it is first needed."""
-
-    def to(self, endpoint: Endpoint, library: Any) -> Channel:
-        channel = self.get(endpoint)
-        if channel is None or channel.pems != endpoint.pems:
-            channel = self[endpoint] = Channel(endpoint, library)
-        return channel
+    def unresolved(self) -> Unavailable:
+        return unavailable("; ".join(f"{it.authority} cannot be resolved: {it.lookup_error or 'timed out'}" for it in self.hosts))

@@ -94,6 +94,18 @@ _CODE_NAMES = {code.value[0]: code.name for code in grpc.StatusCode}
 _EFFECTS: dict[str, Effect] = {"none": "none", "stored": "stored", "partial": "partial"}
 
 
+def unavailable(text: str, code: str = "UNAVAILABLE", is_read: bool = True) -> Unavailable:
+    """A failure that the client itself has noticed."""
+    error = Unavailable(text)
+    error.code, error.effect = code, "none" if is_read else "unknown"
+    return error
+
+
+def is_reset(code: str, reason: str | None) -> bool:
+    """Whether this is how gRPC reports a stream that a proxy has reset. A node's error has a reason."""
+    return reason is None and code in ("INTERNAL", "UNKNOWN", "CANCELLED")
+
+
 def from_status(status: Any, is_read: bool) -> QuorateError:
     """The error for a `google.rpc.Status`."""
     code, reason, details, retry_after = _CODE_NAMES.get(status.code, "UNKNOWN"), None, {}, 0.0
@@ -108,7 +120,7 @@ def from_status(status: Any, is_read: bool) -> QuorateError:
     # Waiting frees neither a disk nor a store's quota.
     is_full = details.get("limit_of") in ("disk", "relationships")
     kind = QuorateError if is_full else _BY_REASON.get(reason) or _BY_CODE.get(code, QuorateError)
-    error = kind(status.message)
+    error = (Unavailable if is_reset(code, reason) else kind)(status.message)
     error.code, error.reason, error.details, error.retry_after = code, reason, details, retry_after
     error.zookie = details.get("zookie") if kind is NotEnforced else None
     error.effect = "none" if is_read else _effect(error)

@@ -42,13 +42,32 @@ def require_dialect(made_for: Dialect, database: str) -> None:
         raise InvalidRequest(f"this filter was made for {made_for}, but the query runs in {database}")
 
 
+def fits(model: type, other: type) -> bool:
+    """Whether a filter for `model` is right for the rows of `other`, a class of the same hierarchy."""
+    ours, theirs = (getattr(it, "__quorate__", None) for it in (model, other))
+    if not isinstance(ours, Resource) or not isinstance(theirs, Resource):
+        return True
+    columns = [(ours.id or "", theirs.id or ""), *((it, theirs.columns.get(name, it)) for name, it in ours.columns.items())]
+    return ours.type == theirs.type and all(as_column(one) == as_column(another) for one, another in columns)
+
+
+def require_fitting(model: type, others: Iterable[type]) -> None:
+    for other in others:
+        if not fits(model, other):
+            raise InvalidRequest(
+                f"{other.__name__} declares another type, id or column than {model.__name__}, so a filter for {model.__name__} "
+                f"could select forbidden rows of {other.__name__}: query each subclass with a filter of its own"
+            )
+
+
 def fill(condition: str, text: Callable[[str], str], column: Callable[[int], str], parameter: Callable[[int], str]) -> str:
     """Renders a condition of `Model.filter` from left to right. Columns and parameters are numbered from 0."""
-    parts, end = [], 0
+    # An outer join makes rows whose id is NULL, whatever the model says. Such a row is no object, so nobody may see it.
+    parts, end = [column(0), " IS NOT NULL AND ("], 0
     for slot in _SLOT.finditer(condition):
         parts += [text(condition[end : slot.start()]), column(int(slot[1])) if slot[1] else parameter(int(slot[2]) - 1)]
         end = slot.end()
-    return "(" + "".join([*parts, text(condition[end:])]) + ")"
+    return "(" + "".join([*parts, text(condition[end:])]) + "))"
 
 
 @dataclass(eq=False)

@@ -7,17 +7,20 @@ from typing import Any, Literal, TypeVar
 from ._api import method
 from ._base import BaseClient, Zookies, seconds
 from ._columns import Column, as_column, encode_column
-from ._errors import Denied, InvalidRequest, QuorateError, Unavailable, from_status
+from ._endpoints import LOG
+from ._errors import Denied, InvalidRequest, QuorateError, from_status, is_reset, unavailable
 from ._references import Id, Name, Reference
 from ._relationships import Context, Match, Relationship, Update, decode_relationship, encode_context, encode_match
 from ._results import Answers, Change, Decision, Everyone, Filter
-from ._retries import Backoff, call_edges_first
-from ._steps import Emit, Flow, ItemFlow, Receive, Sleep, Subscribe
+from ._retries import Backoff, await_addresses, call_hedged
+from ._steps import Emit, Flow, ItemFlow, Receive, Subscribe, Wait
 
 T = TypeVar("T")
 
 _CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE = 2, 1, 3
 _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
+# A watch that a node has accepted, and that has lasted this long, was no failed attempt.
+_SERVED_SECONDS = 1
 _DIALECTS = ("postgresql", "mysql", "sqlite", "elasticsearch")
 
 
@@ -29,7 +32,7 @@ def _query(client: BaseClient, resource: Name, permission: str, subject: Name, c
 def _ask(client: BaseClient, name: str, fields: dict[str, Any], consistency: object, timeout: float | None) -> Flow[Any]:
     called = method(name)
     request, limit = called.request(consistency=consistency, **fields), seconds(timeout, client._timeout)
-    return (yield from call_edges_first(client._edges, client._nodes, called, request, client._metadata, limit))[0]
+    return (yield from call_hedged(client._nodes, called, request, client._metadata, limit, client._edges)).response
 
 
 def _require_allowed(answer: Any, query: dict[str, Any]) -> None:
@@ -264,15 +267,20 @@ def watch(
         # Without a zookie, a watch that broke before its first message could not resume.
         after = (yield from self._read("GetFloors", {}, limit)).read_at.token
         yield Emit(Change((), after))
+    yield from await_addresses(self._nodes, None, limit)
     history_hash, has_emitted, backoff, deadline = "", False, Backoff(self._nodes), None
     while True:
         node, metadata = self._nodes.best(), [*self._metadata, ("x-quorate-watch-history-hash", history_hash)]
+        if node is None:
+            raise self._nodes.unresolved()
         if after:
             request.optional_start_cursor.token = after
         else:
             metadata.append(("quorate-watch-snapshot", "true"))
+        headers, accepted_at = (), time.monotonic()
         try:
-            yield Subscribe(node, called, request, metadata)
+            headers = yield Subscribe(node, called, request, metadata)
+            accepted_at = time.monotonic()
             while (received := (yield Receive())) is not None:
                 if received.changes_through.token:
                     after = received.changes_through.token
@@ -280,14 +288,19 @@ def watch(
                     history_hash = entries[2]["history_hash"] if len(entries) > 2 and "history_hash" in entries[2] else ""
                 has_emitted, backoff, deadline = True, Backoff(self._nodes), None
                 yield Emit(Change(tuple(_update(self, it) for it in received.updates), received.changes_through.token or None))
-            raise Unavailable(f"{node} has ended the watch")
+            raise unavailable(f"{node} has ended the watch")
         except QuorateError as error:
+            # A proxy may end each stream before the first checkpoint, so an idle watch cannot wait for a message.
+            was_reset = is_reset(error.code, error.reason)
+            if was_served := (headers or was_reset) and time.monotonic() - accepted_at >= _SERVED_SECONDS:
+                backoff, deadline = Backoff(self._nodes), None
             pause, deadline = backoff.after(error), deadline or time.monotonic() + limit
             if pause is None or has_emitted and not after or time.monotonic() + pause >= deadline:
                 raise
-            if error.code != "RESOURCE_EXHAUSTED":
-                node.record_failure()
-        yield Sleep(pause)
+            if error.code != "RESOURCE_EXHAUSTED" and not (was_served and was_reset):
+                node.record_failure(str(error))
+            LOG.info("resuming a watch after: %s", str(error))
+        yield Wait(pause)
 
 
 def _update(client: BaseClient, update: Any) -> Update[Reference]:

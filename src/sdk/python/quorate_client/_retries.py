@@ -1,4 +1,8 @@
-"""Failover: the attempts of one call, which have one deadline and one idempotency key."""
+"""Failover: the attempts of one call, which have one deadline and one idempotency key.
+
+Attempts are hedged. With a timeout of 10 seconds and silent nodes, they start after 0, 2 and 6 seconds, and each may run until
+the deadline. The first answer counts. So a frozen node leaves time for the others, and a slow query has the whole timeout.
+"""
 
 import math
 import random
@@ -6,92 +10,187 @@ import time
 from typing import Any
 
 from ._api import HEALTH, Method
-from ._endpoints import Endpoint, Endpoints
-from ._errors import NotEnforced, QuorateError, Unavailable
-from ._steps import Flow, Metadata, Send, Sleep
+from ._endpoints import LOG, Endpoints
+from ._errors import NotEnforced, QuorateError, Unavailable, unavailable
+from ._steps import Attempt, Flow, Metadata, Wait
 
-# The first attempt gets this share of the deadline, so that a frozen node leaves time for the others.
-_FIRST_ATTEMPT_SHARE = 0.2
-_MIN_ATTEMPT_SECONDS = 1
-# An awaited write waits 10.5 seconds for a node that is down.
-_MIN_AWAITED_ATTEMPT_SECONDS = 15
+_HEDGE_AFTER_SHARE = 0.2
+# The least time for an attempt that cannot be hedged. An awaited write waits 10.5 seconds for a node that is down.
+_MIN_SERIAL_SECONDS, _MIN_AWAITED_SERIAL_SECONDS = 1, 15
 # An attempt with less time would only replace a telling error by a timeout.
 _USELESS_SECONDS = 0.05
+# gRPC ends each attempt at the deadline. If a fork has broken gRPC, the call ends this much later.
+_GRACE_SECONDS = 1
 
 
 class Backoff:
     """No pause until each endpoint was tried; then from 50 ms to a second."""
 
     def __init__(self, endpoints: Endpoints) -> None:
-        self._failures, self._endpoints = 0, len(endpoints.all)
+        self._failures, self._endpoints = 0, endpoints
 
     def after(self, error: QuorateError) -> float | None:
         """The seconds until the next attempt. None if another attempt is of no use."""
         self._failures += 1
-        rounds = self._failures - self._endpoints
+        rounds = self._failures - len(self._endpoints.all())
         if not isinstance(error, Unavailable | NotEnforced):
             return 0 if error.code in ("INTERNAL", "UNKNOWN") and rounds < 0 else None
         pause = 0 if rounds < 0 else min(0.05 * 2 ** min(rounds, 5), 1) * random.uniform(0.8, 1)
         return max(pause, error.retry_after)
 
 
-def call_nodes(
-    nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float, waits: bool = False
-) -> Flow[tuple[Any, Metadata]]:
-    """The response and the headers of the first attempt that succeeds."""
-    deadline = time.monotonic() + timeout
-    seconds = max(timeout * _FIRST_ATTEMPT_SHARE, _MIN_AWAITED_ATTEMPT_SECONDS if waits else _MIN_ATTEMPT_SECONDS)
-    is_repeatable = method.is_read or method.takes_idempotency_key
-    backoff, failure = Backoff(nodes), None
+def await_addresses(nodes: Endpoints, edges: Endpoints | None, timeout: float) -> Flow[None]:
+    """Waits briefly for the first lookup of each name, and until `timeout` while there is no address at all."""
+    start, hosts = time.monotonic(), nodes.hosts + edges.hosts if edges else nodes.hosts
     while True:
-        node = nodes.best()
+        for host in hosts:
+            host.refresh()
+        waited = time.monotonic() - start
+        if any(host.endpoints for host in hosts):
+            if waited >= timeout * _HEDGE_AFTER_SHARE or not any(host.is_new() for host in hosts):
+                return
+        elif waited >= timeout:
+            raise nodes.unresolved()
+        yield Wait(min(0.001 + waited / 4, 0.05))
+
+
+def call_hedged(
+    nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float, edges: Endpoints | None = None
+) -> Flow[Attempt]:
+    """For a read, or a write with an idempotency key: the first attempt that succeeds. `edges` are asked before the nodes."""
+    return _HedgedCall(nodes, edges, method, request, metadata, timeout).run()
+
+
+def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
+    """For a write without a key. gRPC does not say whether a failed call was sent, so this picks a node that responds."""
+    deadline, backoff = time.monotonic() + timeout, Backoff(nodes)
+    while True:
+        node = (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), deadline - time.monotonic())).endpoint
+        attempt = Attempt(node, method, request, metadata, deadline)
         try:
-            if not is_repeatable:
-                yield from _probe(node, min(seconds, timeout * _FIRST_ATTEMPT_SHARE, deadline - time.monotonic()))
-            limit = min(seconds if is_repeatable else math.inf, deadline - time.monotonic())
-            reply: tuple[Any, Metadata] = yield Send(node, method, request, metadata, limit)
-        except QuorateError as error:
-            failure, pause = _combined(failure, error), backoff.after(error)
-            if _is_fault_of_endpoint(error):
-                node.record_failure()
-            may_repeat = is_repeatable or error.effect == "none"
-            if pause is None or not may_repeat or time.monotonic() + pause + _USELESS_SECONDS >= deadline:
-                raise failure from None
+            yield attempt
+            while (yield from _next_ended([attempt], math.inf)) is None:
+                pass
+        finally:
+            attempt.cancel()
+        if (error := attempt.error) is None:
+            return attempt
+        _record(attempt, error)
+        pause = backoff.after(error)
+        if pause is None or error.effect != "none" or time.monotonic() + pause + _USELESS_SECONDS >= deadline:
+            raise error
+        LOG.info("retrying %s after: %s", method.name, error)
+        yield Wait(pause)
+
+
+class _HedgedCall:
+    def __init__(
+        self, nodes: Endpoints, edges: Endpoints | None, method: Method, request: Any, metadata: Metadata, timeout: float
+    ) -> None:
+        self._nodes, self._edges, self._backoff = nodes, edges, Backoff(nodes)
+        self._method, self._request, self._metadata = method, request, metadata
+        self._deadline, self._hedge_after = time.monotonic() + timeout, timeout * _HEDGE_AFTER_SHARE
+        self._running: list[Attempt] = []
+        self._failure: QuorateError | None = None
+        # When the next attempt starts, and whether it replaces one that has failed.
+        self._next_at, self._is_retry = math.inf, False
+
+    def run(self) -> Flow[Attempt]:
+        yield from await_addresses(self._nodes, self._edges, self._deadline - time.monotonic())
+        try:
+            yield from self._start()
+            while self._running or self._next_at < math.inf:
+                if attempt := (yield from _next_ended(self._running, self._next_at)):
+                    if self._has_succeeded(attempt):
+                        return attempt
+                elif time.monotonic() >= self._next_at:
+                    self._prepare_next()
+                    yield from self._start()
+            raise self._failure or self._nodes.unresolved()
+        finally:
+            for attempt in self._running:
+                attempt.cancel()
+
+    def _start(self) -> Flow[None]:
+        edge = self._edges.healthy() if self._edges else None
+        endpoint = edge or self._nodes.best([attempt.endpoint for attempt in self._running])
+        if endpoint is None:
+            self._failure = self._nodes.unresolved()
+            self._retry_after(self._backoff.after(self._failure) or 0)
+            return
+        is_awaited = not self._method.is_read and "quorate-await" in dict(self._metadata)
+        least = 0 if edge else _MIN_AWAITED_SERIAL_SECONDS if is_awaited else _MIN_SERIAL_SECONDS
+        attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)
+        attempt.serial_seconds, attempt.is_hedge = max(self._hedge_after, least), bool(self._running)
+        self._running.append(attempt)
+        hedge_at = time.monotonic() + self._hedge_after
+        self._next_at, self._is_retry = hedge_at if hedge_at < self._deadline else math.inf, False
+        yield attempt
+
+    def _prepare_next(self) -> None:
+        if self._is_retry:
+            LOG.info("retrying %s after: %s", self._method.name, self._failure)
+            return
+        slow = self._running[-1].endpoint
+        LOG.info("retrying %s, since %s has not answered for %.3g s", self._method.name, slow, self._hedge_after)
+        slow.host.expire()
+        self._edges, self._hedge_after = None, self._hedge_after * 2
+
+    def _retry_after(self, pause: float) -> None:
+        retry_at = time.monotonic() + pause
+        is_useful = retry_at + min(_USELESS_SECONDS, self._hedge_after) < self._deadline
+        self._next_at, self._is_retry = retry_at if is_useful else math.inf, True
+
+    def _has_succeeded(self, attempt: Attempt) -> bool:
+        """Takes in an attempt that has ended. Raises if its error is the call's answer."""
+        overtaken, error = self._running[: self._running.index(attempt)], attempt.error
+        self._running.remove(attempt)
+        # For a probe, a refusal such as a proxy's is a response too.
+        if self._method is HEALTH and not isinstance(error, Unavailable):
+            error = None
+        if error is None:
+            attempt.endpoint.record_success()
+        else:
+            _record(attempt, error)
+            self._failure = _combined(self._failure, error)
+            if (pause := self._pause_after(attempt, error)) is not None:
+                self._retry_after(pause)
+                return False
+        for slow in overtaken:
+            if slow.endpoint is not attempt.endpoint:
+                slow.endpoint.record_failure(f"{attempt.endpoint} was asked later, and answered first")
+        if error and self._failure:
+            if self._running and not self._method.is_read and self._failure.effect == "none":
+                self._failure.effect = "unknown"
+            raise self._failure
+        return True
+
+    def _pause_after(self, attempt: Attempt, error: QuorateError) -> float | None:
+        if attempt.endpoint.host in self._nodes.hosts:
             if error.code == "DEADLINE_EXCEEDED" or isinstance(error, NotEnforced):
-                seconds *= 2
-        else:
-            node.failed_at = -math.inf
-            return reply
-        if pause:
-            yield Sleep(pause)
+                self._hedge_after *= 2
+            return self._backoff.after(error)
+        if error.code == "DEADLINE_EXCEEDED" or not _is_fault_of_endpoint(error):
+            self._edges = None
+        # An edge lacks other stores, and its own API key may allow less than the caller's.
+        is_limit_of_edge = error.code == "UNIMPLEMENTED" or error.reason == "SCOPE_MISSING"
+        return 0 if is_limit_of_edge or isinstance(error, Unavailable) or _is_fault_of_endpoint(error) else None
 
 
-def call_edges_first(
-    edges: Endpoints, nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float
-) -> Flow[tuple[Any, Metadata]]:
-    """Makes one attempt at an edge that has not failed lately. The nodes get the remaining time."""
-    start = time.monotonic()
-    if edge := edges.healthy():
-        try:
-            reply: tuple[Any, Metadata] = yield Send(edge, method, request, metadata, timeout * _FIRST_ATTEMPT_SHARE)
-        except QuorateError as error:
-            if _is_fault_of_endpoint(error):
-                edge.record_failure()
-            elif error.code != "UNIMPLEMENTED" and not isinstance(error, Unavailable):
-                raise
-        else:
-            return reply
-    return (yield from call_nodes(nodes, method, request, metadata, timeout - (time.monotonic() - start)))
+def _next_ended(running: list[Attempt], until: float) -> Flow[Attempt | None]:
+    overdue_at = running[0].deadline + _GRACE_SECONDS if running else math.inf
+    ended: Attempt | None = yield Wait(max(min(until, overdue_at) - time.monotonic(), 0))
+    if ended is None and time.monotonic() >= overdue_at:
+        ended = running[0]
+        ended.cancel()
+        ended.error = unavailable(f"{ended.endpoint}: no answer in time", "DEADLINE_EXCEEDED", ended.method.is_read)
+    # An attempt of the flow's previous call may have ended just before it was cancelled.
+    return ended if ended in running else None
 
 
-def _probe(node: Endpoint, seconds: float) -> Flow[None]:
-    """gRPC does not say whether a failed call was sent. So a write that cannot be repeated goes only to a node that responds."""
-    try:
-        yield Send(node, HEALTH, HEALTH.request(), (), seconds)
-    except Unavailable:
-        raise
-    except QuorateError:
-        pass  # A refusal, such as a proxy's, is a response too.
+def _record(attempt: Attempt, error: QuorateError) -> None:
+    if _is_fault_of_endpoint(error):
+        attempt.endpoint.record_failure(str(error))
 
 
 def _is_fault_of_endpoint(error: QuorateError) -> bool:

@@ -3,36 +3,73 @@
 `Client` and `AsyncClient` perform the steps, and send the result back, or throw a QuorateError into the flow.
 """
 
-from collections.abc import Generator, Sequence
-from dataclasses import dataclass
+import math
+import time
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from ._api import Method
 from ._endpoints import Endpoint
+from ._errors import QuorateError, from_rpc_error, unavailable
 
 T = TypeVar("T")
 Metadata: TypeAlias = Sequence[tuple[str, str | bytes]]
 
 
-@dataclass(slots=True)
-class Send:
-    """One attempt. The result is the response, or a list of all responses, and the headers if the method is a write."""
+@dataclass(slots=True, eq=False, repr=False)
+class Attempt:
+    """Starts one attempt of a call. When `Wait` has returned the attempt, it has either an error or a response."""
 
     endpoint: Endpoint
     method: Method
     request: Any
     metadata: Metadata
-    timeout: float
+    deadline: float
+    serial_seconds: float = math.inf
+    """The attempt's timeout where no other attempt can run beside it."""
+    is_hedge: bool = False
+    is_cancelled: bool = False
+    error: QuorateError | None = None
+    response: Any = None
+    """A list if the method streams its responses."""
+    headers: Metadata = ()
+    seconds: float = field(init=False)
+    _cancel: Callable[[], object] | None = None
+
+    def __post_init__(self) -> None:
+        self.seconds = self.deadline - time.monotonic()
+
+    def fail(self, rpc_error: Exception) -> None:
+        self.error = from_rpc_error(rpc_error, self.method.is_read, str(self.endpoint), self.request)
+
+    def fail_as_closed(self) -> None:
+        self.error = unavailable(f"{self.endpoint}: the client has closed the connection", "CANCELLED", self.method.is_read)
+
+    def on_cancel(self, cancel: Callable[[], object] | None) -> None:
+        self._cancel = cancel
+        if self.is_cancelled:
+            self.cancel()
+
+    def cancel(self) -> None:
+        self.is_cancelled = True
+        if self._cancel:
+            self._cancel()
 
 
 @dataclass(slots=True)
-class Sleep:
+class Wait:
+    """The result is the next attempt that ends, or None after this time."""
+
     seconds: float
 
 
 @dataclass(slots=True)
 class Subscribe:
-    """Starts an endless stream in place of the flow's last one. The stream has its own connection, so it stalls no other call."""
+    """Starts an endless stream in place of the flow's last one. The stream has its own connection, so it stalls no other call.
+
+    The result is the headers of the response, which are empty if the call has failed.
+    """
 
     endpoint: Endpoint
     method: Method
@@ -51,5 +88,6 @@ class Emit(Generic[T]):
     item: T
 
 
-Flow: TypeAlias = Generator[Send | Sleep, Any, T]
-ItemFlow: TypeAlias = Generator[Send | Sleep | Subscribe | Receive | Emit[T], Any, None]
+Step: TypeAlias = Attempt | Wait | Subscribe | Receive
+Flow: TypeAlias = Generator[Attempt | Wait, Any, T]
+ItemFlow: TypeAlias = Generator[Step | Emit[T], Any, None]

@@ -1,19 +1,15 @@
-"""The blocking client, which performs the steps of flows with `grpc`."""
+"""The blocking client."""
 
-import os
-import time
 from collections.abc import Callable, Generator, Iterator
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
-
-import grpc
+from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 from . import _reads, _writes
 from ._base import BaseClient
-from ._endpoints import Channel, Channels
-from ._errors import QuorateError, from_rpc_error
+from ._blocking_io import BlockingIo, ProcessChannels
+from ._errors import QuorateError
 from ._results import NoTruthValue
-from ._steps import Emit, Flow, ItemFlow, Receive, Send, Sleep, Subscribe
+from ._steps import Emit, Flow, ItemFlow
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -59,13 +55,18 @@ def _blocking(flow: Callable[Concatenate[BaseClient, P], Flow[T]]) -> "Callable[
 def _iterating(flow: Callable[Concatenate[BaseClient, P], ItemFlow[T]]) -> "Callable[Concatenate[Client, P], Items[T]]":
     @wraps(flow)
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Items[T]:
-        return Items(self._iterate(flow(self, *args, **kwargs)))
+        io = BlockingIo(self._channels)
+        if flow.__name__ == "watch":
+            self._add_watch(io)
+        return Items(_iterate(flow(self, *args, **kwargs), io))
 
     return call
 
 
 class Client(BaseClient):
     """A client for all threads of a program. It may be created, and used, before a fork."""
+
+    _channels_class = ProcessChannels
 
     check = _blocking(_reads.check)
     authorize = _blocking(_reads.authorize)
@@ -88,14 +89,17 @@ class Client(BaseClient):
     write_schema = _blocking(_writes.write_schema)
     call = _blocking(_writes.call)
 
-    def create_store(self, name: str, schema: str, *, timeout: float | None = None) -> "Client":
+    def create_store(
+        self, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None
+    ) -> "Client":
         """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
-        return self._run(_writes.create_store(self, name, schema, timeout=timeout))
+        return self._run(_writes.create_store(self, name, schema, idempotency_key=idempotency_key, timeout=timeout))
 
     def close(self) -> None:
-        """Closes the connections, which a later call opens again."""
-        for channel in list(self._channels.pop(os.getpid(), {}).values()):
-            channel.grpc.close()
+        """Ends this client's watches. The original client ends all watches, and closes the connections until the next call."""
+        self._stop_watches()
+        if self._is_original:
+            self._channels.close()
 
     def __enter__(self) -> "Self":
         return self
@@ -104,68 +108,29 @@ class Client(BaseClient):
         self.close()
 
     def _run(self, flow: Flow[T]) -> T:
+        io = BlockingIo(self._channels)
         try:
             step = next(flow)
             while True:
-                try:
-                    result = self._perform(step)
-                except QuorateError as error:
-                    step = flow.throw(error)
-                else:
-                    step = flow.send(result)
+                step = flow.send(io.perform(step))
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
-
-    def _iterate(self, flow: ItemFlow[T]) -> Generator[T, None, None]:
-        subscription = _Subscription()
-        try:
-            step = next(flow)
-            while True:
-                try:
-                    if isinstance(step, Emit):
-                        result = yield step.item
-                    else:
-                        result = subscription.perform(step) if isinstance(step, Subscribe | Receive) else self._perform(step)
-                except QuorateError as error:
-                    step = flow.throw(error)
-                else:
-                    step = flow.send(result)
-        except StopIteration:
-            return
         finally:
-            subscription.close()
-
-    def _perform(self, step: Send | Sleep) -> Any:
-        if isinstance(step, Sleep):
-            return time.sleep(step.seconds)
-        channels = self._channels.get(os.getpid()) or self._channels.setdefault(os.getpid(), Channels())
-        method, send = step.method, channels.to(step.endpoint, grpc).callable(step.method)
-        request = iter(step.request) if method.streams_requests else step.request
-        try:
-            if method.streams_responses:
-                return list(send(request, step.timeout, step.metadata)), ()
-            if method.is_read:
-                return send(request, step.timeout, step.metadata), ()
-            response, call = send.with_call(request, step.timeout, step.metadata)
-            return response, call.initial_metadata()
-        except grpc.RpcError as error:
-            raise from_rpc_error(error, method.is_read, str(step.endpoint), step.request) from None
+            flow.close()
 
 
-class _Subscription:
-    _channel: Channel | None = None
-
-    def perform(self, step: Subscribe | Receive) -> Any:
-        if isinstance(step, Subscribe):
-            self.close()
-            self._channel, self._endpoint = Channel(step.endpoint, grpc), step.endpoint
-            self._stream = self._channel.callable(step.method)(step.request, metadata=step.metadata)
-            return None
-        try:
-            return next(self._stream, None)
-        except grpc.RpcError as error:
-            raise from_rpc_error(error, True, str(self._endpoint)) from None
-
-    def close(self) -> None:
-        if self._channel:
-            self._channel.grpc.close()
+def _iterate(flow: ItemFlow[T], io: BlockingIo) -> Generator[T, None, None]:
+    try:
+        step = next(flow)
+        while not io.is_stopped:
+            try:
+                result = (yield step.item) if isinstance(step, Emit) else io.perform(step)
+            except QuorateError as error:
+                step = step if io.is_stopped else flow.throw(error)
+            else:
+                step = step if io.is_stopped else flow.send(result)
+    except StopIteration:
+        return
+    finally:
+        flow.close()
+        io.stream.close()

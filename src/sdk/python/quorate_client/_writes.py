@@ -3,6 +3,8 @@
 With `wait`, a write returns only when every node and edge enforces it. `reason` is recorded in the history.
 """
 
+import hashlib
+import re
 import secrets
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -193,11 +195,12 @@ def resume(
     origin: str = "",
     wait: bool = False,
     reason: str | None = None,
+    idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Resumed]:
-    """Ends the suspensions with this `origin` and `all_stores`. Not retried if it may have arrived: it could end a newer one."""
+    """Ends the suspensions with this `origin` and `all_stores`. Retries and `idempotency_key` need feature level 16."""
     fields = {"subjects": _subjects(self, subjects), "all_stores": all_stores, "origin": origin}
-    answer, unawaited = yield from _write(self, "Resume", fields, wait, reason, None, timeout)
+    answer, unawaited = yield from _write(self, "Resume", fields, wait, reason, idempotency_key, timeout)
     return Resumed(answer.zookie, unawaited, answer.ended, len(answer.remaining))
 
 
@@ -215,37 +218,45 @@ def write_schema(
     return Written(answer.written_at.token, unawaited)
 
 
-def create_store(self: C, name: str, schema: str, *, timeout: float | None = None) -> Flow[C]:
+def create_store(self: C, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None) -> Flow[C]:
     """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
-    store, store_id, called = self.with_store(name), _new_ulid(), method("CreateStore")
+    key = _new_key() if idempotency_key is None else idempotency_key
+    metadata = [*header("quorate-idempotency-key", key), *header("quorate-new-id", store_id := _store_id(name, key))]
+    store, called = self.with_store(name), method("CreateStore")
     deadline = time.monotonic() + seconds(timeout, self._timeout)
 
     def remaining() -> float:
         return max(deadline - time.monotonic(), 0.001)
 
     try:
-        yield from self._send(called, called.request(name=name), header("quorate-new-id", store_id), remaining())
+        yield from self._send(called, called.request(name=name), metadata, remaining())
     except AlreadyExists as error:
-        if error.effect == "none":
+        if error.effect == "none" and idempotency_key is None:
             raise
         # The id tells whether an attempt without a response has created the store. Another's store must keep its schema.
         try:
             is_ours = (yield from store._read("GetStore", {}, remaining())).store.id == store_id
         except QuorateError as failure:
-            failure.effect = "unknown"
+            failure.effect, failure.idempotency_key = "unknown", key
             raise
         if not is_ours:
             raise
     try:
-        yield from write_schema(store, schema, timeout=remaining())
+        yield from write_schema(store, schema, idempotency_key=key, timeout=remaining())
     except QuorateError as error:
         error.effect = "partial"
         raise
     return store
 
 
-def _new_ulid() -> str:
-    number = time.time_ns() // 1_000_000 << 80 | secrets.randbits(80)
+def _new_key() -> str:
+    return f"{time.time_ns() // 1_000_000:012x}-{secrets.token_hex(16)}"
+
+
+def _store_id(name: str, key: str) -> str:
+    """A ULID that is the same for each call with this key. It begins with the time if the key is from `_new_key`."""
+    digest = hashlib.sha256(f"{name} {key}".encode()).hexdigest()
+    number = int((key if re.match("[0-9a-f]{12}-", key) else digest)[:12] + digest[12:32], 16)
     return "".join("0123456789ABCDEFGHJKMNPQRSTVWXYZ"[number >> shift & 31] for shift in range(125, -1, -5))
 
 

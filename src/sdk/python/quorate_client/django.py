@@ -8,16 +8,17 @@ Note.objects.filter(permitted(quorate, Note, "view", "user:ann"))
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, overload
 
+import django
 from django.core.exceptions import FieldDoesNotExist
 from django.db import connections, models, router
 
 from ._async import AsyncClient, Pending
 from ._columns import ColumnType
 from ._errors import InvalidRequest
-from ._models import FilterOptions, Model, dialect_of, fill, require_dialect
+from ._models import FilterOptions, Model, dialect_of, fill, require_dialect, require_fitting
 from ._references import Name
 from ._relationships import Context
 from ._results import Filter
@@ -42,18 +43,34 @@ class _Condition(models.Func):
         return not isinstance(self.source_expressions[0], models.F)
 
     def resolve_expression(self, query: Any = None, *args: Any, **kwargs: Any) -> Any:
-        """A name such as `id` would resolve in any model, and select its rows by another model's permissions."""
         # Django resolves a subquery again, within the outer query.
-        if not self.is_resolved:
-            reached = query.model
-            for name in filter(None, self.through.split("__")):
-                reached = reached and reached._meta.get_field(name).related_model
-            if not reached or not issubclass(reached, self.model._meta.concrete_model or self.model):
+        if self.is_resolved:
+            return super().resolve_expression(query, *args, **kwargs)
+        self._require_path_from(query.model)
+        # After `values()`, an annotation may have the name of a column, and Django would prefer the annotation.
+        annotations, query.annotations = query.annotations, {}
+        try:
+            return super().resolve_expression(query, *args, **kwargs)
+        finally:
+            query.annotations = annotations
+
+    def _require_path_from(self, queried: Any) -> None:
+        """A name such as `id` would resolve in any model, and select its rows by another model's permissions."""
+        reached = queried
+        for name in filter(None, self.through.split("__")):
+            field = reached and reached._meta.get_field(name)
+            if field and (field.one_to_many or field.many_to_many) and django.VERSION < (5, 0):
                 raise InvalidRequest(
-                    f"this filter is for {self.model.__name__}, but the query is for {query.model.__name__}: "
-                    f"pass the path from one to the other as `through`"
+                    f'through="{self.through}" leads to many rows, and before Django 5.0 the other conditions would test other '
+                    f"rows than the filter: use Exists({self.model.__name__}.objects.filter(permitted(…), …)) instead"
                 )
-        return super().resolve_expression(query, *args, **kwargs)
+            reached = field and field.related_model
+        if not reached or not issubclass(reached, self.model._meta.concrete_model or self.model):
+            raise InvalidRequest(
+                f"this filter is for {self.model.__name__}, but the query is for {queried.__name__}: "
+                f"pass the path from one to the other as `through`"
+            )
+        require_fitting(self.model, [reached])
 
     def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
         require_dialect(self.dialect, connection.vendor)
@@ -81,7 +98,7 @@ class Permitted(models.Lookup):
         """`permitted(…) and Q(…)` would drop the filter. Django itself tests the copies that it has resolved."""
         if not self.lhs.is_resolved:
             raise TypeError(
-                "a filter is neither true nor false: combine it by a comma or `&`, not with `and`, or wrap it in Q(…)"
+                "a filter is neither true nor false: combine it by a comma, or as `Q(…) & Q(permitted(…))`, and not with `and`"
             )
         return True
 
@@ -159,7 +176,14 @@ def assert_filter_matches_checks(
     client._run(described.compare(client, permission, subject, context, rows))
 
 
+def _subclasses(model: type[object]) -> Iterator[type]:
+    for subclass in model.__subclasses__():
+        yield subclass
+        yield from _subclasses(subclass)
+
+
 def _describe(model: Any, through: str, using: str | None) -> Model:
+    require_fitting(model, _subclasses(model))
     connection = connections[using or router.db_for_read(model)]
 
     def inspect(name: str) -> tuple[Any, ColumnType | None, bool]:

@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, Any, overload
 import sqlalchemy
 from sqlalchemy import types
 from sqlalchemy.ext.compiler import compiles
+from sqlalchemy.sql.util import ClauseAdapter
 from sqlalchemy.sql.visitors import InternalTraversal
 
 from ._async import AsyncClient, Pending
 from ._columns import ColumnType
 from ._errors import InvalidRequest
-from ._models import Dialect, FilterOptions, Model, dialect_of, fill, require_dialect
+from ._models import Dialect, FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
 from ._references import Name
 from ._relationships import Context
 from ._results import Filter
@@ -41,14 +42,15 @@ class Permitted(sqlalchemy.ColumnElement[bool]):
         ("dialect", InternalTraversal.dp_string),
         ("condition", InternalTraversal.dp_string),
         ("operands", InternalTraversal.dp_clauseelement_tuple),
+        ("criteria", InternalTraversal.dp_clauseelement_tuple),
         ("parameters", InternalTraversal.dp_clauseelement_tuple),
     ]
 
-    def __init__(self, model: Model, result: Filter) -> None:
+    def __init__(self, model: Model, result: Filter, criteria: tuple[Any, ...] = ()) -> None:
         self.filter = result
         """The node's response, with its `zookie`, and whether it is `incomplete`."""
         self.dialect: Dialect = model.dialect
-        self.condition, self.operands = result.condition, tuple(model.expressions)
+        self.condition, self.operands, self.criteria = result.condition, tuple(model.expressions), criteria
         # Without a name, each parameter gets a unique one, so that a query can have several filters.
         self.parameters = tuple(sqlalchemy.bindparam(None, text, types.String()) for text in result.parameters)
 
@@ -67,12 +69,13 @@ def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
     # "default" is the dialect of str(query).
     if compiler.dialect.name != "default":
         require_dialect(element.dialect, compiler.dialect.name)
-    return fill(
+    condition = fill(
         element.condition,
         compiler.post_process_text,
         lambda at: compiler.process(element.operands[at], **options),
         lambda at: compiler.process(element.parameters[at], **options),
     )
+    return "(" + " AND ".join([condition, *(compiler.process(it, **options) for it in element.criteria)]) + ")"
 
 
 @overload
@@ -94,7 +97,7 @@ def permitted(
     described = _describe(session, model)
 
     def flow() -> Flow[Permitted]:
-        return Permitted(described, (yield from described.filter(client, permission, subject, options)))
+        return Permitted(described, (yield from described.filter(client, permission, subject, options)), _own_rows(model))
 
     return Pending(client._run(flow())) if isinstance(client, AsyncClient) else client._run(flow())
 
@@ -128,6 +131,17 @@ def assert_filter_matches_checks(
     return client._run(described.compare(client, permission, subject, context, rows))
 
 
+def _own_rows(model: Any) -> tuple[Any, ...]:
+    """If `model` shares its table with classes of other types: the test of the discriminator, for a query of their base class."""
+    mapper = getattr(sqlalchemy.inspect(model), "mapper", None)
+    if mapper is None or not mapper.single or mapper.polymorphic_on is None:
+        return ()
+    if all(fits(mapper.class_, it.class_) for it in mapper.base_mapper.self_and_descendants):
+        return ()
+    discriminator = ClauseAdapter(sqlalchemy.inspect(model).selectable).traverse(mapper.polymorphic_on)
+    return (discriminator.in_([it.polymorphic_identity for it in mapper.self_and_descendants]),)
+
+
 def _describe(session: Any, model: Any) -> Model:
     inspected = sqlalchemy.inspect(model)
     if isinstance(inspected, sqlalchemy.FromClause):
@@ -137,6 +151,8 @@ def _describe(session: Any, model: Any) -> Model:
         key_columns = list(table.primary_key)
     else:
         mapper = inspected.mapper
+        loaded = inspected.with_polymorphic_mappers
+        require_fitting(mapper.class_, (it.class_ for it in mapper.self_and_descendants if not it.concrete or it in loaded))
         name, declared = mapper.class_.__name__, getattr(mapper.class_, "__quorate__", None)
         columns, attributes, bind = mapper.columns, None, {"mapper": mapper}
         key_columns = [mapper.columns[mapper.get_property_by_column(column).key] for column in mapper.primary_key]

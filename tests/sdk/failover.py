@@ -1,0 +1,175 @@
+"""Scenarios for the choice of an endpoint. Relays in front of a healthy node play the slow and the failed nodes."""
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+import grpc
+from calls import ANN, KEY_HEADER, Store, next_updates
+from drivers import Failure, fn, raises
+from faults import self_signed
+from harness import free_ports, wait_for
+from relay import Relay, answer_after, freeze, lose_request, lose_response, refusal, reset_when_idle
+
+CHECK = "CheckPermission"
+
+
+def succeeds_once(step: Callable[[], bool | None]) -> None:
+    """A busy machine can miss a short deadline. A client with the fault misses it every time."""
+
+    def has_succeeded() -> bool:
+        with suppress(Failure):
+            return step() is not False
+        return False
+
+    wait_for("a call with a short timeout", has_succeeded)
+
+
+def a_short_timeout_reaches_a_second_node(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+
+        def past_a_frozen_node(method: str, name: str, *arguments: object) -> bool:
+            one.script(method, freeze)
+            other.script_like(one)
+            client = store.connect(one.port, other.port)
+            getattr(client, name)(*arguments, timeout=1)
+            return len(one.calls) == len(other.calls) == 1 and one.sent(method, KEY_HEADER) == other.sent(method, KEY_HEADER)
+
+        def behind_one_proxy() -> None:
+            one.script("LookupResources", freeze)
+            store.connect(one.port).lookup_resources("note", "view", "user:ann", timeout=1).all()
+
+        succeeds_once(lambda: past_a_frozen_node(CHECK, "check", *ANN))
+        succeeds_once(lambda: past_a_frozen_node("WriteRelationships", "revoke", "note:1", "viewer", "user:ann"))
+        succeeds_once(behind_one_proxy)
+
+
+def a_slow_call_has_its_whole_timeout(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+        client = store.connect(one.port, other.port)
+
+        def slow_everywhere() -> None:
+            one.script(CHECK, then=answer_after(1.6))
+            other.script_like(one)
+            client.check(*ANN, timeout=2)
+
+        succeeds_once(slow_everywhere)
+
+
+def a_refusal_beside_a_running_attempt_has_an_unknown_effect(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+
+        def is_refused() -> bool:
+            relay.script("WriteRelationships", freeze)
+            try:
+                store.connect(relay.port).write([fn.touch("memo:1", "viewer", "user:ann")], timeout=1)
+            except Failure as failure:
+                assert failure.fields["effect"] == "unknown" or not relay.calls, failure
+                return bool(failure.fields["reason"] == "UNKNOWN_DEFINITION")
+            raise AssertionError("the write has succeeded")
+
+        wait_for("the second attempt is refused", is_refused)
+
+
+def a_name_with_several_addresses_is_several_nodes(store: Store) -> None:
+    node, [port], resolve = store.cluster.clients[0], free_ports(1), store.driver.resolve
+    certificate = self_signed(store.cluster.folder / f"{store.name}.pem", "DNS:nodes.test,IP:127.0.0.4")
+    failed, healthy, added = (Relay(node, f"127.0.0.{number}:{port}", certificate) for number in (2, 3, 4))
+    with failed, healthy, added:
+        failed.script(CHECK, then=lose_request)
+        resolve("nodes.test", "127.0.0.2", "127.0.0.3")
+        client, start = store.connect(endpoints=f"nodes.test:{port}", ca=str(certificate)), time.monotonic()
+        for _ in range(12):
+            client.check(*ANN)
+        assert 1 <= len(failed.calls) <= 1 + (time.monotonic() - start) / 10
+
+        resolve("nodes.test", "127.0.0.4")
+        healthy.script(CHECK, then=lose_request)
+        client.check(*ANN)
+        assert {it.authority for it in failed.calls + added.calls} == {f"nodes.test:{port}"}
+
+        # The certificate has this address, but not this name.
+        resolve("other.test", "127.0.0.4")
+        stranger = store.connect(endpoints=f"other.test:{port}", ca=str(certificate))
+        with raises("Unavailable"):
+            stranger.check(*ANN, timeout=0.5)
+        stranger.close()
+
+        resolve("nodes.test")
+        added.script(CHECK, *[lose_request] * 5)
+        client.check(*ANN)
+        with raises("Unavailable", effect="none"):
+            store.connect(endpoints=f"https://nodes.test:{port}").grant("note:1", "viewer", "user:ann", timeout=0.2)
+
+
+def an_unused_address_family_fails_no_attempt(store: Store) -> None:
+    store.driver.resolve("both.test", "::1", "127.0.0.1")
+    client = store.connect(endpoints=f"http://both.test:{store.cluster.clients[0]}")
+    for _ in range(3):
+        with raises("QuorateError", effect="none"):
+            client.grant("memo:1", "viewer", "user:ann")
+
+
+def a_node_answers_what_the_key_of_an_edge_may_not_read(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as edge, Relay(store.cluster.clients[0]) as node:
+        client = store.connect(node.port, edges=[f"127.0.0.1:{edge.port}"])
+        narrow = refusal(grpc.StatusCode.PERMISSION_DENIED, "SCOPE_MISSING")
+        edge.script(CHECK, narrow)
+        assert [client.check(*ANN), client.check(*ANN)] == [False, False] and (len(edge.calls), len(node.calls)) == (2, 1)
+        edge.script(CHECK, narrow)
+        node.script(CHECK, narrow)
+        with raises("KeyRefused", reason="SCOPE_MISSING"):
+            client.check(*ANN)
+
+
+def an_idle_watch_outlasts_the_resets_of_a_proxy(store: Store) -> None:
+    after = store.client.grant("note:1", "viewer", "user:ann")["zookie"]
+    store.client.grant("note:2", "viewer", "user:ann")
+    with Relay(store.cluster.clients[0]) as relay:
+
+        def resumes() -> None:
+            relay.script("Watch", reset_when_idle, reset_when_idle)
+            assert next_updates(store.connect(relay.port).watch(after=after, timeout=1), 1) == ["touch note:2#viewer@user:ann"]
+
+        succeeds_once(resumes)
+
+
+def a_resume_is_sent_once_if_its_key_is_refused(store: Store) -> None:
+    below_level_16 = refusal(grpc.StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT", metadata=KEY_HEADER, effect="none")
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        client.suspend("user:ann", reason="leave")
+        relay.script("Resume", lose_request, below_level_16)
+        assert client.resume("user:ann")["ended"] == 1
+        relay.script("Resume", below_level_16, lose_response())
+        with raises("Unavailable", effect="unknown"):
+            client.resume("user:ann")
+        assert relay.sent("Resume", KEY_HEADER)[1:] == [None]
+        relay.script("Resume", below_level_16)
+        with raises("InvalidRequest", effect="none"):
+            client.resume("user:ann", idempotency_key="job-7")
+
+
+def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        relay.script("Suspend", lose_response(lambda: store.command("subject", "resume", "user:bob")))
+        client.suspend("user:bob", reason="mistake")
+        client.suspend("user:ann", reason="leave")
+        relay.script("Resume", lose_response(lambda: store.command("subject", "suspend", "user:ann", "--reason", "incident")))
+        assert client.resume("user:ann")["ended"] == 1
+        listed = store.command("subject", "list")
+        assert "incident" in listed and "mistake" not in listed, listed
+
+
+SCENARIOS = [
+    a_short_timeout_reaches_a_second_node,
+    a_slow_call_has_its_whole_timeout,
+    a_refusal_beside_a_running_attempt_has_an_unknown_effect,
+    a_name_with_several_addresses_is_several_nodes,
+    an_unused_address_family_fails_no_attempt,
+    a_node_answers_what_the_key_of_an_edge_may_not_read,
+    an_idle_watch_outlasts_the_resets_of_a_proxy,
+    a_resume_is_sent_once_if_its_key_is_refused,
+    a_repeated_suspend_or_resume_changes_nothing,
+]
