@@ -2,26 +2,31 @@
 // that quorate-client requests. The manual quotes these recipes.
 //
 // drivers.py compares those rows with checks. Each filter is also put into one query with the table's previous filter, which
-// must select the rows that both have selected alone.
+// must select the rows that both have selected alone. FILTER_LIBRARIES names a module with more libraries: see
+// tests/services/node/.
 import assert from 'node:assert/strict';
 import { createInterface } from 'node:readline';
 import { PlanKind, queryPlanToPrisma } from '@cerbos/orm-prisma';
 import { PrismaPg } from '@prisma/adapter-pg';
 import client from '@prisma/client';
 import pg from 'pg';
-import { Client, sql } from 'quorate-client';
+import { Client, sql, toPrisma } from 'quorate-client';
 
 const connectionString = process.env.DATABASE_URL;
 const pool = new pg.Pool({ connectionString });
 const models = new client.PrismaClient({ adapter: new PrismaPg({ connectionString }) });
 const mapper = (name) => ({ field: name.split('.').at(-1), ...(name.endsWith('.ends') && { valueType: 'dateTime' }) });
+const libraries = process.env.FILTER_LIBRARIES && (await import(process.env.FILTER_LIBRARIES));
 let quorate;
 
 const operand = ({ expression, variable, value }) =>
   expression ? { ...expression, operands: expression.operands.map(operand) } : variable ? { name: variable } : { value };
-const toQueryPlan = (filter) => ({ kind: filter.kind, condition: filter.condition && operand(filter.condition) });
+const attributes = Object.keys(models.optional.fields).map((name) => [`request.resource.attr.${name}`, name]);
+const columnNames = { 'request.resource.id': 'id', ...Object.fromEntries(attributes) };
+const toQueryPlan = ({ kind, condition }) => ({ kind, condition: condition && operand(condition), columnNames });
 
-function toWhere(queryPlan) {
+/** Plans keep the form that Cerbos' adapter takes. With long lists, Prisma gives wrong rows for its result. */
+function throughCerbos(queryPlan) {
   const { kind, filters } = queryPlanToPrisma({ queryPlan, mapper });
   if (kind === PlanKind.ALWAYS_DENIED) return { id: { in: [] } };
   return kind === PlanKind.ALWAYS_ALLOWED ? {} : filters;
@@ -40,7 +45,9 @@ async function whereAll(requests, values) {
 const filterResources = (request) => quorate.call('FilterResources', request);
 const numbers = (rows) => rows.map((row) => row.n).sort((one, other) => one - other);
 const inPostgres = async (...query) => numbers((await pool.query(...query)).rows);
-const inPrisma = async (table, where) => numbers(await models[table].findMany({ where }));
+/** Undefined if Prisma refuses the lists of the table `long`. */
+const inPrisma = (table, where) =>
+  models[table].findMany({ where }).then(numbers, (error) => assert.ok(table === 'long' && error.code === 'P2029', error));
 const mapValues = (object, convert) => Object.fromEntries(Object.entries(object).map(([name, it]) => [name, convert(it)]));
 
 function toColumn(column) {
@@ -66,9 +73,19 @@ function requestOf(line) {
   return { resourceObjectType: line.type, permission: line.permission, subject, context, escapedIds: true, ...table };
 }
 
-const filterOf = (line, alias) => quorate.filter(line.type, line.permission, line.subject, { ...optionsOf(line), alias });
+const filterOf = (line, alias, dialect) =>
+  quorate.filter(line.type, line.permission, line.subject, { ...optionsOf(line), alias, dialect });
 /** `sql`, for a query whose text has the name of the table. */
 const forTable = (table, { text, values }) => ({ text: text.replaceAll('TABLE', table), values });
+
+async function compareLibraries(lines, rows) {
+  const promises = lines.map((line) => filterOf(line));
+  const filters = await Promise.all(promises);
+  for (const [name, select] of Object.entries(libraries.IN_POSTGRESQL)) {
+    assert.deepEqual(numbers(await select(lines[0].table, ...filters)), rows, `${name}: ${JSON.stringify(lines)}`);
+    await assert.rejects(select(lines[0].table, promises[0], filters[1]), TypeError, `${name} without await`);
+  }
+}
 
 /** For each way to query: the rows of one filter, and those of two in one query, by each recipe. */
 const WAYS = {
@@ -77,8 +94,8 @@ const WAYS = {
     two: async () => [],
   },
   filter: {
-    one: ({ table, filter }) => inPrisma(table, toWhere(toQueryPlan(filter))),
-    two: async (table, lines) => [await inPrisma(table, { AND: lines.map(({ filter }) => toWhere(toQueryPlan(filter))) })],
+    one: ({ table, filter }) => inPrisma(table, toPrisma(toQueryPlan(filter))),
+    two: async (table, lines) => [await inPrisma(table, { AND: lines.map(({ filter }) => toPrisma(toQueryPlan(filter))) })],
   },
   package: {
     async one(line) {
@@ -87,16 +104,26 @@ const WAYS = {
       const rows = await inPostgres(forTable(line.table, sql`SELECT n FROM TABLE WHERE n >= ${0} AND ${await filterOf(line)}`));
       if (line.table in models) {
         const plan = await quorate.queryPlan(line.type, line.permission, line.subject, optionsOf(line));
-        assert.deepEqual(await inPrisma(line.table, toWhere(plan)), rows, JSON.stringify(plan));
+        for (const convert of line.table === 'long' ? [toPrisma] : [toPrisma, throughCerbos]) {
+          assert.deepEqual((await inPrisma(line.table, convert(plan))) ?? rows, rows, JSON.stringify(plan));
+        }
+      }
+      if (libraries) {
+        await compareLibraries([line, line], rows);
+        if (line.table in models) {
+          assert.deepEqual(numbers(await libraries.inSqlite(line.table, await filterOf(line, undefined, 'sqlite'))), rows);
+        }
       }
       return rows;
     },
     async two(table, lines) {
       const [one, other] = [await filterOf(lines[0], 'a'), await filterOf(lines[1], 'b')];
-      const joined = sql`SELECT a.n FROM TABLE a JOIN TABLE b ON a.n = b.n AND ${one} WHERE a.n >= ${0} AND ${other}`;
+      const joined = sql`SELECT a.n FROM TABLE a JOIN TABLE b ON a.n = b.n AND ${one} WHERE a.n >= ${0} AND ${other.into(sql)}`;
       const values = [0];
       const plain = `SELECT n FROM ${table} WHERE n >= $1 AND ${await whereAll(lines.map(requestOf), values)}`;
-      return [await inPostgres(forTable(table, joined)), await inPostgres(plain, values)];
+      const rows = await inPostgres(forTable(table, joined));
+      if (libraries) await compareLibraries(lines, rows);
+      return [rows, await inPostgres(plain, values)];
     },
   },
 };
@@ -106,10 +133,15 @@ for await (const text of createInterface({ input: process.stdin })) {
   const line = JSON.parse(text);
   const way = Object.keys(WAYS).find((name) => line[name]);
   const rows = await WAYS[way].one(line);
+  if (!rows) {
+    console.log(JSON.stringify({ refused: 'too many parameters for Prisma' }));
+    continue;
+  }
   // A node with a deliberate bug has another endpoint.
   const series = `${way} ${line.table} ${line.package?.endpoint}`;
   const before = previous.get(series);
   for (const both of before ? await WAYS[way].two(line.table, [before.line, line]) : []) {
+    if (!both) continue;
     assert.deepEqual(
       both,
       rows.filter((n) => before.rows.includes(n)),
@@ -119,4 +151,4 @@ for await (const text of createInterface({ input: process.stdin })) {
   previous.set(series, { line, rows });
   console.log(JSON.stringify(rows));
 }
-await Promise.all([models.$disconnect(), pool.end()]);
+await Promise.all([models.$disconnect(), pool.end(), libraries?.close()]);

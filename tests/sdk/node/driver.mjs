@@ -1,5 +1,7 @@
 // Makes the calls of tests/sdk/scenarios.py with the installed package: one line of JSON in, one out.
 // The scenarios have Python's spelling: names in snake_case, and times in seconds.
+import { promises as dns } from 'node:dns';
+import { isIP } from 'node:net';
 import { createInterface } from 'node:readline';
 import * as sdk from 'quorate-client';
 
@@ -39,12 +41,21 @@ function toResult(result) {
   return Object.fromEntries(entries);
 }
 
+/** The addresses that scenarios have given to names. */
+const addresses = new Map();
+const { lookup } = dns;
+dns.lookup = async (name, options) => {
+  if (addresses.get(name)?.length === 0) throw new Error(`getaddrinfo ENOTFOUND ${name}`);
+  return addresses.get(name)?.map((address) => ({ address, family: isIP(address) })) ?? lookup(name, options);
+};
+
 /** Clients and iterators, by their names in the scenario. */
 const named = new Map();
 
 async function run(command) {
   const { client, call, args } = command;
   const target = named.get(client);
+  if (call === 'resolve') return void addresses.set(...args);
   if (call === 'connect') return void named.set(client, new sdk.Client(...toArguments(command)));
   if (call === 'from_env') {
     Object.assign(process.env, args[0]);

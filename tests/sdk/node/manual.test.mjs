@@ -1,36 +1,35 @@
-// Runs the JavaScript of docs/develop/typescript.md as one program. tests/filters/ runs such queries in PostgreSQL and Prisma.
+// Runs the examples of docs/develop/typescript.md, compiled to page.mjs. tests/filters/ runs such queries in real databases.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 
 const read = (path) => readFileSync(`${process.env.REPOSITORY}/${path}`, 'utf8');
-const blocks = [...read('docs/develop/typescript.md').matchAll(/^```js\n(.*?)^```$/gms)].map(([, code]) => code);
 
-test('the recipe for Prisma is the tested one', () => {
-  assert.ok(read('tests/filters/drivers.mjs').includes(blocks.find((code) => code.includes('queryPlanToPrisma'))));
+test("each library's line is the tested one", () => {
+  const tested = read('tests/services/node/libraries.mts').replace(/\s/g, '');
+  const [table] = read('docs/develop/typescript.md').match(/^\| library .*?\n\n/ms);
+  const lines = table.replace(/^\|.*?\|/gm, '').match(/`.+?`/g);
+  assert.ok(lines.length >= 7);
+  for (const line of lines) assert.ok(tested.includes(line.replace(/[\s`]/g, '')), line);
 });
 
 test('the examples do what the page says', async (t) => {
-  const before = `
-    export const printed = [], queries = [];
-    const console = { log: (...words) => printed.push(words.join(' ')) };
-    const pool = { query: async (query) => ({ rows: queries.push(query) }) };`;
-  writeFileSync('page.mjs', [before, ...blocks, 'export { app, ids, stores };'].join('\n'));
   process.env.QUORATE_KEY = randomUUID();
-  const { app, ids, printed, queries, stores } = await import('./page.mjs');
+  const { app, ids, printed, queries, stores, wheres } = await import('./page.mjs');
 
   for (const line of ['false', 'everybody except eve', 'note:9 banned user:eve', 'touch note:8'])
     assert.ok(printed.includes(line), line);
   assert.deepEqual(ids.toSorted(), ['10', '8', '9']);
   assert.ok(stores.some(({ name }) => name === 'acme'));
+  assert.match(JSON.stringify(wheres), /"ownerId":{"equals":"bob"}/);
   assert.equal(queries.length, 2);
   for (const { text, values } of queries) {
     assert.deepEqual([...new Set(text.match(/\$\d+/g))].sort(), values.map((_, at) => `$${at + 1}`).sort(), text);
   }
 
-  app.request.userId = 'eve';
+  app.response.locals = { userId: 'eve' };
   const server = app.listen(0, '127.0.0.1');
   t.after(() => server.close());
   await once(server, 'listening');

@@ -9,7 +9,8 @@ import { connect as connectTcp } from 'node:net';
 import { pipeline } from 'node:stream';
 import { test } from 'node:test';
 import { createServer as createTlsServer } from 'node:tls';
-import { inspect, promisify } from 'node:util';
+import { inspect, isDeepStrictEqual, promisify } from 'node:util';
+import { runInNewContext } from 'node:vm';
 import * as sdk from 'quorate-client';
 
 const {
@@ -102,6 +103,8 @@ test('what a compiler would find is refused, and writes nothing', async (t) => {
     () => quorate.call('CheckPermission', { permision: 'view' }),
     () => quorate.call('ImportBulkRelationships'),
     () => quorate.withStore(undefined),
+    () => quorate.withActor(undefined),
+    () => quorate.grant(...ann, { signal: new AbortController() }),
     () => Client.fromEnv({ store: undefined }),
     () => Client.fromEnv({ edges: '127.0.0.1:1' }),
     () => quorate.suspend('user:ann'),
@@ -257,4 +260,81 @@ test('a CA that is rotated in its file is used without a restart', async (t) => 
   await assert.rejects(quorate.call('GetStore', {}, { timeoutMs: 500 }), Unavailable);
   copyFileSync('new.pem', 'old.pem');
   assert.equal((await quorate.call('GetStore', {}, { timeoutMs: 120_000 })).store.name, 'default');
+});
+
+test('updates, patterns and preconditions compare by their content', () => {
+  const ann = ['note:7', 'viewer', 'user:ann'];
+  const subjects = () => [
+    everyone('user'),
+    ['user', '*'],
+    members('group:a', 'member'),
+    members('group:b', 'member'),
+    value(1),
+  ];
+  const patterns = () => [{ resource: 'note:7' }, { subject: 'note:7' }, { resourceType: 'note' }].map(matching);
+  const all = () => [
+    ...[touch, sdk.create, sdk.remove].map((update) => update(...ann)),
+    ...[1, 2].map((it) => touch(...ann, { expiresAt: new Date(it) })),
+    ...[1, 2].map((it) => touch(...ann, { caveat: 'is_account', caveatContext: { wanted: it } })),
+    ...subjects().flatMap((it) => [it, touch('note:7', 'viewer', it)]),
+    ...patterns().flatMap((it) => [it, mustExist(it), sdk.mustNotExist(it)]),
+  ];
+  for (const [at, one] of all().entries()) {
+    for (const [otherAt, other] of all().entries())
+      assert.equal(isDeepStrictEqual(one, other), at === otherAt, inspect([one, other]));
+  }
+  assert.deepEqual(touch(['note', 7], 'viewer', ['user', 'ann']), touch(...ann));
+  assert.deepEqual(touch(...ann, { expiresAt: runInNewContext('new Date(1)') }), touch(...ann, { expiresAt: new Date(1) }));
+});
+
+test('a filter without await throws, and so does a form that would be wrong', async (t) => {
+  const quorate = await connect(t);
+  const query = ['note', 'view', 'user:ann'];
+  const [filter, plan] = [quorate.filter(...query), quorate.queryPlan(...query)];
+  assert.throws(() => filter.condition, /`await` missing/);
+  assert.throws(() => sdk.toPrisma(plan), /`await` missing/);
+  await assert.rejects(filter.then(sdk.toPrisma), InvalidRequest);
+  for (const options of [{ dialect: 'elasticsearch' }, { placeholder: '%s' }]) {
+    await assert.rejects(async () => (await quorate.filter(...query, options)).into(sql), InvalidRequest);
+  }
+  const time = { operator: 'timestamp', operands: [{ value: '2030-01-01T00:00:00.0005Z' }] };
+  const condition = { operator: 'ge', operands: [{ name: 'request.resource.id' }, time] };
+  await assert.rejects(async () => sdk.toPrisma({ ...(await plan), kind: 'KIND_CONDITIONAL', condition }), /would round/);
+});
+
+test('each form of a filter has every parameter in its place', async (t) => {
+  const quorate = await connect(t);
+  await quorate.write([7, 8].map((id) => touch(['note', id], 'viewer', 'user:ann')));
+  for (const dialect of ['postgresql', 'mysql', 'sqlite']) {
+    const request = (placeholder) =>
+      quorate.filter('note', 'view', 'user:ann', { columns: { banned: 'b' }, dialect, placeholder });
+    const [visible, numbered, positional, named] = await Promise.all([undefined, '$1', '?', ':p1'].map(request));
+    assert.deepEqual(visible.into(sql), { text: `(${numbered.condition})`, values: numbered.parameters });
+    assert.deepEqual(visible.positional(), [`(${positional.condition})`, positional.parameters]);
+    const [condition, parameters] = visible.named();
+    assert.equal(condition.replace(/:q\w+_/g, ':p'), `(${named.condition})`);
+    assert.deepEqual(
+      condition.match(/(?<=:)q\w+/g).map((name) => parameters[name]),
+      named.parameters,
+    );
+    assert.ok(Object.keys(visible.named()[1]).every((name) => !(name in parameters)));
+  }
+});
+
+// tests/services/node/prisma_limit.mjs does this in Prisma itself.
+test('no ban is lost if Prisma splits the first longest list', () => {
+  for (const length of [2, 32, 33, 1_000]) {
+    const banned = Array.from({ length }, (_, at) => at);
+    const among = { operator: 'in', operands: [{ name: 'request.resource.id' }, { value: banned }] };
+    const plan = { kind: 'KIND_CONDITIONAL', condition: { operator: 'not', operands: [among] } };
+    const listsOf = (where) => where.AND?.flatMap(listsOf) ?? [where.key.notIn];
+    const lists = listsOf(sdk.toPrisma({ ...plan, columnNames: { 'request.resource.id': 'key' } }));
+    assert.deepEqual(
+      lists
+        .sort((one, other) => other.length - one.length)
+        .slice(1)
+        .flat(),
+      banned,
+    );
+  }
 });

@@ -13,6 +13,7 @@ import {
   touch,
 } from 'quorate-client';
 import type { Change, Effect, Table, Written } from 'quorate-client';
+export type { Check, ConditionalWriteOptions, ErrorFields, JsonObject, Members, PrismaWhere, Retry } from 'quorate-client';
 
 const quorate = Client.fromEnv({ key: process.env.KEY, consistency: 'fast' });
 declare const row: { id: number; zookie: string | null };
@@ -30,6 +31,11 @@ for await (const found of quorate.lookupSubjects('note:7', 'view', 'user')) {
 for await (const { resource, relation, subject } of quorate.relationships(matching({ subject: 'user:ann' }))) {
   await quorate.revoke(resource, relation, subject);
 }
+interface Network {
+  ip: string;
+}
+declare const context: Network;
+await quorate.withActor('ann').check('note:7', 'view', 'user:ann', { context, signal: AbortSignal.timeout(1) });
 const changes: AsyncIterable<Change> = quorate.watch({ after: row.zookie });
 const NOTES: Table = { id: { type: 'integer' }, columns: { parent: { name: 'folder_id', type: 'uuid' }, owner: 'owner' } };
 const query: { text: string; values: unknown[] } = sql`SELECT ${await quorate.filter('note', 'view', 'user:ann', NOTES)}`;

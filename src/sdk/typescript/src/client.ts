@@ -1,4 +1,4 @@
-// The client: each call that an application makes, as a request and a result. Retries are in transport.ts.
+// The client: each call that an application makes, as a request and a result. Retries are in failover.ts.
 
 import { randomBytes, randomUUID } from 'node:crypto';
 import { type DescMessage, type JsonObject, type MessageInitShape, type MessageShape } from '@bufbuild/protobuf';
@@ -11,25 +11,27 @@ import { type FilterResourcesResponse, FilterService } from '../generated/quorat
 import { ObjectService } from '../generated/quorate/v1/object_pb.js';
 import { StoreService } from '../generated/quorate/v1/store_pb.js';
 import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
-import { AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
+import { AbortError, AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
+import { type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { Failure } from './failure.js';
 import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
-import { describe, toQueryPlan } from './filters.js';
+import { type Description, describe, requireAwait, toQueryPlan } from './filters.js';
 import { findMethod } from './methods.js';
 import type { CallOptions, CheckOptions, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
-import { CHECK_OPTIONS, READ_OPTIONS, WRITE_OPTIONS, invalid, optionalText, requireArray, requireObject } from './options.js';
-import { requireOptions, requireText, toContext, toFlag, toTimeoutMs, toTimestamp } from './options.js';
+import { CHECK_OPTIONS, COMMON_OPTIONS, READ_OPTIONS, WRITE_OPTIONS } from './options.js';
+import { invalid, optionalText, requireArray, requireObject, requireOptions, requireText } from './options.js';
+import { toContext, toFlag, toHeader, toSignal, toTimeoutMs, toTimestamp } from './options.js';
 import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
 import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
 import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships.js';
 import { type Decision, type DeletedObject, List, type Resumed, type Suspended, type Written } from './results.js';
-import { Session, toZookie } from './session.js';
+import { Session } from './session.js';
 import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
-import { AWAIT, type Call, IDEMPOTENCY_KEY, type Method } from './transport.js';
+import { AWAIT, type Method } from './transport.js';
 import { type Change, type WatchOptions, watch } from './watch.js';
 
-type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
-type ConditionalWriteOptions = WriteOptions & { preconditions?: readonly Precondition[] };
+export type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
+export type ConditionalWriteOptions = WriteOptions & { preconditions?: readonly Precondition[] };
 type Answer = Pick<permissions.CheckPermissionResponse, 'permissionship' | 'partialCaveatInfo'>;
 
 const PERMISSIONS = permissions.PermissionsService.method;
@@ -57,12 +59,17 @@ export class Client {
 
   /** A client of another store. It shares this client's connections, so it is cheap. */
   withStore(store: string): Client {
-    return new Client(this.#session.inStore(store));
+    return new Client(this.#session.with({ store: toHeader('the store', store) }));
   }
 
-  /** Ends all watches and closes the connections, also for the clients of `withStore`. */
+  /** A client whose calls name this person in the audit log and the history. It shares this client's connections too. */
+  withActor(actor: string): Client {
+    return new Client(this.#session.with({ actor: requireText('the actor', actor) }));
+  }
+
+  /** Ends this client's watches. The original client also closes the connections, and ends the watches of all that share them. */
   close(): void {
-    this.#session.transport.close();
+    this.#session.close();
   }
 
   /** Throws `Denied` unless the subject has the permission. */
@@ -115,7 +122,7 @@ export class Client {
     subject: SubjectName,
     options: Omit<CheckOptions, 'atLeast'> = {},
   ): Promise<string> {
-    requireOptions(options, ['context', 'timeoutMs']);
+    requireOptions(options, ['context', ...COMMON_OPTIONS]);
     const check: Check = [resource, permission, subject];
     const method = ConsistencyService.method.contentChangeCheck;
     const { response } = await this.#session.unary(method, this.#item(check, options), this.#session.read(options));
@@ -138,12 +145,16 @@ export class Client {
   }
 
   /** A condition for your database that selects the objects of `type` on which the subject has the permission. */
-  async filter(type: string, permission: string, subject: SubjectName, options: FilterOptions = {}): Promise<Filter> {
-    requireOptions(options, [...TABLE_OPTIONS, ...SQL_OPTIONS, ...CHECK_OPTIONS]);
-    return new Filter(await this.#filter(type, permission, subject, options, false), options);
+  filter(type: string, permission: string, subject: SubjectName, options: FilterOptions = {}): Promise<Filter> {
+    const request = async (): Promise<Filter> => {
+      requireOptions(options, [...TABLE_OPTIONS, ...SQL_OPTIONS, ...CHECK_OPTIONS]);
+      const table = describe(options, this.#session.names, false);
+      return new Filter(await this.#filter(type, permission, subject, options, table), options);
+    };
+    return requireAwait(request());
   }
 
-  /** The same as a tree, for Prisma. */
+  /** The same as a tree, for `toPrisma`. */
   async queryPlan(
     type: string,
     permission: string,
@@ -151,25 +162,13 @@ export class Client {
     options: Table & CheckOptions = {},
   ): Promise<QueryPlan> {
     requireOptions(options, [...TABLE_OPTIONS, ...CHECK_OPTIONS]);
-    return toQueryPlan(await this.#filter(type, permission, subject, options, true));
+    const table = describe(options, this.#session.names, true);
+    return toQueryPlan(await this.#filter(type, permission, subject, options, table), table);
   }
 
   /** Every change of relationships, once and in order. The watch starts with the first iteration, and resumes at any node. */
-  async *watch(options: WatchOptions = {}): AsyncGenerator<Change, void, undefined> {
-    requireOptions(options, ['after', 'existing', 'types', 'timeoutMs', 'signal']);
-    const session = this.#session;
-    const types = requireArray('types', options.types ?? []).map((type) => requireText('each of the types', type));
-    const call = session.read({ timeoutMs: options.timeoutMs ?? session.waitTimeoutMs });
-    const existing = toFlag('existing', options.existing);
-    let after = toZookie('after', options.after);
-    if (existing && after)
-      throw new InvalidRequest('a watch starts either `after` a zookie or with the `existing` relationships');
-    if (!existing && !after) {
-      // A node sends no zookie until something changes. Without one, a watch that broke early would resume with a gap.
-      after = (await session.unary(ConsistencyService.method.getFloors, {}, call)).response.readAt?.token ?? '';
-      yield { updates: [], zookie: after };
-    }
-    yield* watch(session.transport, session.names, { ...call, after, types, signal: options.signal });
+  watch(options: WatchOptions = {}): AsyncGenerator<Change, void, undefined> {
+    return watch(this.#session, this.#session.closing, options);
   }
 
   /** Writes one relationship. For a ban, set `wait`. */
@@ -255,10 +254,10 @@ export class Client {
     return { zookie, ...edges, unknownSubjects: spell(unknownSubjects), longerSuspended: spell(longerSuspended) };
   }
 
-  /** Ends suspensions. After an unknown outcome this is not retried, since a late attempt could end a newer suspension. */
+  /** Ends suspensions. Below feature level 16, this takes no `idempotencyKey`, and is not retried after an unknown outcome. */
   async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
-    requireOptions(options, ['wait', 'reason', 'timeoutMs', 'allStores', 'origin']);
-    const call = this.#session.write(options, false, 'write');
+    requireOptions(options, [...WRITE_OPTIONS, 'allStores', 'origin']);
+    const call = this.#session.write(options, false);
     const { response, ...edges } = await this.#session.unary(
       SuspensionService.method.resume,
       this.#suspension(subjects, options),
@@ -277,8 +276,12 @@ export class Client {
   }
 
   /** Creates a store with a schema, and returns its client. If only the schema fails, the effect is `partial`. */
-  async createStore(name: string, schema: string, options: Pick<WriteOptions, 'reason' | 'timeoutMs'> = {}): Promise<Client> {
-    requireOptions(options, ['reason', 'timeoutMs']);
+  async createStore(
+    name: string,
+    schema: string,
+    options: Omit<WriteOptions, 'wait' | 'idempotencyKey'> = {},
+  ): Promise<Client> {
+    requireOptions(options, ['reason', ...COMMON_OPTIONS]);
     requireText('the schema', schema);
     // The id tells this call's store from another one of the same name, if an answer is lost.
     const id = newUlid();
@@ -291,25 +294,31 @@ export class Client {
       await this.#session.unary(StoreService.method.createStore, { name: requireText('the name', name) }, call);
     } catch (error) {
       if (!(error instanceof AlreadyExists && error.effect === 'unknown')) throw error;
-      const read = { metadata: { 'quorate-consistency': 'full' }, timeoutMs: leftMs() };
-      await store.call('GetStore', {}, read).catch(() => Promise.reject(error));
+      const read = { metadata: { 'quorate-consistency': 'full' }, timeoutMs: leftMs(), signal: call.signal };
+      await store.call('GetStore', {}, read).catch(() => {
+        throw call.signal?.aborted ? AbortError.of(call.signal, { effect: 'unknown' }) : error;
+      });
     }
     await store.writeSchema(schema, { ...options, timeoutMs: leftMs() }).catch((error: QuorateError) => {
       const message = `the store ${name} was created, but writing its schema failed: ${error.message}`;
-      throw new (error.constructor as typeof QuorateError)(message, { ...error, effect: 'partial' });
+      throw new (error.constructor as typeof QuorateError)(message, { ...error, cause: error.cause, effect: 'partial' });
     });
     return store;
   }
 
   /** Any other method of `authzed.api.v1` or `quorate.v1`, with messages as JSON. A stream of responses becomes an array. */
   async call<Result = JsonObject>(name: string, request: JsonObject = {}, options: CallOptions = {}): Promise<Result> {
-    requireOptions(options, ['metadata', 'timeoutMs']);
+    requireOptions(options, ['metadata', ...COMMON_OPTIONS]);
     const session = this.#session;
-    const { method, kind } = findMethod(name);
+    const { method, kind, takesKey } = findMethod(name);
     const metadata = session.metadata(requireObject('metadata', options.metadata ?? {}));
-    if (kind === 'keyed write' && metadata.get(IDEMPOTENCY_KEY).length === 0) metadata.set(IDEMPOTENCY_KEY, randomUUID());
+    const hasRandomKey = takesKey && metadata.get(IDEMPOTENCY_KEY).length === 0;
+    if (hasRandomKey) metadata.set(IDEMPOTENCY_KEY, randomUUID());
+    // A key alone would change what the caller's request means.
+    if (hasRandomKey && method.name === 'Suspend') metadata.set('quorate-may-shorten', 'true');
     const byDefault = metadata.get(AWAIT).length > 0 ? session.waitTimeoutMs : session.timeoutMs;
-    const call = { kind, metadata, timeoutMs: toTimeoutMs('timeoutMs', options.timeoutMs, byDefault) };
+    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, byDefault);
+    const call = { kind, metadata, timeoutMs, signal: toSignal(options.signal), hasRandomKey };
     const message: Record<string, unknown> = parse(method.input, requireObject('the request', request));
     // A point in time replaces the consistency.
     if (method.input.field.consistency?.message?.name === 'Consistency' && metadata.get('quorate-at').length === 0) {
@@ -357,12 +366,12 @@ export class Client {
     type: string,
     permission: string,
     subject: SubjectName,
-    options: FilterOptions,
-    isPlan: boolean,
+    options: CheckOptions,
+    table: Description,
   ): Promise<FilterResourcesResponse> {
     const call = this.#session.read(options);
     const query = this.#resourceQuery(type, permission, subject, options);
-    const request = { ...describe(options, this.#session.names, isPlan), ...query, consistency: call.consistency };
+    const request = { ...table, ...query, consistency: call.consistency };
     return (await this.#session.unary(FilterService.method.filterResources, request, call)).response;
   }
 
@@ -418,7 +427,10 @@ export class Client {
     let optionalCursor: Cursor | undefined;
     for (;;) {
       const { messages } = await this.#session.transport.send(method, { ...request, optionalCursor }, call);
-      yield* messages;
+      for (const message of messages) {
+        if (call.signal?.aborted) throw AbortError.of(call.signal);
+        yield message;
+      }
       if (messages.length < PAGE_SIZE) return;
       optionalCursor = (messages.at(-1) as { afterResultCursor?: Cursor }).afterResultCursor;
       if (!optionalCursor) throw new QuorateError('the list broke off: a full page has no cursor');

@@ -1,9 +1,11 @@
-// One node or edge: its address, its TLS settings, its channel, and whether it has failed lately.
+// The servers of a client. A host is one entry of the settings, and has an endpoint for each of its IP addresses.
 
-import { readFileSync } from 'node:fs';
-import { isIPv4 } from 'node:net';
-import * as grpc from '@grpc/grpc-js';
+import { promises as dns } from 'node:dns';
+import { isIP, isIPv4 } from 'node:net';
+import { type ChannelCredentials, status as Code } from '@grpc/grpc-js';
+import { Connection, type Server, type TlsFiles, readCredentials } from './connection.js';
 import { InvalidRequest } from './errors.js';
+import { Failure } from './failure.js';
 import { requireArray, requireText } from './options.js';
 import type { Settings } from './settings.js';
 
@@ -11,41 +13,30 @@ import type { Settings } from './settings.js';
 const AVOID_MS = 10_000;
 /** A channel without a connection is replaced at this age: grpc-js never gives up on a connection that stays silent. */
 const CONNECT_MS = 3_000;
+/** The age at which a name is looked up again: when it is used, and after a failure. */
+const LOOKUP_MS = 30_000;
+const LOOKUP_AFTER_FAILURE_MS = 1_000;
 
-const CHANNEL_OPTIONS: grpc.ChannelOptions = {
-  // One host name may have the addresses of several nodes.
-  'grpc.service_config': '{"loadBalancingConfig": [{"round_robin": {}}]}',
-  'grpc.service_config_disable_resolution': 1,
-  // Keepalive pings detect a frozen node, which keeps its connections open but never answers.
-  'grpc.keepalive_time_ms': 10_000,
-  'grpc.keepalive_timeout_ms': 5_000,
-  'grpc.keepalive_permit_without_calls': 1,
-  'grpc.initial_reconnect_backoff_ms': 100,
-  'grpc.max_reconnect_backoff_ms': 1_000,
-  // A long filter, or one transaction of a watch, can exceed the default of 4 MiB.
-  'grpc.max_receive_message_length': 256 << 20,
-  // Otherwise channels to one address share a connection: a new channel would inherit a silent one.
-  'grpc.use_local_subchannel_pool': 1,
-  'grpc.enable_http_proxy': 0,
-  'grpc.enable_retries': 0,
-  'grpc.enable_channelz': 0,
-};
+type Security = TlsFiles & Pick<Settings, 'key'>;
 
-type Security = Pick<Settings, 'key' | 'ca' | 'certificate' | 'certificateKey'>;
-
-export class Endpoint {
-  readonly address: string;
+export class Host implements Server {
+  readonly name: string;
+  readonly port: string;
+  readonly authority: string;
   readonly usesTls: boolean;
-  /** When the endpoint last failed, unless it has answered since. */
-  failedAt: number | undefined;
-  readonly #security: Security;
-  #credentials: grpc.ChannelCredentials;
-  #channel: grpc.Client | undefined;
-  #openedAt = 0;
+  /** Never empty. Until a name is resolved, it has one endpoint without an address. */
+  endpoints: readonly Endpoint[];
+  /** The IP version that answered last. Addresses of the other version are usually the same nodes, or unreachable. */
+  family: number;
+  readonly #files: TlsFiles | undefined;
+  #credentials: ChannelCredentials;
+  #lookup: Promise<void> | undefined;
+  #lookedUpAt = -Infinity;
+  #lookupError = 'the name has no address';
 
-  static parseList(what: string, list: string | readonly string[], security: Security): Endpoint[] {
+  static parseList(what: string, list: string | readonly string[], security: Security): Host[] {
     const names = typeof list === 'string' ? list.split(',') : requireArray(what, list);
-    return names.map((name) => new Endpoint(requireText(`each of the ${what}`, name).trim(), security));
+    return names.map((name) => new Host(requireText(`each of the ${what}`, name).trim(), security));
   }
 
   constructor(name: string, { key, ca, certificate, certificateKey }: Security) {
@@ -55,7 +46,9 @@ export class Endpoint {
         `${JSON.stringify(name)} is not an endpoint: write HOST:PORT, after https:// or http:// if needed`,
       );
     }
-    this.address = `${host}:${port ?? (scheme === 'https' ? 443 : 80)}`;
+    this.name = host.replace(/^\[|\]$/g, '');
+    this.port = port ?? (scheme === 'https' ? '443' : '80');
+    this.authority = `${host}:${this.port}`;
     this.usesTls = scheme ? scheme === 'https' : ca !== undefined || certificate !== undefined;
     const isLoopback = host.toLowerCase() === 'localhost' || host === '[::1]' || (isIPv4(host) && host.startsWith('127.'));
     if (key !== undefined && !scheme && !this.usesTls && !isLoopback) {
@@ -67,71 +60,115 @@ export class Endpoint {
     if ((certificate === undefined) !== (certificateKey === undefined)) {
       throw new InvalidRequest('`certificate` and `certificateKey` must be set together');
     }
-    this.#security = { ca, certificate, certificateKey };
-    this.#credentials = this.#readCredentials();
+    this.#files = this.usesTls ? { ca, certificate, certificateKey } : undefined;
+    this.#credentials = readCredentials(this.name, this.#files);
+    this.family = isIP(this.name);
+    this.endpoints = [new Endpoint(this, this.family ? this.name : '')];
   }
 
-  /** The channel that calls share. It connects when it is first used. */
-  get channel(): grpc.Client {
-    if (!this.#channel) {
-      this.#channel = this.openChannel();
-      this.#openedAt = performance.now();
-    }
-    return this.#channel;
-  }
-
-  /** A new channel, which the caller closes. */
-  openChannel(): grpc.Client {
+  credentials(): ChannelCredentials {
     try {
-      this.#credentials = this.#readCredentials();
+      this.#credentials = readCredentials(this.name, this.#files);
     } catch {
       // The files are being rotated: the last good ones stay in use.
     }
-    return new grpc.Client(`dns:///${this.address}`, this.#credentials, CHANNEL_OPTIONS);
+    return this.#credentials;
+  }
+
+  /** Looks the name up in the background, if the last lookup is this old. A failed lookup keeps the known addresses. */
+  refresh(ageMs = LOOKUP_MS): void {
+    if (this.#lookup || performance.now() - this.#lookedUpAt < ageMs || isIP(this.name)) return;
+    this.#lookedUpAt = performance.now();
+    this.#lookup = dns
+      .lookup(this.name, { all: true })
+      .then((found) => this.#setAddresses([...new Set(found.map((it) => it.address))]))
+      .catch((error: Error) => void (this.#lookupError = error.message))
+      .finally(() => (this.#lookup = undefined));
+  }
+
+  /** Waits for the first addresses. Rejects with a `Failure`. */
+  async resolve(): Promise<void> {
+    this.refresh(LOOKUP_AFTER_FAILURE_MS);
+    await this.#lookup;
+    if (!this.family) throw new Failure(Code.UNAVAILABLE, this.#lookupError);
+  }
+
+  #setAddresses(ips: string[]): void {
+    const preferred = ips.find((ip) => isIP(ip) === (this.family || 4)) ?? ips[0];
+    if (preferred === undefined) return;
+    this.family = isIP(preferred);
+    for (const known of this.endpoints) {
+      known.ip ||= preferred;
+      if (!ips.includes(known.ip)) known.close();
+    }
+    this.endpoints = ips.map((ip) => this.endpoints.find((known) => known.ip === ip) ?? new Endpoint(this, ip));
+  }
+}
+
+/** One node or edge, and whether it has failed lately. */
+export class Endpoint {
+  /** When the endpoint last failed, unless it has answered since. */
+  failedAt: number | undefined;
+  /** If not, no request can have reached the endpoint. */
+  hasEverConnected = false;
+  #connection: Connection | undefined;
+
+  constructor(
+    readonly host: Host,
+    /** Empty until the host's name is resolved. */
+    public ip: string,
+  ) {}
+
+  /** Whether the address is not of its host's preferred IP version. */
+  get isFallback(): boolean {
+    return this.host.endpoints.length > 1 && isIP(this.ip) !== this.host.family;
+  }
+
+  /** The connection that calls share. */
+  get connection(): Connection {
+    return (this.#connection ??= this.openConnection());
+  }
+
+  /** A new connection, which the caller closes. */
+  openConnection(): Connection {
+    const address = `${isIPv4(this.ip) ? this.ip : `[${this.ip}]`}:${this.host.port}`;
+    return new Connection(address, this.host, () => (this.hasEverConnected = true));
   }
 
   /** Whether calls should prefer other endpoints. Calls return to an endpoint only once it has a connection again. */
   isAvoided(): boolean {
     if (this.failedAt === undefined) return false;
     if (performance.now() - this.failedAt < AVOID_MS) return true;
-    if (this.#connect()) return false;
+    if (this.ip && this.connection.connect()) return false;
     this.noteFailure();
-    this.#connect();
+    if (this.ip) this.connection.connect();
     return true;
+  }
+
+  noteAnswer(): void {
+    this.failedAt = undefined;
+    if (this.host.endpoints.includes(this)) this.host.family = isIP(this.ip);
   }
 
   noteFailure(): void {
     this.failedAt = performance.now();
-    // A new channel also looks the name up again, and reads rotated certificates.
-    if (this.#channel && this.failedAt - this.#openedAt > CONNECT_MS && !this.#connect()) this.close();
+    this.renew();
+  }
+
+  /** Looks the name up again, and drops a channel that does not connect. The next channel reads rotated certificates. */
+  renew(): void {
+    this.host.refresh(LOOKUP_AFTER_FAILURE_MS);
+    const connection = this.#connection;
+    if (connection && performance.now() - connection.openedAt > CONNECT_MS && !connection.connect()) this.close();
   }
 
   /** Calls that were sent go on. */
   close(): void {
-    this.#channel?.close();
-    this.#channel = undefined;
+    this.#connection?.close();
+    this.#connection = undefined;
   }
 
-  /** Starts to connect, unless there is a connection. Returns whether there is one. */
-  #connect(): boolean {
-    return this.channel.getChannel().getConnectivityState(true) === grpc.connectivityState.READY;
-  }
-
-  #readCredentials(): grpc.ChannelCredentials {
-    if (!this.usesTls) return grpc.credentials.createInsecure();
-    const read = (setting: keyof Security): Buffer | undefined => {
-      const path = this.#security[setting];
-      if (path === undefined) return undefined;
-      // The message does not quote the setting, which may be a private key.
-      if (typeof path !== 'string' || path.includes('-----BEGIN')) throw new Error(`\`${setting}\` must be the path of a file`);
-      const pem = readFileSync(path);
-      if (!pem.includes('-----BEGIN')) throw new Error(`${path} is not a PEM file`);
-      return pem;
-    };
-    try {
-      return grpc.credentials.createSsl(read('ca'), read('certificateKey'), read('certificate'));
-    } catch (error) {
-      throw new InvalidRequest(`TLS cannot be used: ${(error as Error).message}`);
-    }
+  toString(): string {
+    return this.ip && this.ip !== this.host.name ? `${this.host.authority} (${this.ip})` : this.host.authority;
   }
 }

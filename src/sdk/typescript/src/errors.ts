@@ -3,7 +3,9 @@
 /** What a failed write changed, over all of its attempts. */
 export type Effect = 'none' | 'unknown' | 'stored' | 'partial';
 
-export type ErrorFields = Partial<Pick<QuorateError, 'code' | 'reason' | 'effect' | 'details' | 'zookie' | 'idempotencyKey'>>;
+export type ErrorFields = Partial<
+  Pick<QuorateError, 'code' | 'reason' | 'effect' | 'details' | 'zookie' | 'idempotencyKey'>
+> & { cause?: unknown };
 
 /** Any error of this package. Treat a failed check as a denial. */
 export class QuorateError extends Error {
@@ -19,7 +21,7 @@ export class QuorateError extends Error {
   readonly idempotencyKey: string | undefined;
 
   constructor(message: string, fields: ErrorFields = {}) {
-    super(message);
+    super(message, fields.cause === undefined ? {} : { cause: fields.cause });
     this.name = new.target.name;
     this.code = fields.code ?? 'INTERNAL';
     this.reason = fields.reason;
@@ -65,6 +67,14 @@ export class NotEnforced extends QuorateError {}
 
 /** The zookie is damaged, of another cluster, or outside the retained history. */
 export class ZookieRefused extends QuorateError {}
+
+/** The call's `signal` has aborted, with the reason `cause`. A write may still take effect: see `effect`. */
+export class AbortError extends QuorateError {
+  /** @internal */
+  static of(signal: AbortSignal, fields: ErrorFields = {}): AbortError {
+    return new AbortError('the call was aborted', { ...fields, code: 'CANCELLED', cause: signal.reason });
+  }
+}
 
 /** No node served the call before its deadline. */
 export class Unavailable extends QuorateError {}

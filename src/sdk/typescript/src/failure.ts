@@ -8,6 +8,7 @@ import { type Status, StatusSchema } from '../generated/google/rpc/status_pb.js'
 import * as errors from './errors.js';
 
 const TRANSIENT = [Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.ABORTED, Code.CANCELLED];
+const FAULTS = [Code.INTERNAL, Code.UNKNOWN];
 const ZOOKIE_REASONS = ['INVALID_ZOOKIE', 'FOREIGN_ZOOKIE', 'ZOOKIE_FROM_FUTURE', 'REVISION_EXPIRED'];
 const ERRORS_BY_CODE: Partial<Record<Code, typeof errors.QuorateError>> = {
   [Code.INVALID_ARGUMENT]: errors.InvalidRequest,
@@ -48,17 +49,28 @@ export class Failure {
     }
   }
 
+  get codeName(): string {
+    return Code[this.code] ?? 'UNKNOWN';
+  }
+
   /** Whether the same request may succeed later. */
   get isTransient(): boolean {
+    // Without a reason, a proxy has reset the stream.
+    if (FAULTS.includes(this.code)) return this.reason === undefined;
     if (this.code !== Code.RESOURCE_EXHAUSTED) return TRANSIENT.includes(this.code) || this.reason === 'NOT_ENFORCED';
     // Disks, stores and the list of suspensions get room only when somebody makes it.
     const isFull = ['disk', 'relationships'].includes(this.details.limit_of ?? '') || this.details.limit === 'suspensions';
     return !isFull;
   }
 
-  /** Whether the fault may be one of this endpoint alone. */
+  /** Whether the server reports a fault of its own, which others may not have. */
   get isFault(): boolean {
-    return this.code === Code.INTERNAL || this.code === Code.UNKNOWN;
+    return FAULTS.includes(this.code) && this.reason !== undefined;
+  }
+
+  /** For an edge's refusal: whether a node may serve the call. The edge's own key may be narrower than the client's. */
+  get needsNode(): boolean {
+    return this.code === Code.UNIMPLEMENTED || this.reason === 'SCOPE_MISSING';
   }
 
   /** What the attempt changed, if it was a write. */
@@ -73,8 +85,7 @@ export class Failure {
 
   /** The error of a call that ends with this failure, and whose attempts together had `effect`. */
   toError(effect: errors.Effect = 'none', idempotencyKey?: string): errors.QuorateError {
-    const { reason, details } = this;
-    const code = Code[this.code] ?? 'UNKNOWN';
+    const { codeName: code, reason, details } = this;
     const doubt = effect === 'unknown' ? '; the write may or may not have taken effect' : '';
     const fields = { code, reason, effect, details, zookie: details.zookie, idempotencyKey };
     return new this.errorType(`${this.message} (${reason ?? code})${doubt}`, fields);

@@ -1,5 +1,7 @@
-// List filters: the description of a table, the condition that Quorate returns for it, and queries for `pg`.
+// List filters: the description of a table, the condition that Quorate returns for it, and its forms for database libraries.
 
+import { randomBytes } from 'node:crypto';
+import { types } from 'node:util';
 import { type JsonValue, type MessageInitShape, toJson } from '@bufbuild/protobuf';
 import { ValueSchema } from '@bufbuild/protobuf/wkt';
 import * as wire from '../generated/quorate/v1/filter_pb.js';
@@ -59,6 +61,7 @@ export class Filter {
   readonly incomplete: boolean;
   readonly missingContext: readonly string[];
   readonly #suitsPg: boolean;
+  readonly #isSplittable: boolean;
 
   /** @internal */
   constructor(response: wire.FilterResourcesResponse, options: FilterOptions) {
@@ -69,6 +72,33 @@ export class Filter {
     this.parameterNames = response.sql?.parameterNames ?? [];
     ({ zookie: this.zookie, incomplete: this.incomplete, missingContext: this.missingContext } = summary(response));
     this.#suitsPg = dialect === 'postgresql' && placeholder === '$1' && placeholderOffset === 0;
+    this.#isSplittable = dialect !== 'elasticsearch' && (placeholder === '$1' || placeholder === '?');
+  }
+
+  /** The filter as a fragment of a library with SQL templates, such as Drizzle, Kysely or postgres.js: `filter.into(sql)`. */
+  into<Fragment>(tag: (parts: TemplateStringsArray, ...parameters: string[]) => Fragment): Fragment {
+    const parts = this.#parts();
+    return tag(Object.assign(parts, { raw: [...parts] }), ...this.parameters);
+  }
+
+  /** The condition with `?`, and its parameters, as Knex takes them: `whereRaw(...filter.positional())`. */
+  positional(): [condition: string, parameters: string[]] {
+    return [this.#parts().join('?'), [...this.parameters]];
+  }
+
+  /** The condition with `:name`, and its parameters, for TypeORM and Sequelize. No two filters share a name. */
+  named(): [condition: string, parameters: Record<string, string>] {
+    const prefix = `q${randomBytes(8).toString('hex')}_`;
+    const condition = this.#parts().reduce((text, part, number) => `${text}:${prefix}${number}${part}`);
+    return [condition, Object.fromEntries(this.parameters.map((parameter, at) => [`${prefix}${at + 1}`, parameter]))];
+  }
+
+  /** The text around the parameters. A condition has each placeholder once, in order, and nothing else that looks like one. */
+  #parts(): string[] {
+    if (!this.#isSplittable) throw new InvalidRequest('this needs a filter in SQL, without the option `placeholder`');
+    const parts = `(${this.condition})`.split(/\$\d+|\?/);
+    if (parts.length !== this.parameters.length + 1) throw new QuorateError('the condition does not match its parameters');
+    return parts;
   }
 
   /** @internal */
@@ -77,6 +107,15 @@ export class Filter {
     // A condition has no other `$` before a digit: its strings are parameters, and a column's name cannot have one.
     return `(${this.condition.replace(/\$(\d+)/g, (_, number: string) => `$${Number(number) + count}`)})`;
   }
+}
+
+/** @internal Without `await`, `filter.condition` would be undefined, and some libraries would then select every row. */
+export function requireAwait<T>(promise: Promise<T>): Promise<T> {
+  return Object.defineProperty(promise, 'condition', {
+    get() {
+      throw invalid('the filter', 'awaited', promise);
+    },
+  });
 }
 
 /** The argument of `pool.query` in `pg`. */
@@ -103,7 +142,7 @@ export function sql(parts: TemplateStringsArray, ...inserted: unknown[]): Query 
 function append(query: Query, parts: readonly string[], inserted: unknown[]): void {
   query.text += parts[0];
   for (const [at, given] of inserted.entries()) {
-    if (given instanceof Promise) throw invalid('a value in `sql`', 'a filter or a parameter', given);
+    if (types.isPromise(given)) throw invalid('a value in `sql`', 'a filter or a parameter', given);
     const template = templates.get(given as object);
     if (template) {
       append(query, ...template);
@@ -119,12 +158,15 @@ function append(query: Query, parts: readonly string[], inserted: unknown[]): vo
 
 export type PlanOperand = { operator: string; operands: PlanOperand[] } | { name: string } | { value: JsonValue };
 
-/** A filter as a tree, in the form that Cerbos' adapters for ORMs take. */
+/** A filter as a tree, for `toPrisma`. Cerbos' adapters for ORMs take this form too. */
 export interface QueryPlan extends Pick<Filter, 'zookie' | 'incomplete' | 'missingContext'> {
   readonly kind: 'KIND_ALWAYS_ALLOWED' | 'KIND_ALWAYS_DENIED' | 'KIND_CONDITIONAL';
   readonly condition: PlanOperand | undefined;
+  /** The column's name for each variable of the condition. */
+  readonly columnNames?: Readonly<Record<string, string>>;
 }
 
+export const ID_VARIABLE = 'request.resource.id';
 export const TABLE_OPTIONS = ['id', 'columns', 'fixed'];
 export const SQL_OPTIONS = ['dialect', 'alias', 'placeholder', 'placeholderOffset'];
 const COLUMN_OPTIONS = ['name', 'type', 'notNull', 'lower', 'trim', 'prefix', 'trueValue', 'falseValue'];
@@ -200,11 +242,12 @@ export function describe(options: FilterOptions, names: Names, isPlan: boolean):
 }
 
 /** @internal */
-export function toQueryPlan(response: wire.FilterResourcesResponse): QueryPlan {
+export function toQueryPlan(response: wire.FilterResourcesResponse, table: Description): QueryPlan {
   const { kind, condition } = response.filter ?? {};
-  if (kind === Kind.CONDITIONAL) return { kind: 'KIND_CONDITIONAL', condition: toOperand(condition), ...summary(response) };
-  const constant = kind === Kind.ALWAYS_ALLOWED ? 'KIND_ALWAYS_ALLOWED' : 'KIND_ALWAYS_DENIED';
-  return { kind: constant, condition: undefined, ...summary(response) };
+  const columns = Object.entries(table.columnNames ?? {}).map(([field, name]) => [`request.resource.attr.${field}`, name]);
+  const rest = { columnNames: Object.fromEntries([[ID_VARIABLE, table.idColumn], ...columns]), ...summary(response) };
+  if (kind === Kind.CONDITIONAL) return { kind: 'KIND_CONDITIONAL', condition: toOperand(condition), ...rest };
+  return { kind: kind === Kind.ALWAYS_ALLOWED ? 'KIND_ALWAYS_ALLOWED' : 'KIND_ALWAYS_DENIED', condition: undefined, ...rest };
 }
 
 function toOperand(operand: wire.FilterOperand | undefined): PlanOperand {

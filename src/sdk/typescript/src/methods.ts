@@ -4,7 +4,7 @@ import { type DescMethod, createFileRegistry, fromBinary } from '@bufbuild/proto
 import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt';
 import { DESCRIPTORS } from '../generated/descriptors.js';
 import { InvalidRequest } from './errors.js';
-import type { Call } from './transport.js';
+import type { Call } from './failover.js';
 
 /** A method with another name counts as a write. */
 const READS = new RegExp(
@@ -17,6 +17,7 @@ const KEYED_WRITES = [
   'WriteRelationships',
   'DeleteRelationships',
   'DeleteObject',
+  'Resume',
   'WriteSchema',
   'ReplaceSchema',
   'KeepSchema',
@@ -24,10 +25,13 @@ const KEYED_WRITES = [
   'ExperimentalUnregisterRelationshipCounter',
 ];
 
+/** Nodes accept a key on these at every feature level, but remember it only from 16. The key guards against a proxy's retries. */
+const KEYED_BUT_SENT_ONCE = ['Suspend', 'UndoRelationships'];
+
 let methods: DescMethod[] | undefined;
 
 /** `name` is `ListStores`, or `quorate.v1.StoreService/ListStores`. */
-export function findMethod(name: string): { method: DescMethod; kind: Call['kind'] } {
+export function findMethod(name: string): { method: DescMethod; kind: Call['kind']; takesKey: boolean } {
   methods ??= [...createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))].flatMap((it) =>
     it.kind === 'service' ? it.methods : [],
   );
@@ -39,5 +43,6 @@ export function findMethod(name: string): { method: DescMethod; kind: Call['kind
   if (method.methodKind !== 'unary' && method.methodKind !== 'server_streaming') {
     throw new InvalidRequest(`${method.name} takes a stream of requests, which \`call\` cannot send`);
   }
-  return { method, kind: READS.test(method.name) ? 'read' : KEYED_WRITES.includes(method.name) ? 'keyed write' : 'write' };
+  const kind = READS.test(method.name) ? 'read' : KEYED_WRITES.includes(method.name) ? 'keyed write' : 'write';
+  return { method, kind, takesKey: kind === 'keyed write' || KEYED_BUT_SENT_ONCE.includes(method.name) };
 }

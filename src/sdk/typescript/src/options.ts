@@ -1,7 +1,7 @@
 // The options that calls share, and their validation. Plain JavaScript has no compiler to find a misspelled option, and an
 // ignored `expiresAt` or `atLeast` would grant access: so whatever is not understood is refused.
 
-import { inspect } from 'node:util';
+import { inspect, types } from 'node:util';
 import type { JsonObject, JsonValue } from '@bufbuild/protobuf';
 import { type Timestamp, timestampFromDate } from '@bufbuild/protobuf/wkt';
 import { InvalidRequest } from './errors.js';
@@ -13,49 +13,54 @@ export type Consistency = 'full' | 'fast';
 export type Zookie = string | { readonly zookie: string } | null | undefined;
 
 /** The values of caveat parameters: JSON, and also `bigint`, `Date` and `Uint8Array`. */
-export type Context = Readonly<Record<string, unknown>>;
+// With `unknown`, TypeScript would refuse a value whose type is an interface.
+export type Context = Readonly<Record<string, any>>;
 
-export interface ReadOptions {
-  /** Reads a state that includes these writes. Without a zookie, the read has the client's `consistency`. */
-  atLeast?: Zookie | readonly Zookie[];
+export interface CommonOptions {
   /** The deadline of the call with all of its attempts; for a list, of each page. */
   timeoutMs?: number | undefined;
+  /** Cancels the call, which then throws `AbortError`. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface ReadOptions extends CommonOptions {
+  /** Reads a state that includes these writes. Without a zookie, the read has the client's `consistency`. */
+  atLeast?: Zookie | readonly Zookie[];
 }
 
 export interface CheckOptions extends ReadOptions {
   context?: Context | undefined;
 }
 
-export interface WriteOptions {
+export interface WriteOptions extends CommonOptions {
   /** Whether to resolve only when every node and edge enforces the write. */
   wait?: boolean | undefined;
   /** Why you write, for the history. */
   reason?: string | undefined;
   /** Replaces the random key, so that you can repeat the write later, or from another process. */
   idempotencyKey?: string | undefined;
-  timeoutMs?: number | undefined;
 }
 
-export interface ResumeOptions extends Omit<WriteOptions, 'idempotencyKey'> {
+export interface ResumeOptions extends WriteOptions {
   allStores?: boolean | undefined;
   /** The system on whose behalf you act. `resume` ends only the suspension of the same origin. */
   origin?: string | undefined;
 }
 
-export interface SuspendOptions extends ResumeOptions, WriteOptions {
+export interface SuspendOptions extends ResumeOptions {
   reason: string;
   until?: Date | null | undefined;
 }
 
-export interface CallOptions {
+export interface CallOptions extends CommonOptions {
   /** More request metadata, such as `quorate-await`. */
   metadata?: Readonly<Record<string, string>> | undefined;
-  timeoutMs?: number | undefined;
 }
 
-export const READ_OPTIONS = ['atLeast', 'timeoutMs'];
+export const COMMON_OPTIONS = ['timeoutMs', 'signal'];
+export const READ_OPTIONS = ['atLeast', ...COMMON_OPTIONS];
 export const CHECK_OPTIONS = [...READ_OPTIONS, 'context'];
-export const WRITE_OPTIONS = ['wait', 'reason', 'idempotencyKey', 'timeoutMs'];
+export const WRITE_OPTIONS = ['wait', 'reason', 'idempotencyKey', ...COMMON_OPTIONS];
 
 /** Longer times overflow Node's timers. */
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
@@ -64,10 +69,9 @@ const MAX_CONTEXT_DEPTH = 32;
 
 /** The error for a value that is not what `what` must be. */
 export function invalid(what: string, expected: string, given: unknown): InvalidRequest {
-  const shown =
-    given instanceof Promise
-      ? 'a promise: is an `await` missing?'
-      : inspect(given, { depth: 1, maxStringLength: 80, maxArrayLength: 5, breakLength: Infinity });
+  const shown = types.isPromise(given)
+    ? 'a promise: is an `await` missing?'
+    : inspect(given, { depth: 1, maxStringLength: 80, maxArrayLength: 5, breakLength: Infinity });
   return new InvalidRequest(`${what} must be ${expected}, but is ${shown}`);
 }
 
@@ -118,8 +122,14 @@ export function toTimeoutMs(what: string, given: unknown, byDefault: number): nu
   return Math.min(given, MAX_TIMEOUT_MS);
 }
 
+export function toSignal(given: AbortSignal | undefined): AbortSignal | undefined {
+  // Not `instanceof`: a test runner's sandbox may have another class. Null stands for none, as in `fetch`.
+  if (given && typeof given.addEventListener !== 'function') throw invalid('signal', 'an AbortSignal', given);
+  return given || undefined;
+}
+
 export function requireDate(what: string, given: unknown): Date {
-  if (!(given instanceof Date) || Number.isNaN(given.getTime())) throw invalid(what, 'a valid Date', given);
+  if (!types.isDate(given) || Number.isNaN(given.getTime())) throw invalid(what, 'a valid Date', given);
   return given;
 }
 
@@ -149,8 +159,8 @@ function toJson(what: string, given: unknown, depth: number): JsonValue {
     if (Math.abs(given) <= Number.MAX_SAFE_INTEGER) return given;
     throw invalid(what, 'a bigint or a string, or a number below 2^53, which has not been rounded', given);
   }
-  if (given instanceof Date) return requireDate(what, given).toISOString();
-  if (given instanceof Uint8Array) return Buffer.from(given).toString('base64');
+  if (types.isDate(given)) return requireDate(what, given).toISOString();
+  if (types.isUint8Array(given)) return Buffer.from(given).toString('base64');
   if (depth === MAX_CONTEXT_DEPTH) throw new InvalidRequest(`${what} is nested more than ${MAX_CONTEXT_DEPTH} levels deep`);
   if (Array.isArray(given)) return Array.from(given, (element, at) => toJson(`${what}[${at}]`, element, depth + 1));
   if (isPlainObject(given)) return toContext(what, given, depth + 1) ?? {};

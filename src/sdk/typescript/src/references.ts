@@ -3,6 +3,7 @@
 // Invariant: a string or a pair names exactly one object, whatever a user put into it. Only `everyone`, `members`, `value`
 // and the client's own results make a `Reference`, which JSON from a request cannot imitate.
 
+import { inspect, types } from 'node:util';
 import { InvalidRequest } from './errors.js';
 import { invalid, requireDate, requireText } from './options.js';
 
@@ -60,18 +61,35 @@ export class AttributeValue extends Reference {}
 /** The result of `members`. The client escapes the object's id later, if it is set to. */
 export class Members {
   readonly #object: ObjectName;
-  readonly #relation: string;
+  /** `type:id`, for comparisons and logs. */
+  readonly object: string;
+  readonly relation: string;
 
   /** @internal */
   constructor(object: ObjectName, relation: string) {
     this.#object = object;
-    this.#relation = requireText('the relation', relation);
+    this.object = nameToText(object);
+    this.relation = requireText('the relation', relation);
+    Object.freeze(this);
   }
 
   /** @internal */
   toWire(names: Names): WireSubject {
-    return { object: names.object(this.#object), optionalRelation: this.#relation };
+    return { object: names.object(this.#object), optionalRelation: this.relation };
   }
+
+  toString(): string {
+    return `${this.object}#${this.relation}`;
+  }
+}
+
+/** @internal A name for comparisons and logs. The client validates the name later. */
+export function nameToText(name: SubjectName): string {
+  if (name instanceof Reference || name instanceof Members) return String(name);
+  const parts: unknown[] = Array.isArray(name) ? name : [name];
+  const text = parts.map((part) => (typeof part === 'object' ? inspect(part) : String(part))).join(':');
+  // One object with an odd id must not look like `everyone` or `members`.
+  return /[*#"]/.test(text) ? JSON.stringify(text) : text;
 }
 
 /** In the result of `lookupSubjects`: every subject of the type has the permission, except the `excluded` ids. */
@@ -96,7 +114,7 @@ export function value(given: Value, type: ValueType = typeOf(given)): Reference 
 }
 
 function typeOf(given: Value): ValueType {
-  if (given instanceof Date) return 'timestamp';
+  if (types.isDate(given)) return 'timestamp';
   if (typeof given === 'boolean') return 'bool';
   if (typeof given === 'string') return 'string';
   return typeof given === 'bigint' || Number.isInteger(given) ? 'int' : 'double';
@@ -104,7 +122,7 @@ function typeOf(given: Value): ValueType {
 
 /** The only spelling that a node accepts: no exponent, and no zeros at the end of a fraction. */
 function spell(given: Value, type: ValueType): string {
-  if (given instanceof Date)
+  if (types.isDate(given))
     return requireDate('the value', given)
       .toISOString()
       .replace(/\.?0*Z$/, 'Z');

@@ -6,7 +6,7 @@ import * as core from '../generated/authzed/api/v1/core_pb.js';
 import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
 import { InvalidRequest } from './errors.js';
 import { type Context, invalid, requireOptions, requireText, toContext, toTimestamp } from './options.js';
-import type { Names, ObjectName, Reference, SubjectName } from './references.js';
+import { type Names, type ObjectName, type Reference, type SubjectName, nameToText } from './references.js';
 
 export interface Qualifiers {
   /** The relationship counts only where this caveat holds. */
@@ -41,11 +41,15 @@ const PATTERN = ['resource', 'resourceType', 'relation', 'subject'];
 export class Part<Kind extends string> {
   readonly #build: (names: Names) => unknown;
   readonly kind: Kind;
+  /** What the part says, so that tests can compare parts, and logs show them. */
+  readonly content: Readonly<Record<string, unknown>>;
 
   /** @internal */
-  constructor(kind: Kind, build: (names: Names) => Messages[Kind & keyof Messages]) {
+  constructor(kind: Kind, content: Record<string, unknown>, build: (names: Names) => Messages[Kind & keyof Messages]) {
     this.kind = kind;
+    this.content = Object.freeze(content);
     this.#build = build;
+    Object.freeze(this);
   }
 
   /** @internal */
@@ -102,7 +106,15 @@ function update(
     optionalCaveat: hasCaveat ? { caveatName: requireText('caveat', qualifiers.caveat), context } : undefined,
     optionalExpiresAt: toTimestamp('expiresAt', qualifiers.expiresAt),
   };
-  return new Part('update', (names) => ({
+  const content = {
+    operation: core.RelationshipUpdate_Operation[operation].toLowerCase(),
+    resource: nameToText(resource),
+    relation,
+    subject: nameToText(subject),
+    ...(hasCaveat && { caveat: qualifiers.caveat, caveatContext: context }),
+    ...(qualifiers.expiresAt && { expiresAt: qualifiers.expiresAt.toISOString() }),
+  };
+  return new Part('update', content, (names) => ({
     operation,
     relationship: { resource: names.object(resource), subject: names.subject(subject), ...rest },
   }));
@@ -119,7 +131,8 @@ export function matching(pattern: Pattern): Matching {
     throw new InvalidRequest('a pattern needs at least one part, and not both `resource` and `resourceType`');
   }
   const { resource, resourceType, relation, subject } = pattern;
-  return new Part('pattern', (names) => {
+  const content = Object.fromEntries(parts.map(([name, part]) => [name, nameToText(part)]));
+  return new Part('pattern', content, (names) => {
     const object = resource === undefined ? undefined : names.object(resource);
     const holder = subject === undefined ? undefined : names.subject(subject);
     return {
@@ -146,7 +159,8 @@ export function mustNotExist(pattern: Matching): Precondition {
 }
 
 function precondition(operation: permissions.Precondition_Operation, pattern: Matching): Precondition {
-  return new Part('precondition', (names) => ({ operation, filter: Part.toWire('pattern', pattern, names) }));
+  const content = { mustExist: operation === permissions.Precondition_Operation.MUST_MATCH, ...pattern?.content };
+  return new Part('precondition', content, (names) => ({ operation, filter: Part.toWire('pattern', pattern, names) }));
 }
 
 /** @internal */

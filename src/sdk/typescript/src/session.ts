@@ -4,13 +4,14 @@ import { randomUUID } from 'node:crypto';
 import type { DescMessage, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 import { Metadata } from '@grpc/grpc-js';
 import type { ConsistencySchema } from '../generated/authzed/api/v1/permission_service_pb.js';
-import { Endpoint } from './endpoint.js';
+import { Host } from './endpoint.js';
 import { InvalidRequest } from './errors.js';
+import { type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { type ReadOptions, type WriteOptions, type Zookie } from './options.js';
-import { invalid, requireOptions, requireText, toFlag, toHeader, toTimeoutMs } from './options.js';
+import { invalid, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
 import { Names } from './references.js';
 import { SETTINGS, type Settings } from './settings.js';
-import { AWAIT, type Call, IDEMPOTENCY_KEY, type Method, Transport } from './transport.js';
+import { AWAIT, type Method, Transport } from './transport.js';
 
 type WireConsistency = MessageInitShape<typeof ConsistencySchema>;
 
@@ -29,6 +30,8 @@ export class Session {
   readonly waitTimeoutMs: number;
   readonly consistency: WireConsistency;
   readonly transport: Transport;
+  readonly #ownsTransport: boolean;
+  #closing: AbortController | undefined;
   readonly #settings: Settings;
   /** Never changed: calls that need more make a copy. */
   readonly #metadata = new Metadata();
@@ -53,21 +56,35 @@ export class Session {
     // grpc-js sends only ASCII.
     if (actor !== undefined) this.#metadata.set('quorate-actor', requireText('actor', actor).replace(/[^ -~]+/g, encodeURI));
     this.#settings = { ...settings };
+    this.#ownsTransport = !transport;
     this.transport =
       transport ??
       new Transport(
-        Endpoint.parseList('endpoints', settings.endpoints, settings),
-        Endpoint.parseList('edges', settings.edges ?? [], settings),
+        Host.parseList('endpoints', settings.endpoints, settings),
+        Host.parseList('edges', settings.edges ?? [], settings),
+        settings.onRetry,
       );
   }
 
-  inStore(store: string): Session {
-    return new Session({ ...this.#settings, store: toHeader('the store', store) }, this.transport);
+  /** A session that shares this one's connections. */
+  with(settings: Pick<Settings, 'store' | 'actor'>): Session {
+    return new Session({ ...this.#settings, ...settings }, this.transport);
+  }
+
+  /** Is aborted by the next `close` of this session. */
+  get closing(): AbortSignal {
+    return (this.#closing ??= new AbortController()).signal;
+  }
+
+  close(): void {
+    this.#closing?.abort();
+    this.#closing = undefined;
+    if (this.#ownsTransport) this.transport.close();
   }
 
   read(options: ReadOptions, kind: 'check' | 'read' = 'read'): Read {
     const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, this.timeoutMs);
-    const read = { kind, timeoutMs, metadata: this.#metadata, consistency: this.consistency };
+    const read = { kind, timeoutMs, signal: toSignal(options.signal), metadata: this.#metadata, consistency: this.consistency };
     if (options.atLeast === undefined) return read;
     const given = new Set([options.atLeast].flat().map((zookie) => toZookie('atLeast', zookie)));
     const zookies = [...given].filter((zookie) => zookie !== undefined);
@@ -80,15 +97,16 @@ export class Session {
     return read;
   }
 
-  write(options: WriteOptions, waitsByDefault: boolean, kind: 'keyed write' | 'write' = 'keyed write'): Call {
+  write(options: WriteOptions, waitsByDefault: boolean): Call {
     const waits = toFlag('wait', options.wait, waitsByDefault);
     const { idempotencyKey = randomUUID(), reason } = options;
     const metadata = this.#metadata.clone();
     if (waits) metadata.set(AWAIT, 'required');
-    if (kind === 'keyed write') metadata.set(IDEMPOTENCY_KEY, toHeader('idempotencyKey', idempotencyKey));
+    metadata.set(IDEMPOTENCY_KEY, toHeader('idempotencyKey', idempotencyKey));
     if (reason !== undefined) metadata.set('quorate-reason', encodeURIComponent(requireText('reason', reason)));
     const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, waits ? this.waitTimeoutMs : this.timeoutMs);
-    return { kind, metadata, timeoutMs };
+    const hasRandomKey = options.idempotencyKey === undefined;
+    return { kind: 'keyed write', metadata, timeoutMs, signal: toSignal(options.signal), hasRandomKey };
   }
 
   /** The client's metadata, with more. */

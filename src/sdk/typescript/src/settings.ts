@@ -27,6 +27,21 @@ export interface Settings {
   timeoutMs?: number | undefined;
   /** The same for a write that waits until it is enforced. The default is 60 seconds. */
   waitTimeoutMs?: number | undefined;
+  /** Is called for each attempt that fails or is slow, unless a node has refused the call for good. For logs and metrics. */
+  onRetry?: ((retry: Retry) => unknown) | undefined;
+}
+
+/** An attempt that failed or is slow. The client tries again if that is safe, and if there is time. */
+export interface Retry {
+  /** The method of the API, such as `CheckPermission`. */
+  readonly method: string;
+  /** The node or edge: `10.0.0.7:50051`, or `quorate.internal:50051 (10.0.0.7)`. */
+  readonly endpoint: string;
+  /** The name of the gRPC code. A slow attempt has `DEADLINE_EXCEEDED`. */
+  readonly code: string;
+  /** The reason that the server gave, if it answered. */
+  readonly reason: string | undefined;
+  readonly message: string;
 }
 
 const VARIABLES = {
@@ -39,7 +54,15 @@ const VARIABLES = {
   certificateKey: 'QUORATE_CERTIFICATE_KEY',
 } satisfies Partial<Record<keyof Settings, string>>;
 
-export const SETTINGS = [...Object.keys(VARIABLES), 'edges', 'consistency', 'escapeIds', 'timeoutMs', 'waitTimeoutMs'];
+export const SETTINGS = [
+  ...Object.keys(VARIABLES),
+  'edges',
+  'consistency',
+  'escapeIds',
+  'timeoutMs',
+  'waitTimeoutMs',
+  'onRetry',
+];
 
 /** An empty variable counts as unset, and so does an override that is undefined, except for the store. */
 export function fromEnvironment(overrides: Partial<Settings>): Settings {

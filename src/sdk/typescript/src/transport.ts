@@ -1,39 +1,23 @@
-// Makes a call on the endpoints of a cluster, with failover and retries.
+// Sends requests to the servers of a client. failover.ts decides where and when.
 //
-// Invariants: a call has one deadline and one idempotency key. A write without a key is sent again only if it certainly had
-// no effect. A stream is read to its end here, so the application's pace never holds up the connection that calls share.
+// Invariants: a call has one deadline and one idempotency key. A stream is read to its end here, so the application's pace
+// never holds up the connection that calls share.
 
-import { setMaxListeners } from 'node:events';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { type DescMessage, type DescMethod, type MessageInitShape, type MessageShape } from '@bufbuild/protobuf';
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
-import { status as Code, type Metadata, type ServiceError } from '@grpc/grpc-js';
-import type { Endpoint } from './endpoint.js';
-import { type Effect, InvalidRequest } from './errors.js';
+import type { Metadata, ServiceError } from '@grpc/grpc-js';
+import type { Endpoint, Host } from './endpoint.js';
+import { InvalidRequest } from './errors.js';
+import { type Actions, type Call, Failover, IDEMPOTENCY_KEY, type Pending, type Servers } from './failover.js';
 import { Failure } from './failure.js';
+import { invalid } from './options.js';
+import type { Settings } from './settings.js';
 
-export const IDEMPOTENCY_KEY = 'quorate-idempotency-key';
 export const AWAIT = 'quorate-await';
 
 const HEALTH_CHECK = '/grpc.health.v1.Health/Check';
-/** The first attempt has this share of the deadline, so that a frozen node leaves time for the others. */
-const ATTEMPT_SHARE = 1 / 5;
-const MIN_ATTEMPT_MS = 1_000;
-/** A write waits 10.5 seconds for a node that does not respond. */
-const MIN_WAITING_ATTEMPT_MS = 15_000;
-const FIRST_PAUSE_MS = 50;
-const MAX_PAUSE_MS = 1_000;
-/** What grpc-js puts around the cause of a failed connection. */
-const GRPC_BOILERPLATE = /^.*Last error: (Error: )?|\s*\. Resolution note: $/g;
 
 export type Method<Input extends DescMessage, Output extends DescMessage> = DescMethod & { input: Input; output: Output };
-
-export interface Call {
-  /** A `check` is a read that edges serve. A `keyed write` may be repeated; a `write` may not. */
-  kind: 'check' | 'read' | 'keyed write' | 'write';
-  metadata: Metadata;
-  timeoutMs: number;
-}
 
 export interface Response<Message> {
   /** One, unless the method returns a stream. */
@@ -56,174 +40,110 @@ export function encode<Input extends DescMessage>(schema: Input, request: Messag
   }
 }
 
-export class Transport {
-  readonly #nodes: readonly Endpoint[];
-  readonly #edges: readonly Endpoint[];
+export class Transport implements Servers {
   readonly #closing = new AbortController();
+  readonly closing: AbortSignal = this.#closing.signal;
   #turn = Math.floor(Math.random() * 1_000);
 
-  constructor(nodes: readonly Endpoint[], edges: readonly Endpoint[]) {
+  constructor(
+    readonly nodes: readonly Host[],
+    readonly edges: readonly Host[],
+    private readonly onRetry: Settings['onRetry'],
+  ) {
     if (nodes.length === 0) throw new InvalidRequest('`endpoints` names no node');
-    this.#nodes = nodes;
-    this.#edges = edges;
-    // Each watch listens.
-    setMaxListeners(0, this.closing);
-  }
-
-  /** Is aborted when the client is closed. */
-  get closing(): AbortSignal {
-    return this.#closing.signal;
+    if (onRetry !== undefined && typeof onRetry !== 'function') throw invalid('onRetry', 'a function', onRetry);
   }
 
   close(): void {
     this.#closing.abort();
-    for (const endpoint of [...this.#nodes, ...this.#edges]) endpoint.close();
+    for (const endpoint of [...this.nodes, ...this.edges].flatMap((host) => host.endpoints)) endpoint.close();
   }
 
-  send<Input extends DescMessage, Output extends DescMessage>(
+  async send<Input extends DescMessage, Output extends DescMessage>(
     method: Method<Input, Output>,
     request: MessageInitShape<Input>,
     call: Call,
   ): Promise<Response<MessageShape<Output>>> {
     const bytes = encode(method.input, request);
-    return this.retry(call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call.metadata, timeoutMs));
-  }
-
-  /** Runs `tryAt` until it succeeds, or the call is over. `tryAt` rejects with a `Failure`. */
-  async retry<T>(call: Call, tryAt: (endpoint: Endpoint, timeoutMs: number) => Promise<T>): Promise<T> {
-    if (this.closing.aborted) throw new InvalidRequest('the client is closed');
     const end = performance.now() + call.timeoutMs;
-    const leastMs = call.kind === 'keyed write' && call.metadata.get(AWAIT).length ? MIN_WAITING_ATTEMPT_MS : MIN_ATTEMPT_MS;
-    let attemptMs = Math.max(call.timeoutMs * ATTEMPT_SHARE, leastMs);
-    let pauseMs = FIRST_PAUSE_MS;
-    const history = new History(call);
-    const turn = this.#turn++;
-    const tried: Endpoint[] = [];
-    // Endpoints that get no further attempt.
-    const excluded: Endpoint[] = [];
-    while (!this.closing.aborted) {
-      const endpoint = this.#choose(call, tried, turn);
-      const leftMs = end - performance.now();
-      if (history.hasFailed && (leftMs <= 0 || this.#nodes.every((node) => excluded.includes(node)))) break;
-      if (!endpoint) {
-        await sleep(Math.min(Math.max(pauseMs * (0.5 + Math.random() / 2), history.retryAfterMs), leftMs));
-        pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS);
-        tried.splice(0, Infinity, ...excluded);
-        continue;
-      }
-      tried.push(endpoint);
-      let isSent = call.kind !== 'write';
-      try {
-        if (!isSent) await probe(endpoint, call.metadata, Math.min(attemptMs, leftMs));
-        if (this.closing.aborted) break;
-        isSent = true;
-        const result = await tryAt(endpoint, call.kind === 'write' ? end - performance.now() : Math.min(attemptMs, leftMs));
-        endpoint.failedAt = undefined;
-        return result;
-      } catch (failure) {
-        if (!(failure instanceof Failure)) throw failure;
-        history.add(endpoint, failure, isSent);
-        if (failure.code === Code.UNIMPLEMENTED && this.#edges.includes(endpoint)) {
-          excluded.push(endpoint);
-          continue;
-        }
-        if (!failure.isTransient && !failure.isFault) break;
-        if (failure.reason !== 'NOT_ENFORCED') endpoint.noteFailure();
-        if (call.kind === 'write' && history.effect !== 'none') break;
-        if (failure.isFault && failure.reason !== undefined) excluded.push(endpoint);
-        if (failure.code === Code.DEADLINE_EXCEEDED) attemptMs *= 2;
-      }
+    try {
+      return await this.retry(method, call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call, timeoutMs));
+    } catch (error) {
+      // Below feature level 16, nodes refuse a key on Resume. So no attempt with the key had an effect.
+      const isKeyRefused = error instanceof InvalidRequest && error.details.metadata === IDEMPOTENCY_KEY;
+      if (!isKeyRefused || !call.hasRandomKey || method.name !== 'Resume') throw error;
+      const metadata = call.metadata.clone();
+      metadata.remove(IDEMPOTENCY_KEY);
+      return this.send(method, request, { kind: 'write', metadata, timeoutMs: end - performance.now(), signal: call.signal });
     }
-    throw history.toError();
   }
 
-  /** An edge or else a node that has not failed lately; or else the endpoint whose failure is the oldest. */
-  #choose(call: Call, tried: readonly Endpoint[], turn: number): Endpoint | undefined {
-    const groups = call.kind === 'check' ? [this.#edges, this.#nodes] : [this.#nodes];
-    for (const group of groups) {
-      const healthy = group.filter((it) => !tried.includes(it) && !it.isAvoided());
-      if (healthy.length > 0) return healthy[turn % healthy.length];
-    }
-    const untried = groups.flat().filter((it) => !tried.includes(it));
-    return untried.sort((one, other) => (one.failedAt ?? 0) - (other.failedAt ?? 0))[0];
+  /** Runs `send` until it succeeds, or the call is over. */
+  async retry<T>(method: DescMethod, call: Call, send: Actions<T>['send']): Promise<T> {
+    if (this.closing.aborted) throw new InvalidRequest('the client is closed');
+    const actions: Actions<T> = {
+      send,
+      probe: (endpoint, timeoutMs) => probe(endpoint, call, timeoutMs),
+      report: (endpoint, failure) => this.report(method, endpoint, failure),
+    };
+    return new Failover(this, call, actions, this.#turn++).run();
+  }
+
+  /** Tells the application of a failed or slow attempt. An error of its hook must not change the outcome of a call. */
+  report(method: DescMethod, endpoint: Endpoint, { codeName: code, reason, message }: Failure): void {
+    if (!this.onRetry || this.closing.aborted) return;
+    Promise.resolve({ method: method.name, endpoint: String(endpoint), code, reason, message })
+      .then(this.onRetry)
+      .catch((error: unknown) => process.emitWarning(`the hook onRetry of quorate-client has thrown: ${error}`));
   }
 }
 
-/** The failed attempts of one call. */
-class History {
-  effect: Effect = 'none';
-  retryAfterMs = 0;
-  /** The failure that tells the most. */
-  #failure: Failure | undefined;
-  readonly #unanswered: [Endpoint, Failure][] = [];
-
-  constructor(private readonly call: Call) {}
-
-  get hasFailed(): boolean {
-    return this.#failure !== undefined;
-  }
-
-  add(endpoint: Endpoint, failure: Failure, isSent: boolean): void {
-    this.retryAfterMs = failure.retryAfterMs;
-    // Once the write is stored, nothing that follows changes that. A refusal says nothing about an earlier attempt.
-    if (this.effect === 'stored' && failure.effect !== 'stored') return;
-    if (isSent && this.call.kind.endsWith('write') && failure.effect !== 'none') this.effect = failure.effect;
-    const isUnanswered = failure.reason === undefined && failure.isTransient;
-    const hasAnswer = this.#failure?.reason !== undefined && this.#failure.code !== Code.UNIMPLEMENTED;
-    if (!isUnanswered || !hasAnswer) this.#failure = failure;
-    // The first failure has the cause, such as a certificate; the last attempt often just runs out of time.
-    if (isUnanswered && !this.#unanswered.some(([known]) => known === endpoint)) this.#unanswered.push([endpoint, failure]);
-  }
-
-  toError(): Error {
-    let failure = this.#failure ?? new Failure(Code.CANCELLED, 'the client was closed');
-    if (failure.reason === undefined && failure.isTransient && this.#unanswered.length > 0) {
-      const causes = this.#unanswered.map(([{ address, usesTls }, { message }]) => {
-        return `${address} ${usesTls ? 'with' : 'without'} TLS: ${message.replace(GRPC_BOILERPLATE, '')}`;
-      });
-      failure = new Failure(failure.code, `no node answered; ${causes.join('; ')}`);
-    }
-    return failure.toError(this.effect, this.call.metadata.get(IDEMPOTENCY_KEY)[0]?.toString());
-  }
-}
-
-/** Resolves if the endpoint answers at all. Nothing that cannot be repeated is sent to a frozen node. */
-function probe(endpoint: Endpoint, metadata: Metadata, timeoutMs: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const options = { deadline: Date.now() + timeoutMs };
-    endpoint.channel.makeUnaryRequest(HEALTH_CHECK, unchanged, unchanged, Buffer.alloc(0), metadata, options, (error) => {
-      const failure = error && Failure.of(error);
-      if (failure?.isTransient) reject(failure);
-      else resolve();
-    });
-  });
+function probe(endpoint: Endpoint, call: Call, timeoutMs: number): Pending<unknown> {
+  const { result, cancel } = start(endpoint, HEALTH_CHECK, true, unchanged, Buffer.alloc(0), call, timeoutMs);
+  return { result: result.catch((failure: Failure) => failure.isTransient && Promise.reject(failure)), cancel };
 }
 
 function attempt<Output extends DescMessage>(
   endpoint: Endpoint,
   method: Method<DescMessage, Output>,
   request: Buffer,
-  metadata: Metadata,
+  call: Call,
   timeoutMs: number,
-): Promise<Response<MessageShape<Output>>> {
-  return new Promise((resolve, reject) => {
-    const response: Response<MessageShape<Output>> = { messages: [], headers: undefined };
-    const decode = (bytes: Buffer): MessageShape<Output> => fromBinary<Output>(method.output, bytes);
+): Pending<Response<MessageShape<Output>>> {
+  const decode = (bytes: Buffer): MessageShape<Output> => fromBinary<Output>(method.output, bytes);
+  return start(endpoint, pathOf(method), method.methodKind === 'unary', decode, request, call, timeoutMs);
+}
+
+function start<Message>(
+  { connection: { client } }: Endpoint,
+  path: string,
+  isUnary: boolean,
+  decode: (bytes: Buffer) => Message,
+  request: Buffer,
+  call: Call,
+  timeoutMs: number,
+): Pending<Response<Message>> {
+  let started: { cancel(): void } | undefined;
+  const result = new Promise<Response<Message>>((resolve, reject) => {
+    const response: Response<Message> = { messages: [], headers: undefined };
     const options = { deadline: Date.now() + timeoutMs };
-    if (method.methodKind === 'unary') {
-      endpoint.channel
-        .makeUnaryRequest(pathOf(method), unchanged, decode, request, metadata, options, (error, message) => {
+    // OpenTelemetry's instrumentation writes into the metadata, which calls share.
+    const metadata = call.metadata.clone();
+    if (isUnary) {
+      started = client
+        .makeUnaryRequest(path, unchanged, decode, request, metadata, options, (error, message) => {
           if (error) return reject(Failure.of(error));
           if (message) response.messages.push(message);
           resolve(response);
         })
         .on('metadata', (headers: Metadata) => (response.headers = headers));
     } else {
-      endpoint.channel
-        .makeServerStreamRequest(pathOf(method), unchanged, decode, request, metadata, options)
-        .on('data', (message: MessageShape<Output>) => response.messages.push(message))
+      started = client
+        .makeServerStreamRequest(path, unchanged, decode, request, metadata, options)
+        .on('data', (message: Message) => response.messages.push(message))
         .on('error', (error: ServiceError) => reject(Failure.of(error)))
         .on('end', () => resolve(response));
     }
   });
+  return { result, cancel: () => started?.cancel() };
 }

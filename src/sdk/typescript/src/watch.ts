@@ -1,17 +1,21 @@
 // A watch that resumes at any node. Each watch has a connection of its own, so a slow reader holds up no other call.
 
-import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fromBinary } from '@bufbuild/protobuf';
-import { type Client, type ClientReadableStream, type Metadata, type ServiceError, status as Code } from '@grpc/grpc-js';
+import { type ClientReadableStream, type Metadata, type ServiceError, status as Code } from '@grpc/grpc-js';
 import { RelationshipUpdate_Operation as Operation } from '../generated/authzed/api/v1/core_pb.js';
 import { WatchKind, type WatchResponse, WatchService } from '../generated/authzed/api/v1/watch_service_pb.js';
+import { ConsistencyService } from '../generated/quorate/v1/consistency_pb.js';
+import type { Connection } from './connection.js';
 import type { Endpoint } from './endpoint.js';
+import { InvalidRequest } from './errors.js';
+import type { Call, Pending } from './failover.js';
 import { Failure } from './failure.js';
-import type { Zookie } from './options.js';
-import type { Names } from './references.js';
+import { COMMON_OPTIONS, type Zookie, requireArray, requireOptions, requireText, toFlag, toSignal } from './options.js';
 import { type Relationship, toRelationship } from './relationships.js';
-import { type Transport, encode, pathOf } from './transport.js';
+import { type Session, toZookie } from './session.js';
+import { onAbort } from './signals.js';
+import { encode, pathOf } from './transport.js';
 
 export interface WatchOptions {
   /** Starts after this state. The default is the state at the first iteration. */
@@ -33,35 +37,55 @@ export interface Change {
   readonly zookie: string | undefined;
 }
 
-/** @internal */
-export interface Watch {
-  /** Undefined to start with the existing relationships. */
-  after: string | undefined;
-  types: string[];
-  metadata: Metadata;
-  timeoutMs: number;
-  signal: AbortSignal | undefined;
-}
-
 const HISTORY_HASH = 'x-quorate-watch-history-hash';
 const RESUME_PAUSE_MS = 100;
 const WATCH = WatchService.method.watch;
 
-/** @internal */
-export async function* watch(transport: Transport, names: Names, given: Watch): AsyncGenerator<Change, void, undefined> {
-  const { types, metadata, timeoutMs } = given;
-  const signals = [transport.closing, ...(given.signal ? [given.signal] : [])];
-  const isStopped = (): boolean => signals.some((signal) => signal.aborted);
-  let { after } = given;
+/** @internal `closing` is the session's signal from the time when the application asked for the watch. */
+export async function* watch(
+  session: Session,
+  closing: AbortSignal,
+  options: WatchOptions,
+): AsyncGenerator<Change, void, undefined> {
+  requireOptions(options, ['after', 'existing', 'types', ...COMMON_OPTIONS]);
+  const types = requireArray('types', options.types ?? []).map((type) => requireText('each of the types', type));
+  const existing = toFlag('existing', options.existing);
+  let after = toZookie('after', options.after);
+  if (existing && after)
+    throw new InvalidRequest('a watch starts either `after` a zookie or with the `existing` relationships');
+  const stop = new AbortController();
+  const call = { ...session.read({ timeoutMs: options.timeoutMs ?? session.waitTimeoutMs }), signal: stop.signal };
+  const signals = [session.transport.closing, closing, toSignal(options.signal)];
+  const listeners = signals.map((signal) => signal && onAbort(signal, () => stop.abort()));
+  onAbort(stop.signal, () => listeners.forEach((stopListening) => stopListening?.()));
+  try {
+    if (!existing && !after) {
+      // A node sends no zookie until something changes. Without one, a watch that broke early would resume with a gap.
+      after = (await session.unary(ConsistencyService.method.getFloors, {}, call)).response.readAt?.token ?? '';
+      yield { updates: [], zookie: after };
+    }
+    yield* follow(session, call, types, after);
+  } catch (error) {
+    if (!stop.signal.aborted) throw error;
+  } finally {
+    stop.abort();
+  }
+}
+
+/** The changes after a zookie, from one stream after another. Without a zookie, the existing relationships come first. */
+async function* follow(
+  { transport, names }: Session,
+  call: Call & { signal: AbortSignal },
+  types: string[],
+  after: string | undefined,
+): AsyncGenerator<Change, void, undefined> {
+  const { signal } = call;
   // With the hash, a node refuses to resume if the cluster was rolled back meanwhile.
   let historyHash = '';
   let isInSnapshot = false;
-  let stream: Stream | undefined;
-  const stop = (): void => stream?.close();
 
-  async function open(endpoint: Endpoint, attemptMs: number): Promise<Stream | undefined> {
-    if (isStopped()) return undefined;
-    const headers = metadata.clone();
+  function open(endpoint: Endpoint): Stream {
+    const headers = call.metadata.clone();
     headers.set(HISTORY_HASH, historyHash);
     if (after === undefined) headers.set('quorate-watch-snapshot', 'true');
     const request = encode(WATCH.input, {
@@ -69,82 +93,81 @@ export async function* watch(transport: Transport, names: Names, given: Watch): 
       optionalStartCursor: after === undefined ? undefined : { token: after },
       optionalUpdateKinds: [WatchKind.INCLUDE_RELATIONSHIP_UPDATES, WatchKind.INCLUDE_CHECKPOINTS],
     });
-    stream = new Stream(endpoint, request, headers);
-    return stream.accepted(attemptMs).catch((failure: unknown) => (isStopped() ? undefined : Promise.reject(failure)));
+    return new Stream(endpoint, request, headers);
   }
 
-  for (const signal of signals) signal.addEventListener('abort', stop);
-  try {
-    while (!isStopped()) {
-      const opened = await transport.retry({ kind: 'read', metadata, timeoutMs }, open);
-      if (!opened) return;
-      for await (const response of opened.responses()) {
-        if (isStopped()) return;
-        const zookie = response.changesThrough?.token;
-        isInSnapshot = zookie === undefined;
-        after = zookie ?? after;
-        historyHash = String(response.fullRevisionMetadata[2]?.history_hash ?? historyHash);
-        const updates = response.updates.map(({ operation, relationship }) => ({
-          operation: operation === Operation.DELETE ? ('delete' as const) : ('touch' as const),
-          relationship: toRelationship(relationship, names),
-        }));
-        yield { updates, zookie };
-      }
-      if (isStopped()) return;
-      const { failure } = opened;
-      if (isInSnapshot) {
-        const message = `the existing relationships broke off (${failure.message}): discard them, and start again`;
-        throw new Failure(Code.UNAVAILABLE, message).toError();
-      }
-      if (!failure.isTransient && !(failure.isFault && failure.reason === undefined)) throw failure.toError();
-      await sleep(RESUME_PAUSE_MS);
+  for (;;) {
+    const stream = await transport.retry(WATCH, call, open);
+    for await (const response of stream.responses(signal)) {
+      if (signal.aborted) return;
+      const zookie = response.changesThrough?.token;
+      isInSnapshot = zookie === undefined;
+      after = zookie ?? after;
+      historyHash = String(response.fullRevisionMetadata[2]?.history_hash ?? historyHash);
+      const updates = response.updates.map(({ operation, relationship }) => ({
+        operation: operation === Operation.DELETE ? ('delete' as const) : ('touch' as const),
+        relationship: toRelationship(relationship, names),
+      }));
+      yield { updates, zookie };
     }
-  } catch (error) {
-    if (!isStopped()) throw error;
-  } finally {
-    for (const signal of signals) signal.removeEventListener('abort', stop);
-    stop();
+    if (signal.aborted) return;
+    const { endpoint, failure } = stream;
+    if (isInSnapshot) {
+      const message = `the existing relationships broke off (${failure.message}): discard them, and start again`;
+      throw new Failure(Code.UNAVAILABLE, message).toError();
+    }
+    if (!failure.isTransient) throw failure.toError();
+    transport.report(WATCH, endpoint, failure);
+    await sleep(RESUME_PAUSE_MS);
   }
 }
 
-/** One call of Watch, with its channel. */
-class Stream {
+/** One call of Watch, with its connection. The call has no deadline, which would end the whole watch. */
+class Stream implements Pending<Stream> {
+  /** Resolves when a node has accepted the watch. */
+  readonly result: Promise<Stream>;
   /** Why the stream ended. */
   failure = new Failure(Code.UNAVAILABLE, 'the watch ended');
-  readonly #channel: Client;
+  readonly #connection: Connection;
   readonly #call: ClientReadableStream<WatchResponse>;
 
-  constructor(endpoint: Endpoint, request: Buffer, metadata: Metadata) {
+  constructor(
+    readonly endpoint: Endpoint,
+    request: Buffer,
+    metadata: Metadata,
+  ) {
     const decode = (bytes: Buffer): WatchResponse => fromBinary(WATCH.output, bytes);
-    this.#channel = endpoint.openChannel();
-    this.#call = this.#channel.makeServerStreamRequest(pathOf(WATCH), (bytes: Buffer) => bytes, decode, request, metadata);
-    this.#call.on('error', (error: ServiceError) => (this.failure = Failure.of(error)));
+    this.#connection = endpoint.openConnection();
+    this.#call = this.#connection.client.makeServerStreamRequest(pathOf(WATCH), (it: Buffer) => it, decode, request, metadata);
+    this.result = new Promise((resolve, reject) => {
+      this.#call
+        // A proxy's error page has headers too.
+        .on('metadata', (headers: Metadata) => String(headers.get('content-type')).includes('grpc') && resolve(this))
+        .on('error', (error: ServiceError) => (this.failure = Failure.of(error)))
+        .on('status', () => reject(this.failure));
+    });
   }
 
-  /** Waits for the headers of the response. A deadline would end the whole watch. */
-  async accepted(timeoutMs: number): Promise<this> {
-    const signal = AbortSignal.timeout(Math.max(Math.ceil(timeoutMs), 0));
+  async *responses(signal: AbortSignal): AsyncGenerator<WatchResponse, void, undefined> {
+    const stopListening = onAbort(signal, () => this.cancel());
     try {
-      await once(this.#call, 'metadata', { signal });
-      return this;
-    } catch {
-      this.close();
-      throw signal.aborted ? new Failure(Code.DEADLINE_EXCEEDED, 'the watch did not start in time') : this.failure;
-    }
-  }
-
-  async *responses(): AsyncGenerator<WatchResponse, void, undefined> {
-    try {
-      yield* this.#call;
+      for await (const response of this.#call) {
+        // The application may never ask for the next change.
+        this.#connection.holdProcess(false);
+        yield response;
+        this.#connection.holdProcess(true);
+      }
     } catch {
       // The listener has kept the error in `failure`.
     } finally {
-      this.close();
+      stopListening();
+      this.cancel();
     }
   }
 
-  close(): void {
+  cancel(): void {
     this.#call.cancel();
-    this.#channel.close();
+    this.#connection.holdProcess(false);
+    this.#connection.close();
   }
 }
