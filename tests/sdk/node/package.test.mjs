@@ -338,3 +338,13 @@ test('no ban is lost if Prisma splits the first longest list', () => {
     );
   }
 });
+
+test('the generic call can shorten a suspension, and suspend cannot', async (t) => {
+  const quorate = await connect(t);
+  const until = new Date(Date.now() + 3_600_000);
+  await quorate.suspend('user:ann', { reason: 'test' });
+  assert.deepEqual((await quorate.suspend('user:ann', { reason: 'test', until })).longerSuspended, ['user:ann']);
+  const subjects = [{ objectType: 'user', objectId: 'ann' }];
+  assert.equal((await quorate.call('Suspend', { subjects, reason: 'test', until: until.toISOString() })).shortened.length, 1);
+  assert.equal((await quorate.call('Resume', { subjects })).ended, 1);
+});

@@ -27,7 +27,7 @@ import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships
 import { type Decision, type DeletedObject, List, type Resumed, type Suspended, type Written } from './results.js';
 import { Session } from './session.js';
 import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
-import { AWAIT, type Method } from './transport.js';
+import { AWAIT, MAY_SHORTEN, type Method } from './transport.js';
 import { type Change, type WatchOptions, watch } from './watch.js';
 
 export type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
@@ -315,7 +315,7 @@ export class Client {
     const hasRandomKey = takesKey && metadata.get(IDEMPOTENCY_KEY).length === 0;
     if (hasRandomKey) metadata.set(IDEMPOTENCY_KEY, randomUUID());
     // A key alone would change what the caller's request means.
-    if (hasRandomKey && method.name === 'Suspend') metadata.set('quorate-may-shorten', 'true');
+    if (hasRandomKey && method.name === 'Suspend') metadata.set(MAY_SHORTEN, 'true');
     const byDefault = metadata.get(AWAIT).length > 0 ? session.waitTimeoutMs : session.timeoutMs;
     const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, byDefault);
     const call = { kind, metadata, timeoutMs, signal: toSignal(options.signal), hasRandomKey };

@@ -14,7 +14,13 @@ import { invalid } from './options.js';
 import type { Settings } from './settings.js';
 
 export const AWAIT = 'quorate-await';
+export const MAY_SHORTEN = 'quorate-may-shorten';
 
+/** The metadata that nodes may refuse below feature level 16, by method. The call is then sent once, without a key. */
+const NEW_METADATA = new Map([
+  ['Resume', IDEMPOTENCY_KEY],
+  ['Suspend', MAY_SHORTEN],
+]);
 const HEALTH_CHECK = '/grpc.health.v1.Health/Check';
 
 export type Method<Input extends DescMessage, Output extends DescMessage> = DescMethod & { input: Input; output: Output };
@@ -69,11 +75,10 @@ export class Transport implements Servers {
     try {
       return await this.retry(method, call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call, timeoutMs));
     } catch (error) {
-      // Below feature level 16, nodes refuse a key on Resume. So no attempt with the key had an effect.
-      const isKeyRefused = error instanceof InvalidRequest && error.details.metadata === IDEMPOTENCY_KEY;
-      if (!isKeyRefused || !call.hasRandomKey || method.name !== 'Resume') throw error;
+      const refused = error instanceof InvalidRequest && error.details.metadata;
+      if (!call.hasRandomKey || !refused || refused !== NEW_METADATA.get(method.name)) throw error;
       const metadata = call.metadata.clone();
-      metadata.remove(IDEMPOTENCY_KEY);
+      for (const name of NEW_METADATA.values()) metadata.remove(name);
       return this.send(method, request, { kind: 'write', metadata, timeoutMs: end - performance.now(), signal: call.signal });
     }
   }
