@@ -82,12 +82,14 @@ def through_sqlalchemy(table: Table, connection: Any) -> Callable[[Query], Any]:
         elif isinstance(column.type, sqlalchemy.types.NullType):
             column.type = sqlalchemy.Text()
     reflected.info["quorate"] = declaration(table, lambda column_type: column_type != "uuid-bytes")
+    # For the number -1, an outer join makes a row of NULLs, which no filter may select.
+    numbers = sqlalchemy.select(reflected.c.n).union_all(sqlalchemy.select(sqlalchemy.literal_column("-1"))).subquery()
 
     def run(query: Query) -> Any:
         alias = reflected.alias()
         arguments = client(query.endpoint), connection, alias, query.permission, query.subject
         condition = quorate_client.sqlalchemy.permitted(*arguments, context=query.context)
-        return connection.execute(sqlalchemy.select(alias.c.n).where(condition))
+        return connection.execute(sqlalchemy.select(numbers.c.n).outerjoin(alias, alias.c.n == numbers.c.n).where(condition))
 
     return run
 

@@ -24,8 +24,8 @@ class Node:
         self.cluster.form()
         (folder / "schema.zed").write_text(CAVEATS + "".join(SCHEMA.replace("TABLE", it.name) for it in all_tables))
         self.cluster.command(0, "schema", "write", str(folder / "schema.zed"))
-        for table in all_tables:
-            self.cluster.command(0, "relationship", "touch", *dict.fromkeys(table.relationships))
+        (folder / "relationships").write_text("\n".join(dict.fromkeys(it for table in all_tables for it in table.relationships)))
+        self.cluster.command(0, "relationship", "import", "--timeout=300s", str(folder / "relationships"))
 
     def ask(self, path: str, body: Json) -> Any:
         status, answer = self.cluster.post(0, path, {**body, "consistency": {"fullyConsistent": True}}, 60)

@@ -45,9 +45,9 @@ async function whereAll(requests, values) {
 const filterResources = (request) => quorate.call('FilterResources', request);
 const numbers = (rows) => rows.map((row) => row.n).sort((one, other) => one - other);
 const inPostgres = async (...query) => numbers((await pool.query(...query)).rows);
-/** Undefined if Prisma refuses the lists of the table `long`. */
+/** Undefined if Prisma refuses the lists of the table `lengthy`. */
 const inPrisma = (table, where) =>
-  models[table].findMany({ where }).then(numbers, (error) => assert.ok(table === 'long' && error.code === 'P2029', error));
+  models[table].findMany({ where }).then(numbers, (error) => assert.ok(table === 'lengthy' && error.code === 'P2029', error));
 const mapValues = (object, convert) => Object.fromEntries(Object.entries(object).map(([name, it]) => [name, convert(it)]));
 
 function toColumn(column) {
@@ -104,7 +104,7 @@ const WAYS = {
       const rows = await inPostgres(forTable(line.table, sql`SELECT n FROM TABLE WHERE n >= ${0} AND ${await filterOf(line)}`));
       if (line.table in models) {
         const plan = await quorate.queryPlan(line.type, line.permission, line.subject, optionsOf(line));
-        for (const convert of line.table === 'long' ? [toPrisma] : [toPrisma, throughCerbos]) {
+        for (const convert of line.table === 'lengthy' ? [toPrisma] : [toPrisma, throughCerbos]) {
           assert.deepEqual((await inPrisma(line.table, convert(plan))) ?? rows, rows, JSON.stringify(plan));
         }
       }

@@ -34,6 +34,10 @@ Json = dict[str, Any]
 Driver = tuple[str, str, Json, Callable[[Json], Any]]
 
 
+class TooManyParameters(Exception):
+    """A library has refused a query for its length."""
+
+
 def sqlalchemy_by_sql(table: sqlalchemy.Table, sql: Json) -> Any:
     parameters = [sqlalchemy.bindparam(*pair, unique=True) for pair in zip(sql["parameterNames"], sql["parameters"])]
     return sqlalchemy.select(table).where(sqlalchemy.text(sql["condition"]).bindparams(*parameters))
@@ -103,6 +107,7 @@ class Databases:
         django.setup()
         # Prisma's adapter expects UTC.
         environment = {**os.environ, "DATABASE_URL": f"{server.url}&options=-c%20timezone%3DUTC"}
+        environment["SQLITE_FILE"] = str(folder / "sqlite")
         pipes: Json = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         self.node = stack.enter_context(subprocess.Popen(["node", "drivers.mjs"], cwd=node_folder, env=environment, **pipes))
 
@@ -142,7 +147,10 @@ class Databases:
     def in_node(self, query: Json) -> list[Any]:
         assert self.node.stdin and self.node.stdout
         print(json.dumps(query), file=self.node.stdin, flush=True)
-        return [[number] for number in json.loads(self.node.stdout.readline())]
+        answer = json.loads(self.node.stdout.readline())
+        if isinstance(answer, dict):
+            raise TooManyParameters(answer["refused"])
+        return [[number] for number in answer]
 
     def drivers(self, table: Table) -> Iterator[Driver]:
         """Those for SQL, and those for plans if the table suits them."""
@@ -188,7 +196,7 @@ class Databases:
         yield "sqlite3", "SQLITE", {"placeholder": "@p1"}, lambda it: self.sqlite.execute(query(it), named(it))
         if all(column.suits_plans for column in table.columns.values()):
             yield "SQLAlchemy", "PLAN", {}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_plan(reflected, it))
-        if table.name in ("optional", "required"):
+        if table.name in ("optional", "required", "lengthy"):
             yield "Prisma", "PLAN", {}, lambda it: self.in_node({"table": table.name, "filter": it["filter"]})
 
 

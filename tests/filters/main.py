@@ -4,20 +4,22 @@ types. Each filter must select the rows that checks allow, and use indexes.
 
 import argparse
 import itertools
+import json
 import random
 import sys
 import tempfile
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from adapters import Adapter, Query, adapters
 from checks import Node, WrongRows, query_of, require_rows
-from drivers import Databases, Driver, Json
+from drivers import Databases, Driver, Json, TooManyParameters
 from harness import end_on_signals
-from random_tables import PERMISSIONS, Table, tables
+from random_tables import PERMISSIONS, Table, long_table, tables
 
 
 def compare(
@@ -59,6 +61,30 @@ def compare(
     return ran
 
 
+def long_lists_are_right_or_refused(node: Node, databases: Databases, table: Table, is_thorough: bool) -> None:
+    """A long list of bans goes through each driver. A thorough run adds a list of grants, and the adapters of the packages."""
+    dialects = databases.create(table)
+    drivers, packages = list(databases.drivers(table)), list(adapters(databases, table, dialects)) if is_thorough else []
+    others = {name: column.description for name, column in table.columns.items() if name != "id"}
+    described = {"idColumn": "id", "idType": table.columns["id"].description, "columns": list(others), "columnTypes": others}
+    ask = cache(lambda dialect, body: node.filter(table.name, dialect, json.loads(body)))
+    for permission in ["elsewhere", "shared"] if is_thorough else ["elsewhere"]:
+        query = query_of(table.name, permission, table.users[0])
+        allowed = node.allowed(table, query)
+        assert 0 < len(allowed) < len(table.rows)
+        name = ""
+        try:
+            for name, dialect, options, run in drivers:
+                with suppress(*[TooManyParameters] if name == "Prisma" else []):
+                    answer = ask(dialect, json.dumps({**query, **options, **described, "escapedIds": True}))
+                    require_rows(table, run(answer), allowed, is_exact=True)
+            for name, select in packages:
+                require_rows(table, select(Query.of(node.cluster.clients[0], query)), allowed, is_exact=True)
+        except Exception as error:
+            error.add_note(f"{name}, with the long list of {permission}")
+            raise
+
+
 def indexes_are_used(node: Node, databases: Databases) -> None:
     """A union of three columns reads few of 5,000 rows."""
     grants = ["folder:1#viewer", "folder:2#viewer", "document:300#viewer", "document:11#banned"]
@@ -98,6 +124,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--tables", type=int, default=26, help="how many random tables")
     parser.add_argument("--mysql-port", type=int, help="use the MySQL at this port of 127.0.0.1, as root without a password")
+    parser.add_argument("--thorough", action="store_true", help="run long lists through the packages' adapters too")
     options = parser.parse_args()
     end_on_signals()
     print(f"filters: seed {options.seed}", flush=True)
@@ -105,9 +132,8 @@ def main() -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         databases = Databases(stack, folder, options.node_folder, options.mysql_port)
-        node = Node(
-            stack, options.binary, [*all_tables, Table("indexed", {}, relationships=["indexed/user:7#admin@bool:true"])]
-        )
+        long, indexed = long_table(options.seed), Table("indexed", {}, relationships=["indexed/user:7#admin@bool:true"])
+        node = Node(stack, options.binary, [*all_tables, long, indexed])
         ran: Counter[str] = Counter()
         drivers = {}
         for table in all_tables:
@@ -117,6 +143,8 @@ def main() -> None:
         allowed, denied = ran.pop("allowed"), ran.pop("denied")
         assert min(allowed, denied) > (allowed + denied) / 5, (allowed, denied)
         print(f"filters: {ran.total()} agree with checks: {dict(ran)}", flush=True)
+        long_lists_are_right_or_refused(node, databases, long, options.thorough)
+        print("filters: long lists are right, or refused", flush=True)
         indexes_are_used(node, databases)
         numbered = [
             it for it in all_tables if any(column.description.get("type") == "TYPE_INTEGER" for column in it.columns.values())

@@ -240,27 +240,44 @@ class Table:
         return self
 
 
-def tables(seed: int, count: int) -> list[Table]:
-    """The two tables of schema.prisma, `count` random ones, and one for each odd column."""
-    chance = random.Random(seed)
+def required(column: Column) -> Column:
+    return replace(column, description={**column.description, "notNull": True})
 
-    def required(column: Column) -> Column:
-        return replace(column, description={**column.description, "notNull": True})
+
+OPTIONAL = {"id": required(TEXT), "parent": TEXT, "owner": TEXT, **ATTRIBUTES, "ends": ZONED}
+
+
+def long_table(seed: int) -> Table:
+    """Its one user may view more folders than asyncpg, Prisma or SQLite take parameters. Other drivers take any filter's values.
+
+    The list of these folders grants the permission `shared`, and bans from `elsewhere`. Rows are at both of its ends.
+    """
+    folders = [f"{number:05}" for number in range(33_000)]
+    parent = replace(TEXT, values=[*folders[::11_000], folders[-1], *TEXTS[:4]])
+    columns = OPTIONAL | {"id": replace(OPTIONAL["id"], values=[f"d{number}" for number in range(60)]), "parent": parent}
+    table = Table("lengthy", columns).fill(random.Random(seed))
+    table.users = table.users[:1]
+    table.relationships += [f"lengthy/folder:{it}#viewer@lengthy/user:{table.users[0]}" for it in folders]
+    return table
+
+
+def tables(seed: int, count: int) -> list[Table]:
+    """Two tables of schema.prisma, `count` random ones, and one for each odd column."""
+    chance = random.Random(seed)
 
     def varied(name: str, column: Column) -> Column:
         if name not in SUBJECT_TYPES and chance.random() < 0.15:
             column = replace(column, description={**column.description, "prefix": "x_"}, undescribed_is_exact=None)
         return required(column) if chance.random() < 0.3 else column
 
-    optional = {"id": required(TEXT), "parent": TEXT, "owner": TEXT, **ATTRIBUTES, "ends": ZONED}
     numbered = {"id": INTEGER, "parent": UUID, "owner": INTEGER, **ATTRIBUTES, "ends": UNZONED}
-    found = [Table("optional", optional), Table("required", {name: required(it) for name, it in numbered.items()})]
+    found = [Table("optional", OPTIONAL), Table("required", {name: required(it) for name, it in numbered.items()})]
     for number in range(count):
         # Each type has its turn as the id, and every other table is one that needs no description.
         kinds = [it for it in IDS if it.undescribed_is_exact is not None or number // len(IDS) % 2]
         columns = {"id": IDS[number % len(IDS)], "parent": chance.choice(kinds), "owner": chance.choice(kinds), **ATTRIBUTES}
         columns["ends"] = chance.choice([ZONED, UNZONED]) if kinds == IDS else ZONED
         found.append(Table(f"random{number}", {name: varied(name, it) for name, it in columns.items()}))
-    ordinary = {**optional, "id": replace(INTEGER, values=range(40))}
+    ordinary = {**OPTIONAL, "id": replace(INTEGER, values=range(40))}
     found += [Table(f"odd{number}", {**ordinary, name: column}) for number, (name, column) in enumerate(ODD_COLUMNS)]
     return [table.fill(chance) for table in found]

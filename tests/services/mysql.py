@@ -26,7 +26,7 @@ def main(binary: str, prefix: str) -> None:
         filters = Path(__file__).parent.parent / "filters/run"
         # With CI, a missing tool fails that script. Otherwise the script would skip its tests.
         environment = server.environment | {"CI": "true"}
-        if subprocess.run([filters, binary, f"--mysql-port={port}"], env=environment, check=False).returncode:
+        if subprocess.run([filters, binary, "--thorough", f"--mysql-port={port}"], env=environment, check=False).returncode:
             sys.exit("mysql: the filter tests have failed")
     print("mysql: passed")
 
