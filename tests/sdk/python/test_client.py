@@ -1,6 +1,7 @@
 """What only the Python package must get right: truth values, event loops, forks, and other packages in the process."""
 
 import asyncio
+import inspect
 import logging
 import os
 import pickle
@@ -52,7 +53,8 @@ def test_no_result_and_no_forgotten_await_is_true(client: Client, async_quorate:
 
 def test_one_async_client_serves_tasks_and_several_loops(client: Client, async_quorate: AsyncClient) -> None:
     async def check_in_tasks() -> list[bool]:
-        task = asyncio.create_task(async_quorate.check(*ANN))
+        task = asyncio.create_task(pending := async_quorate.check(*ANN))
+        assert "pending" in repr(task) and inspect.getcoroutinestate(pending) == inspect.CORO_CREATED
         return [*await asyncio.gather(async_quorate.check("note:2", "view", "user:ann"), task)]
 
     asyncio.run(async_quorate.grant("note:1", "viewer", "user:ann"))

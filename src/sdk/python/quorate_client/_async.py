@@ -30,6 +30,16 @@ class Pending(NoTruthValue, Coroutine[Any, Any, T]):
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:
         self._coroutine = coroutine
 
+    def __bool__(self) -> bool:  # type: ignore[override]
+        """From Python 3.12 on, the `repr` of a task tests its coroutine, and `asyncio.run` may ask for that `repr`."""
+        return sys._getframe(1).f_globals.get("__name__") == "asyncio.base_tasks" or super().__bool__()
+
+    def __getattr__(self, name: str) -> Any:
+        """AnyIO and debuggers read the state of a task's coroutine."""
+        if not name.startswith("cr_"):
+            raise AttributeError(f"a coroutine has no attribute {name!r}: {self._instead}")
+        return getattr(self._coroutine, name)
+
     def __await__(self) -> Generator[Any, None, T]:
         return self._coroutine.__await__()
 
