@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use http::header::{COOKIE, ORIGIN, UPGRADE};
+use http::header::{AUTHORIZATION, COOKIE, ORIGIN, UPGRADE};
 use http::{HeaderMap, HeaderName};
 use quorate_tokens::{IssuerAddress, IssuerKeys, JwtSettings, Keys, TokenFault, UnverifiedToken, now_s};
 use serde_json::{Map, Value};
@@ -119,10 +119,20 @@ impl Tokens {
 
     fn token<'h>(&self, original: &OriginalRequest<'h>) -> Result<&'h str, String> {
         let JwtSettings { header, cookie, .. } = &self.settings;
-        match cookie {
-            Some(cookie) if !original.headers.contains_key(header) => token_from_cookie(cookie, original),
-            Some(_) | None => token_from_header(header, original.headers),
+        let headers = original.headers;
+        let cookie = cookie.as_deref().filter(|_| !headers.contains_key(header));
+        let token = match cookie {
+            Some(cookie) => token_from_cookie(cookie, original)?,
+            None => token_from_header(header, headers)?,
+        };
+        if self.source == Source::Gateway {
+            check_token_characters(token)?;
+            match cookie {
+                Some(cookie) => check_cookie_spelling(cookie, token, headers)?,
+                None => check_header_spelling(header, token, headers)?,
+            }
         }
+        Ok(token)
     }
 
     /// The keys of the issuer, if they are discovered.
@@ -156,6 +166,44 @@ fn token_from_header<'h>(name: &HeaderName, headers: &'h HeaderMap) -> Result<&'
         Some(_) => Err(format!("the header {name} has no Bearer token")),
         None => Ok(text),
     }
+}
+
+// A token that only the gateway verifies. Gateways pass on a token that they do not recognize, as Envoy does after `bearer`. So
+// such a token counts only in the spelling that every gateway recognizes.
+
+/// RFC 6750, section 2.1.
+fn check_token_characters(token: &str) -> Result<(), String> {
+    let is_valid = token.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~+/=".contains(&b));
+    if is_valid { Ok(()) } else { Err("the token has invalid characters".to_owned()) }
+}
+
+fn check_header_spelling(name: &HeaderName, token: &str, headers: &HeaderMap) -> Result<(), String> {
+    let value = single(headers, name)?;
+    if value.strip_prefix("Bearer ") == Some(token) || (*name != AUTHORIZATION && value == token) {
+        return Ok(());
+    }
+    Err(format!("the header {name} is not exactly `Bearer TOKEN`, so the gateway may not have verified the token"))
+}
+
+fn check_cookie_spelling(name: &str, token: &str, headers: &HeaderMap) -> Result<(), String> {
+    let lines: Vec<_> = headers.get_all(COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
+    let cookies = lines.join(";");
+    // Some gateways ignore the case of a name, or also end a cookie at a comma. They could verify a namesake instead.
+    let names = cookies.split([';', ',']).filter_map(|cookie| cookie.split('=').next());
+    let namesakes = names.filter(|found| found.trim().eq_ignore_ascii_case(name)).count();
+    // Others do not end a cookie within quotes.
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let ends_cookie = |c: char| {
+        is_quoted ^= c == '"' && !is_escaped;
+        is_escaped = is_quoted && c == '\\' && !is_escaped;
+        c == ';' && !is_quoted
+    };
+    let exact = [format!("{name}={token}"), format!("{name}=\"{token}\"")];
+    let is_exact = cookies.split(ends_cookie).any(|cookie| exact.iter().any(|it| it == cookie.trim_matches(' ')));
+    if namesakes == 1 && is_exact {
+        return Ok(());
+    }
+    Err(format!("the cookie {name} is ambiguous, so the gateway may not have verified its token"))
 }
 
 // A token in a cookie. Browsers send cookies also with requests that pages of other sites make, so such a token counts only

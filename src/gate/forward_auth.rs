@@ -80,7 +80,7 @@ impl Origin {
             Self::Unset | Self::Original => described(ORIGINAL),
             Self::Forwarded => described(FORWARDED),
             Self::RequestLine => {
-                let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+                let host = single(headers, &HOST).ok();
                 Ok(OriginalRequest {
                     method: request.method.as_str(),
                     target: request.uri.path_and_query().map_or("", |target| target.as_str()),

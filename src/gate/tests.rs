@@ -68,7 +68,7 @@ async fn only_an_allow_lets_a_request_pass() {
         ("GET /orders/8", "order:8#view@user:ann"),
         ("GET /", "this path"),
         ("GET /orders/7/", "this path"),
-        ("get /orders/7", "GET, PUT"),
+        ("get /orders/7", "capitals"),
     ] {
         let decision = decide(&fixed, request, &ann).await;
         assert!(matches!(&decision, GateDecision::Denied(reason) if reason.contains(why)), "{request}: {decision:?}");
@@ -495,5 +495,93 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
     ] {
         let decision = decide(&gate, request, given).await;
         assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{request} {given:?}: {decision:?}");
+    }
+}
+
+#[tokio::test]
+async fn no_spelling_of_a_host_or_a_method_skips_its_rule() {
+    const TEXT: &str = r#"
+[[rule]]
+host = "admin.example.com"
+path = "/users"
+resource = "site:admin"
+permission = { DELETE = "edit" }
+subject = "user:ann"
+
+[[rule]]
+path = "/**"
+open = true
+"#;
+    let rules = Arc::new(Rules::read("rules.toml", TEXT).expect("valid"));
+    // In this mode, only ambiguous requests are refused.
+    let fixed = FixedDecider { mode: Some(EnforcementMode::Off), ..FixedDecider::default() };
+    let gate = Gate::new(fixed, rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
+    let grant = async |request: &str, host: &str| match decide(&gate, request, &[("host", host)]).await {
+        GateDecision::Allowed(grant) => Some(grant),
+        GateDecision::Denied(_) => None,
+        other => panic!("{request} at {host}: {other:?}"),
+    };
+    let spelled = |form: &str| form.replace('H', "admin.example.com");
+    for host in ["H", "H.", "H:", "H.:0080"].map(spelled) {
+        assert_eq!(grant("DELETE /users", &host).await, Some(Grant::Elsewhere(None)), "{host}");
+        assert_eq!(grant("Delete /users", &host).await, None, "{host}");
+        assert_eq!(grant("patch /users", &host).await, Some(Grant::Open), "{host}");
+    }
+    for host in ["H:x", "H:+80", "H:80:80", "H:80.", "H: 80", "a:b@H", "[::1]x", "[::1"].map(spelled) {
+        assert_eq!((grant("DELETE /users", &host).await, grant("GET /", &host).await), (None, None), "{host}");
+    }
+    for host in ["[H]:80", "H..", ".H", "ann@H", "H,shop", "H shop", "H/", "H%2e", ":80", "a|b"].map(spelled) {
+        assert_eq!(grant("DELETE /users", &host).await, None, "{host}");
+        assert_eq!(grant("GET /", &host).await, Some(Grant::Open), "no rule for this path reads {host}");
+    }
+    for host in ["shop_1:8080", "xn--bcher-kva.example", "127.0.0.1", "[::1]", "[::ffff:127.0.0.1]:80"] {
+        assert_eq!(grant("DELETE /users", host).await, Some(Grant::Open), "{host}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let signer = Signer::generate();
+    std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
+    let token = signer.token(&serde_json::json!({ "sub": "ann" }));
+    // Whether the token counts if the edge verifies it, and if the gateway does.
+    for (name, value, expected) in [
+        ("authorization", "Bearer $", [true, true]),
+        ("authorization", "bearer $", [true, false]),
+        ("authorization", "BEARER $", [true, false]),
+        ("authorization", "Bearer  $", [true, false]),
+        ("authorization", "$", [true, false]),
+        ("authorization", "Bearer\t$", [false, false]),
+        ("authorization", "Bearer x,Bearer $", [false, false]),
+        ("x-token", "$", [true, true]),
+        ("x-token", "Bearer $", [true, true]),
+        ("x-token", "bearer $", [true, false]),
+        ("x-token", ",$", [false, false]),
+        ("cookie", "a=b;token=$; csrf_token=c", [true, true]),
+        ("cookie", r#"a={"b":"\"","token":2}; token="$""#, [true, true]),
+        ("cookie", "token =$", [true, false]),
+        ("cookie", "token= $", [true, false]),
+        ("cookie", "a=b;\ttoken=$", [true, false]),
+        ("cookie", "\u{a0}token=$", [true, false]),
+        ("cookie", r#"token=""$"""#, [true, false]),
+        ("cookie", "token; token=$", [true, false]),
+        ("cookie", "TOKEN=x; token=$", [true, false]),
+        ("cookie", "a=b, token=x; token=$", [true, false]),
+        ("cookie", r#"a="\"; token=$; b=""#, [true, false]),
+    ] {
+        let header = if name == "cookie" { "authorization" } else { name };
+        let text = format!(
+            "subject = \"user:{{jwt:sub}}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\nheader = \"{header}\"\n\
+             [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n"
+        );
+        let rules =
+            Arc::new(Rules::read(&directory.path().join("rules.toml").display().to_string(), &text).expect("valid"));
+        for (trust, passes) in [Trust::Verify, Trust::Gateway].into_iter().zip(expected) {
+            let fixed = FixedDecider::allowing(&["site:main#view@user:ann"]);
+            let gate = Gate::new(fixed, Arc::clone(&rules), trust, DECISION_TIMEOUT).expect("it has keys");
+            let decision = decide(&gate, "GET /", &[(name, &value.replace('$', &token))]).await;
+            assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{trust:?} {name}: {value}: {decision:?}");
+        }
     }
 }

@@ -18,7 +18,7 @@ core.register_action("quorate", { "http-req" }, function(txn)
     end
     headers["x-original-method"] = { txn.f:method() }
     headers["x-original-uri"] = { txn.f:pathq() }
-    headers["x-original-host"] = { txn.f:req_hdr("host") }
+    headers["x-original-host"] = { txn.f:req_fhdr("host") } -- req_hdr would drop everything before a comma
 
     -- HAProxy asks up to four times, so a request ends after 1.2 seconds.
     local answer = core.httpclient():get({ url = "http://127.0.0.1:50201/auth", headers = headers, timeout = 300 })

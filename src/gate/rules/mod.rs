@@ -17,6 +17,7 @@
 //! ```
 
 mod path_pattern;
+mod request_host;
 mod request_path;
 mod rule;
 mod rule_set;

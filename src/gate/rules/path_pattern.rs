@@ -144,9 +144,9 @@ impl HostPattern {
         })
     }
 
-    /// The values of its names, if the pattern matches the value of a header `Host`.
+    /// The values of its names, if the pattern matches this name of a host.
     pub(super) fn find(&self, host: &str) -> Option<PathValues> {
-        let host = host_name(host).to_ascii_lowercase();
+        let host = host.to_ascii_lowercase();
         let labels: Vec<&str> = host.split('.').collect();
         if labels.len() != self.labels.len() {
             return None;
@@ -165,17 +165,9 @@ impl HostPattern {
     }
 }
 
-/// The name in the value of a header `Host`: without the port, and without the dot that can end it.
-fn host_name(host: &str) -> &str {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
-        Some(_) | None => host,
-    };
-    name.strip_suffix('.').unwrap_or(name)
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::request_host::host_name;
     use super::super::request_path::parts;
     use super::*;
 
@@ -194,7 +186,7 @@ mod tests {
             ("127.0.0.1", "127.0.0.1:8080", Some("")),
             ("localhost", "", None),
         ] {
-            let named = HostPattern::parse(pattern).expect(pattern).find(host);
+            let named = HostPattern::parse(pattern).expect(pattern).find(host_name(host).expect(host));
             let shown =
                 named.map(|named| named.iter().map(|(name, text)| format!("{name}={text} ")).collect::<String>());
             assert_eq!(shown.as_deref(), expected, "{pattern} {host}");

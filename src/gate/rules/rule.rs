@@ -11,6 +11,7 @@ use quorate_core::schema::{Definition, Schema};
 use serde_json::{Map, Value};
 
 use super::path_pattern::{HostPattern, PathValues, Pattern};
+use super::request_host::is_well_formed;
 use super::template::{Reference, RequestValues, Template, fixed_name};
 use super::toml_table::{Placed, SpannedError, Table, TextOrNamed};
 use crate::decide::Freshness;
@@ -28,7 +29,7 @@ pub(super) struct Defaults {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestTarget<'a> {
     pub(super) method: &'a str,
-    /// The value of `Host`; `None` if the gateway does not say it.
+    /// The name of the host; `None` if the gateway does not say it.
     pub(super) host: Option<&'a str>,
     pub(super) path: &'a [String],
 }
@@ -41,6 +42,8 @@ pub(super) enum RuleMatch {
     No,
     /// That depends on the host, which the gateway does not say.
     HostUnknown,
+    /// That depends on how a program reads the request, for this reason.
+    Ambiguous(&'static str),
 }
 
 #[derive(Debug, Clone)]
@@ -124,6 +127,18 @@ impl Rule {
 
     /// Whether the rule applies to such a request.
     pub(super) fn find(&self, request: RequestTarget<'_>) -> RuleMatch {
+        let found = self.find_exactly(request);
+        // Some gateways pass on `delete`, and many applications read it as DELETE.
+        if found == RuleMatch::No && request.method.bytes().any(|b| b.is_ascii_lowercase()) {
+            let method = request.method.to_ascii_uppercase();
+            if self.find_exactly(RequestTarget { method: &method, ..request }) != RuleMatch::No {
+                return RuleMatch::Ambiguous("the method is not in capitals");
+            }
+        }
+        found
+    }
+
+    fn find_exactly(&self, request: RequestTarget<'_>) -> RuleMatch {
         let RequestTarget { method, host, path } = request;
         let takes =
             |methods: &Option<Vec<String>>| methods.as_ref().is_none_or(|all| all.iter().any(|one| one == method));
@@ -138,6 +153,7 @@ impl Rule {
         match (&self.host, host) {
             (None, _) => RuleMatch::Yes(named),
             (Some(_), None) => RuleMatch::HostUnknown,
+            (Some(_), Some(host)) if !is_well_formed(host) => RuleMatch::Ambiguous("the host is malformed"),
             (Some(pattern), Some(host)) => pattern.find(host).map_or(RuleMatch::No, |of_host| {
                 named.extend(of_host);
                 RuleMatch::Yes(named)

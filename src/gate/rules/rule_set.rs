@@ -13,6 +13,7 @@ use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
 
+use super::request_host::host_name;
 use super::request_path::parts;
 use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, freshness, relation};
 use super::template::{Claims, RequestValues};
@@ -168,9 +169,14 @@ impl Rules {
             Ok(path) => path,
             Err(odd) => return (RuleResult::Refused(odd.to_string()), None),
         };
+        let host = match host.map(host_name) {
+            Some(None) => return (RuleResult::Refused("the host has a malformed port".to_owned()), None),
+            name => name.flatten(),
+        };
         for (rule, line) in self.rules.iter().zip(&self.lines) {
             let mapped = match rule.find(RequestTarget { method, host, path: &path }) {
                 RuleMatch::No => continue,
+                RuleMatch::Ambiguous(why) => return (RuleResult::Refused(why.to_owned()), None),
                 RuleMatch::Yes(named) => rule.ask(method, &RequestValues { path: &named, headers, claims }),
                 RuleMatch::HostUnknown => RuleResult::Unclear(format!(
                     "the rule in line {line} is for one host, and the request does not say for which one it is: gateways pass \

@@ -94,6 +94,7 @@ async fn everything_is_decided(kind: Kind) {
         try_case(&gateway, &sites, case, kind).await;
     }
     paths_are_decided(&gateway, &sites, &tokens, kind).await;
+    hosts_are_decided(&gateway, &sites, &tokens, kind).await;
     let addresses = sites.addresses();
     assert!(!addresses.is_empty() && addresses.iter().all(|at| at == "127.0.0.1"), "{kind:?}: {addresses:?}");
     nothing_passes_without_an_answer(&gateway, &sites, &tokens, kind).await;
@@ -322,6 +323,25 @@ async fn paths_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens,
         assert!(
             served.iter().all(is_allowed) && (code >= 400 || !served.is_empty()),
             "{kind:?} {path}: {code} {served:?}"
+        );
+    }
+}
+
+/// A gateway may repair a malformed host, but the application must not get a host that the edge has read as another one.
+async fn hosts_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
+    const HOST: &str = "office.example.com";
+    let ports = ["H:x", "H:+80", "H:80:80"].map(|form| ("/orders/7", form));
+    let names = ["shop.example.com,H", "H,shop.example.com", "[H]", "ann@H", "H.."].map(|form| ("/reports/1", form));
+    for (path, form) in ports.into_iter().chain(names) {
+        sites.served();
+        let host = form.replace('H', HOST);
+        let code =
+            gateway.send(&format!("GET {path} HTTP/1.1"), &[("Authorization", &tokens.ann), ("Host", &host)], "").await;
+        let served = sites.served();
+        let mut heard = served.iter().flat_map(|request| request.hears("host"));
+        assert!(
+            heard.all(|heard| heard.strip_suffix(":80").unwrap_or(heard) == HOST),
+            "{kind:?} {host}: {code} {served:?}"
         );
     }
 }
