@@ -123,8 +123,9 @@ def test_create_store_can_be_repeated_with_the_key_of_its_error(client: Client) 
         client.create_store(name, "definition {")
     client.create_store(name, schema, idempotency_key=refused.value.idempotency_key).write_schema("definition newer {}")
     store = client.create_store(name, schema, idempotency_key=refused.value.idempotency_key)
-    with pytest.raises(AlreadyExists):
-        client.create_store(name, schema, idempotency_key="another")
+    for another in "job-7", "ffffffffffff-7":
+        with pytest.raises(AlreadyExists):
+            client.create_store(name, schema, idempotency_key=another)
     assert "newer" in store.call("ReadSchema")["schemaText"]
 
 

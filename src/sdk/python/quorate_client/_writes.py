@@ -256,7 +256,8 @@ def _new_key() -> str:
 def _store_id(name: str, key: str) -> str:
     """A ULID that is the same for each call with this key. It begins with the time if the key is from `_new_key`."""
     digest = hashlib.sha256(f"{name} {key}".encode()).hexdigest()
-    number = int((key if re.match("[0-9a-f]{12}-", key) else digest)[:12] + digest[12:32], 16)
+    # Without the highest bit, since a node refuses a time after the year 9999.
+    number = int((key if re.match("[0-9a-f]{12}-", key) else digest)[:12] + digest[12:32], 16) % 2**127
     return "".join("0123456789ABCDEFGHJKMNPQRSTVWXYZ"[number >> shift & 31] for shift in range(125, -1, -5))
 
 
