@@ -73,7 +73,8 @@ impl RequireKey {
         let holder = self.admit(extensions, headers, method)?;
         let owner = || Some(connection_owner(Arc::clone(&holder.name), method));
         if extensions.get::<ConnectionHandle>().is_some_and(|handle| !handle.prove_as(owner)) {
-            return Err(Status::unavailable("this node has no room for the connection; see limits.connections"));
+            const FULL: &str = "this node has no room for the connection; see limits.connections";
+            return Err(to_status(Error::new(ErrorCode::Unavailable, FULL)));
         }
         let store = presumed_store(headers, holder.stores.as_deref());
         let admitted = self.quotas.begin(&holder, store, method).map_err(to_status).map_err(|status| {

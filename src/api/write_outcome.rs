@@ -16,18 +16,26 @@ use crate::headers::has_idempotency_key;
 use crate::methods::Method;
 use crate::response::code_in;
 
+/// The number of a request among the attempts of Envoy, from 1. Istio sends it by default.
+const ATTEMPT_COUNT: &str = "x-envoy-attempt-count";
+
 /// A call that writes to the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WriteCall {
     /// With an idempotency key, an earlier attempt may have taken effect.
     may_be_repeated: bool,
+    /// A mesh has sent the write before. The client sees only this answer, and takes it for that of its only attempt.
+    is_proxy_retry: bool,
 }
 
 impl WriteCall {
     /// The write that a request with these headers is; `None` for other calls. Changes of the cluster explain themselves.
     pub(crate) fn of(method: Option<&Method>, headers: &HeaderMap) -> Option<Self> {
         let is_write = method.is_some_and(Method::is_write);
-        is_write.then(|| Self { may_be_repeated: has_idempotency_key(headers) })
+        is_write.then(|| Self {
+            may_be_repeated: has_idempotency_key(headers),
+            is_proxy_retry: headers.get(ATTEMPT_COUNT).is_some_and(|count| count != "1"),
+        })
     }
 
     /// Adds the outcome to the status in the headers of an answer, if it is that of a failure.
@@ -63,6 +71,7 @@ impl WriteCall {
         match stated {
             _ if info.reason == "INTERNAL" => UNKNOWN,
             Some(effect @ (Effect::Partial | Effect::Unknown)) => (effect, ""),
+            _ if self.is_proxy_retry && AT_ANY_STEP.contains(&info.reason.as_str()) => UNKNOWN,
             // It may be the earlier attempt itself that the holders of read leases lack.
             None if self.may_be_repeated && info.metadata.contains_key(UNSTABLE_REVISION) => UNKNOWN,
             None if AT_ANY_STEP.contains(&info.reason.as_str()) => match (has_changed_state, self.may_be_repeated) {
@@ -98,7 +107,7 @@ mod tests {
     fn assert_explained(may_be_repeated: bool, error: Error, effect: Option<Effect>, preface: &str) {
         let before = to_status(error);
         let mut headers = before.clone().into_http::<()>().headers().clone();
-        WriteCall { may_be_repeated }.explain_answer(&mut headers);
+        WriteCall { may_be_repeated, is_proxy_retry: false }.explain_answer(&mut headers);
         let after = Status::from_header_map(&headers).expect("a status");
         let unchanged = |status: &Status| {
             let mut info = status.get_details_error_info().expect("every error has one");
@@ -125,6 +134,14 @@ mod tests {
         let late = || error(ErrorCode::Unavailable).with(UNSTABLE_REVISION, 7);
         assert_explained(true, late(), Some(Effect::Unknown), "the outcome of the write is unknown: ");
         assert_explained(false, late(), Some(Effect::None), "nothing was written: ");
+    }
+
+    #[test]
+    fn a_write_that_a_mesh_has_sent_before_has_an_unknown_outcome() {
+        let call = WriteCall { may_be_repeated: true, is_proxy_retry: true };
+        let effect = |code| stated_effect(&call.explained(&to_status(error(code))).expect("it has a reason"));
+        assert_eq!(TRANSIENT.map(effect), [Some(Effect::Unknown); 3]);
+        assert_eq!(effect(ErrorCode::InvalidArgument), Some(Effect::None));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_convert::to_decision;
 use quorate_core::model::{Decision, IdempotencyKey, StoreRef};
-use quorate_io::ClientTls;
+use quorate_io::{ClientTls, Resolver};
 use quorate_wire::authzed::v1::PartialCaveatInfo;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as ItemResponse;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
@@ -19,10 +19,11 @@ use tonic::{Response, Status, Streaming};
 use crate::error::{Error, ErrorKind};
 use crate::filters::{Condition, Filter};
 use crate::internal::{
-    Attempt, CallKind, DEFAULT_TIMEOUT, Failover, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, NodeChannel, STORE_HEADER,
-    SetupError, Timeout, TlsSource, authorization, endpoint, to_metadata,
+    Attempt, CallKind, DEFAULT_TIMEOUT, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, NodeChannel, STORE_HEADER, SetupError,
+    TlsSource, authorization, endpoint, to_metadata,
 };
 use crate::lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
+use crate::nodes::Nodes;
 use crate::requests::{Check, Write, bulk_request};
 
 /// The longest message that is read. A filter, a bulk check or a wildcard's exclusions can exceed tonic's 4 MiB.
@@ -31,7 +32,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// A client of one cluster. It connects when it is first used, and its clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Client {
-    failover: Arc<Failover>,
+    nodes: Arc<Nodes>,
     /// The key and the store.
     metadata: MetadataMap,
 }
@@ -157,7 +158,7 @@ impl Client {
             let request = write.request.clone();
             async move { node.write_relationships(request).await }
         };
-        let answer = self.failover.call(CallKind::KeyedWrite, send).await.map_err(Error::from_call)?;
+        let answer = self.nodes.call(CallKind::KeyedWrite, send).await.map_err(Error::from_call)?;
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
 
@@ -166,7 +167,7 @@ impl Client {
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
         let send = |attempt: Attempt| send(attempt.channel(self.metadata.clone()));
-        Ok(self.failover.call(CallKind::Read, send).await.map_err(Error::from_call)?.into_inner())
+        Ok(self.nodes.call(CallKind::Read, send).await.map_err(Error::from_call)?.into_inner())
     }
 }
 
@@ -252,11 +253,11 @@ impl ClientBuilder {
             let store: StoreRef = store.parse().map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
             metadata.insert(STORE_HEADER, to_metadata(&store));
         }
-        let failover = self.failover().map_err(Error::from_setup)?;
-        Ok(Client { failover: Arc::new(failover), metadata })
+        let nodes = self.nodes().map_err(Error::from_setup)?;
+        Ok(Client { nodes: Arc::new(nodes), metadata })
     }
 
-    fn failover(&self) -> Result<Failover, SetupError> {
+    fn nodes(&self) -> Result<Nodes, SetupError> {
         let prefers_tls = self.authorities.is_some() || self.identity.is_some() || self.files.is_some();
         let mut nodes = Vec::new();
         for name in &self.endpoints {
@@ -265,7 +266,7 @@ impl ClientBuilder {
             };
             nodes.push((name.clone(), endpoint(name, self.key.is_some(), prefers_tls, tls)?));
         }
-        Failover::new(nodes, Timeout::Total(self.timeout))
+        Nodes::new(nodes, Resolver::shared().clone(), self.timeout)
     }
 
     fn tls(&self) -> ClientTlsConfig {

@@ -19,6 +19,7 @@ mod filters;
 #[doc(hidden)]
 pub mod internal;
 mod lookups;
+mod nodes;
 mod query;
 mod relationships;
 mod requests;

@@ -16,6 +16,7 @@ use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{CheckPermissionResponse, ZedToken};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tonic::body::Body;
 use tonic::server::{Grpc, NamedService};
 use tonic::transport::Server;
@@ -33,6 +34,10 @@ pub(crate) enum Reply {
     Succeed,
     Fail(Status),
     Hang,
+    /// Succeeds once the other side has called `notify_one`.
+    SucceedAfter(Arc<Notify>),
+    /// A proxy's response, without a status of gRPC.
+    Http(u16, &'static str),
 }
 
 /// A healthy node that gives its replies in order, and repeats the last one.
@@ -45,7 +50,11 @@ pub(crate) struct MockNode {
 
 impl MockNode {
     pub(crate) async fn start<const N: usize>(replies: [Reply; N]) -> Self {
-        let (listener, endpoint) = frozen_node().await;
+        Self::start_at(frozen_node().await.0, replies)
+    }
+
+    fn start_at<const N: usize>(listener: TcpListener, replies: [Reply; N]) -> Self {
+        let endpoint = listener.local_addr().unwrap().to_string();
         let node = Self { endpoint, replies: Arc::new(Mutex::new(replies.into())), requests: Arc::default() };
         let (_reporter, health) = tonic_health::server::health_reporter();
         let router = Server::builder().add_service(health).add_service(node.clone());
@@ -73,9 +82,15 @@ impl tower::Service<http::Request<Body>> for MockNode {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        self.requests.lock().push(request.headers().clone());
+        let mut headers = request.headers().clone();
+        headers.insert("host", request.uri().host().unwrap().parse().unwrap());
+        self.requests.lock().push(headers);
         let mut replies = self.replies.lock();
         let reply = if replies.len() > 1 { replies.pop_front() } else { replies.front().cloned() };
+        if let Some(Reply::Http(code, text)) = reply {
+            let response = http::Response::builder().status(code).body(Body::new(text.to_owned())).unwrap();
+            return Box::pin(std::future::ready(Ok(response)));
+        }
         let answer = tower::service_fn(move |_: Request<()>| respond(reply.clone()));
         Box::pin(async move {
             let mut grpc = Grpc::new(ProstCodec::<CheckPermissionResponse, ()>::default());
@@ -86,14 +101,17 @@ impl tower::Service<http::Request<Body>> for MockNode {
 
 /// The answer to a check is also one to a write: both have the zookie in their first field.
 async fn respond(reply: Option<Reply>) -> Result<Response<CheckPermissionResponse>, Status> {
+    if let Some(Reply::SucceedAfter(signal)) = &reply {
+        signal.notified().await;
+    }
     match reply {
-        None | Some(Reply::Succeed) => Ok(Response::new(CheckPermissionResponse {
+        None | Some(Reply::Succeed | Reply::SucceedAfter(_)) => Ok(Response::new(CheckPermissionResponse {
             checked_at: Some(ZedToken { token: ZOOKIE.to_owned() }),
             permissionship: Permissionship::HasPermission.into(),
             ..Default::default()
         })),
         Some(Reply::Fail(status)) => Err(status),
-        Some(Reply::Hang) => std::future::pending().await,
+        Some(Reply::Hang | Reply::Http(..)) => std::future::pending().await,
     }
 }
 
@@ -293,4 +311,88 @@ fn a_bulk_check_is_as_fresh_as_each_of_its_checks_requires() {
     ] {
         assert_eq!(requests::bulk_request(&checks).consistency, expected.request.consistency, "{checks:?}");
     }
+}
+
+#[tokio::test]
+async fn an_error_page_or_a_cut_response_of_a_proxy_is_retried() {
+    let pages = [429, 500, 502, 503, 504].map(|code| Reply::Http(code, "<html></html>"));
+    for of_proxy in pages.into_iter().chain([Reply::Http(200, ""), Reply::Http(200, "\0\0\0\0\x09half")]) {
+        let proxy = MockNode::start([of_proxy.clone(), of_proxy, Reply::Succeed]).await;
+        let client = client([&proxy.endpoint], LONG);
+        let error = client.check(&check()).await.unwrap_err();
+        assert_eq!((error.kind(), error.reason()), (ErrorKind::Unavailable, None), "{error:?}");
+        assert_eq!(client.write(&write()).await.unwrap(), ZOOKIE);
+    }
+}
+
+/// Shorter than the time in which probes find a silent node.
+const SHORT: Duration = Duration::from_millis(2_900);
+
+#[tokio::test]
+async fn a_short_timeout_reaches_a_second_node_when_the_first_stops_answering() {
+    let first = MockNode::start([Reply::Succeed, Reply::Hang]).await;
+    let second = MockNode::start([Reply::Succeed]).await;
+    let client = client([&first.endpoint, &second.endpoint], SHORT);
+    for _ in 0..3 {
+        client.write(&write()).await.unwrap();
+    }
+    assert_eq!(first.received(KEY)[1..], second.received(KEY)[..1]);
+}
+
+#[tokio::test]
+async fn a_slow_attempt_still_succeeds_after_a_second_node_was_asked() {
+    let beside = async |reply: Reply| {
+        let signal = Arc::new(Notify::new());
+        let slow = MockNode::start([Reply::SucceedAfter(Arc::clone(&signal))]).await;
+        let second = MockNode::start([reply]).await;
+        let client = client([&slow.endpoint, &second.endpoint], SHORT);
+        let call = tokio::spawn(async move { client.check(&check()).await });
+        while second.requests.lock().is_empty() && !call.is_finished() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        signal.notify_one();
+        assert_eq!((call.await.unwrap().unwrap(), slow.received("host").len()), (Decision::Allowed, 1));
+    };
+    tokio::join!(beside(Reply::Hang), beside(fail(ErrorCode::UnknownDefinition, Effect::None)));
+}
+
+#[tokio::test]
+async fn a_refusal_by_the_second_node_says_nothing_about_the_attempt_that_still_runs() {
+    let first = MockNode::start([Reply::Hang]).await;
+    let second = MockNode::start([fail(ErrorCode::AlreadyExists, Effect::None)]).await;
+    let error = client([&first.endpoint, &second.endpoint], SHORT).write(&write()).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::DeadlineExceeded, Effect::Unknown), "{error:?}");
+}
+
+/// Other systems have only one loopback address.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_name_with_several_addresses_is_several_nodes_and_is_resolved_again() {
+    use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+
+    let (frozen, _) = frozen_node().await;
+    let port = frozen.local_addr().unwrap().port();
+    let address = |last: u8| std::net::SocketAddr::from(([127, 0, 0, last], port));
+    let listen = async |last: u8| TcpListener::bind(address(last)).await.unwrap();
+    let leaderless = || fail(ErrorCode::Unavailable, Effect::None);
+    MockNode::start_at(listen(202).await, [leaderless()]);
+    let old = MockNode::start_at(listen(203).await, [Reply::Succeed, leaderless()]);
+    let new = MockNode::start_at(listen(204).await, [Reply::Succeed]);
+    let records = Arc::new(Mutex::new([1, 202, 203].map(address)));
+    let published = Arc::clone(&records);
+    let resolver = quorate_io::Resolver::with(Arc::new(move |_, done| {
+        let found = published.lock().to_vec();
+        tokio::spawn(async move { done(Ok(found)) });
+        Ok(())
+    }));
+    let name = format!("http://nodes.test:{port}");
+    let endpoint = tonic::transport::Endpoint::from_shared(name.clone()).unwrap();
+    let nodes = nodes::Nodes::new(vec![(name, endpoint.into())], resolver, LONG).unwrap();
+    let send = |attempt: internal::Attempt| async move {
+        PermissionsServiceClient::new(attempt.channel).check_permission(check().request).await
+    };
+    nodes.call(internal::CallKind::Read, send).await.expect("the third address answers");
+    *records.lock() = [202, 203, 204].map(address);
+    nodes.call(internal::CallKind::Read, send).await.expect("the new address answers");
+    assert_eq!([&old.received("host")[0], &new.received("host")[0]], ["nodes.test"; 2]);
 }

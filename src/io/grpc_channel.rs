@@ -40,35 +40,46 @@ impl From<Endpoint> for GrpcEndpoint {
 impl GrpcEndpoint {
     /// Like [`Endpoint::connect_lazy`].
     pub fn connect_lazy(&self) -> Channel {
-        match (self.tls_connector(), self.for_resolver()) {
+        self.connect_lazy_with(Resolver::shared())
+    }
+
+    /// The same with this resolver.
+    pub fn connect_lazy_with(&self, resolver: &Resolver) -> Channel {
+        match (self.tls_connector(resolver), self.for_resolver()) {
             (Some(tls), _) => Channel::new(tls, self.endpoint.clone()),
-            (None, Some(endpoint)) => endpoint.connect_with_connector_lazy(self.tcp_connector()),
+            (None, Some(endpoint)) => endpoint.connect_with_connector_lazy(self.tcp_connector(resolver)),
             (None, None) => self.endpoint.connect_lazy(),
         }
     }
 
     /// Like [`Endpoint::connect`].
     pub fn connect(&self) -> futures::future::BoxFuture<'_, Result<Channel, Error>> {
-        match (self.tls_connector(), self.for_resolver()) {
+        let resolver = Resolver::shared();
+        match (self.tls_connector(resolver), self.for_resolver()) {
             (Some(tls), _) => Box::pin(Channel::connect(tls, self.endpoint.clone())),
             (None, Some(endpoint)) => {
-                Box::pin(async move { endpoint.connect_with_connector(self.tcp_connector()).await })
+                Box::pin(async move { endpoint.connect_with_connector(self.tcp_connector(resolver)).await })
             }
             (None, None) => Box::pin(self.endpoint.connect()),
         }
     }
 
-    /// The endpoint for [`Self::tcp_connector`]; `None` if there is no name to look up.
-    fn for_resolver(&self) -> Option<Endpoint> {
+    /// The name to look up; `None` for an IP address or a Unix socket.
+    pub fn host_name(&self) -> Option<&str> {
         let is_name =
             |host: &&str| *host != UNIX_SOCKET_HOST && !host.starts_with('[') && host.parse::<IpAddr>().is_err();
-        self.endpoint.uri().host().filter(is_name)?;
+        self.endpoint.uri().host().filter(is_name)
+    }
+
+    /// The endpoint for [`Self::tcp_connector`]; `None` if there is no name to look up.
+    fn for_resolver(&self) -> Option<Endpoint> {
+        self.host_name()?;
         // Around a connector of ours, the endpoint's timeout would include the lookup.
         Some(self.endpoint.clone().connect_timeout(Duration::MAX))
     }
 
-    fn tcp_connector(&self) -> TcpConnector {
-        let mut tcp = Resolver::shared().connector();
+    fn tcp_connector(&self, resolver: &Resolver) -> TcpConnector {
+        let mut tcp = resolver.connector();
         tcp.set_nodelay(self.endpoint.get_tcp_nodelay());
         tcp.set_keepalive(self.endpoint.get_tcp_keepalive());
         tcp.set_keepalive_interval(self.endpoint.get_tcp_keepalive_interval());
@@ -78,9 +89,12 @@ impl GrpcEndpoint {
     }
 
     /// Its errors are those of tonic's own connector, by which callers know that nothing was sent.
-    fn tls_connector(&self) -> Option<BoxService<Uri, TokioIo<TlsStream<TcpStream>>, ConnectError>> {
+    fn tls_connector(
+        &self,
+        resolver: &Resolver,
+    ) -> Option<BoxService<Uri, TokioIo<TlsStream<TcpStream>>, ConnectError>> {
         let tls = self.tls.clone().filter(|_| self.endpoint.uri().scheme() == Some(&Scheme::HTTPS))?;
-        let tcp = self.tcp_connector();
+        let tcp = self.tcp_connector(resolver);
         Some(tower::service_fn(move |uri| connect_tls(tcp.clone(), tls.clone(), uri)).map_err(ConnectError).boxed())
     }
 }

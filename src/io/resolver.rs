@@ -6,6 +6,7 @@
 //! at an address, and so does every message between nodes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, LazyLock};
@@ -43,6 +44,14 @@ pub type TcpConnector = HttpConnector<Resolver>;
 pub struct Resolver {
     look_up: Arc<LookUp>,
     names: Arc<Mutex<BTreeMap<String, NameState>>>,
+    /// See [`Self::pinned_to`].
+    pinned: Option<IpAddr>,
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Resolver").field("pinned", &self.pinned).finish_non_exhaustive()
+    }
 }
 
 #[derive(Default)]
@@ -74,8 +83,16 @@ impl Resolver {
         &SHARED
     }
 
-    fn with(look_up: Arc<LookUp>) -> Self {
-        Self { look_up, names: Arc::default() }
+    /// A resolver with another source of addresses than the system's.
+    pub fn with(look_up: Arc<LookUp>) -> Self {
+        Self { look_up, names: Arc::default(), pinned: None }
+    }
+
+    /// The same resolver for one of a name's servers, for as long as the name has this address. The addresses of the other IP version
+    /// remain as a fallback, since a network may route only one version.
+    #[must_use]
+    pub fn pinned_to(&self, ip: IpAddr) -> Self {
+        Self { pinned: Some(ip), ..self.clone() }
     }
 
     /// A connector for any scheme, without Nagle's delay. A connect timeout that is set on it does not include the lookup.
@@ -109,6 +126,10 @@ impl Resolver {
             },
         };
         self.names.lock().entry(host.to_owned()).or_default().is_unconfirmed = is_unconfirmed;
+        if let Some(pinned) = addresses.iter().copied().find(|address| Some(address.ip()) == self.pinned) {
+            addresses.retain(|address| address.is_ipv4() != pinned.is_ipv4());
+            addresses.insert(0, pinned);
+        }
         addresses.iter_mut().for_each(|address| address.set_port(port));
         Ok(addresses)
     }

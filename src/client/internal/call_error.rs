@@ -39,6 +39,19 @@ enum Delivery {
     Lost,
 }
 
+/// What one attempt has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// Certainly nothing.
+    Unchanged,
+    /// A part of the write.
+    Partial,
+    /// The request has failed for good, but no node vouches that nothing has changed: for example, a proxy has refused the key.
+    Failed,
+    /// The write may have taken effect, or may still do so.
+    Unknown,
+}
+
 /// The TLS alerts of a server that rejects the client's certificate, or requires one. In TLS 1.3 they arrive after the
 /// client has finished the handshake. Such a server has processed nothing that was sent with it.
 const CERTIFICATE_ALERTS: [AlertDescription; 8] = [
@@ -199,6 +212,9 @@ impl CallError {
         if self.timed_out() && !self.is_answer() {
             return Status::unavailable("the cluster did not answer in time");
         }
+        if self.wrong_server() == Some(WrongServer::OtherProtocol) {
+            return Status::unavailable("a proxy or another server answered instead of the cluster");
+        }
         self.status
     }
 
@@ -229,20 +245,44 @@ impl CallError {
         self.detail(Effect::DETAIL).filter(|_| self.kind != CallKind::Read).map(|value| Effect::from_detail(&value))
     }
 
+    /// Every verdict about a failed write comes from here: its effect, its exit code, and whether it is sent again.
+    fn outcome(&self) -> Outcome {
+        match self.delivery {
+            _ if self.kind == CallKind::Read => Outcome::Unchanged,
+            Delivery::NotSent => Outcome::Unchanged,
+            Delivery::Lost => Outcome::Unknown,
+            Delivery::Answered => match (self.stated_effect(), self.reason().as_deref()) {
+                (Some(Effect::Unknown), _) | (_, Some("OUTCOME_UNKNOWN")) => Outcome::Unknown,
+                (Some(Effect::Partial), _) => Outcome::Partial,
+                (Some(Effect::None), _) => Outcome::Unchanged,
+                _ if self.detail("relationships_loaded").is_some_and(|count| count != "0") => Outcome::Partial,
+                (None, Some("INTERNAL")) => Outcome::Unknown,
+                // An error without a reason is not a node's: a proxy may have passed the write on.
+                (None, None) if self.code() == Code::Unavailable || self.timed_out() || self.is_unexplained() => {
+                    Outcome::Unknown
+                }
+                (None, None | Some("ANOTHER_LEADS")) => Outcome::Failed,
+                (None, Some(_)) => Outcome::Unchanged,
+            },
+        }
+    }
+
     /// What the call has changed, over all of its attempts: [`Effect::None`] only where that is certain.
     pub fn effect(&self) -> Effect {
-        match self.delivery {
-            _ if self.kind == CallKind::Read => Effect::None,
-            _ if self.follows_doubt || self.outcome_unknown() => Effect::Unknown,
-            Delivery::NotSent => Effect::None,
-            Delivery::Lost => Effect::Unknown,
-            Delivery::Answered => self.stated_effect().unwrap_or_else(|| match self.reason().as_deref() {
-                _ if self.detail("relationships_loaded").is_some_and(|count| count != "0") => Effect::Partial,
-                // An error without a reason is not a node's: a proxy may have passed the write on.
-                None | Some("INTERNAL" | "ANOTHER_LEADS") => Effect::Unknown,
-                Some(_) => Effect::None,
-            }),
+        match self.outcome() {
+            _ if self.follows_doubt => Effect::Unknown,
+            Outcome::Unchanged => Effect::None,
+            Outcome::Partial => Effect::Partial,
+            Outcome::Failed | Outcome::Unknown => Effect::Unknown,
         }
+    }
+
+    /// Whether the answer is INTERNAL or UNKNOWN without a reason. Some proxies report a broken stream so.
+    pub fn is_unexplained(&self) -> bool {
+        self.is_answer()
+            && matches!(self.code(), Code::Internal | Code::Unknown)
+            && self.reason().is_none()
+            && self.wrong_server().is_none()
     }
 
     /// What went wrong.
@@ -278,16 +318,15 @@ impl CallError {
         match (self.delivery, self.kind) {
             (Delivery::NotSent, _) => true,
             (Delivery::Answered, CallKind::KeyedWrite) if self.retry_may_settle() => true,
-            (Delivery::Answered, CallKind::Write) if self.states_an_effect() => false,
-            // By contract, a server that answers UNAVAILABLE and states no effect did nothing. So did one that lacks the call.
-            (Delivery::Answered, kind) => {
-                self.status.code() == Code::Unavailable
-                    || match self.wrong_server() {
-                        Some(WrongServer::OtherCalls) => true,
-                        Some(WrongServer::OtherProtocol) => kind == CallKind::Read,
-                        None => false,
-                    }
-            }
+            (Delivery::Answered, kind) => match self.wrong_server() {
+                // A server that lacks the call did nothing.
+                Some(WrongServer::OtherCalls) => true,
+                Some(WrongServer::OtherProtocol) => kind == CallKind::Read,
+                None => {
+                    self.code() == Code::Unavailable
+                        && (kind == CallKind::KeyedWrite || self.outcome() == Outcome::Unchanged)
+                }
+            },
             (Delivery::Lost, CallKind::Read | CallKind::KeyedWrite) => !self.timed_out(),
             (Delivery::Lost, CallKind::Write) => false,
         }
@@ -374,39 +413,21 @@ impl CallError {
         matches!(self.status.code(), Code::DeadlineExceeded | Code::Cancelled)
     }
 
-    /// Whether the node states that the write took effect in part, or may have taken effect.
-    fn states_an_effect(&self) -> bool {
-        self.stated_effect().is_some_and(|effect| effect != Effect::None)
-    }
-
     /// Whether the outcome is unknown, and a retry may tell it. A bug would only be hit again.
     fn retry_may_settle(&self) -> bool {
-        self.outcome_unknown() && self.reason().as_deref() != Some("INTERNAL")
+        self.outcome_unknown() && !self.is_unexplained() && self.reason().as_deref() != Some("INTERNAL")
     }
 
-    /// Whether a write found no node to serve it: it was not sent, or the server answered that it is unavailable, which by
-    /// contract means that it did nothing.
+    /// Whether a write found no node to serve it, and certainly changed nothing.
     pub fn was_not_served(&self) -> bool {
-        let is_unavailable = self.is_answer() && self.status.code() == Code::Unavailable;
-        let is_refusal = is_unavailable && !self.outcome_unknown() && !self.states_an_effect();
-        self.kind != CallKind::Read && (self.is_unsent() || is_refusal)
+        self.kind != CallKind::Read
+            && self.effect() == Effect::None
+            && (self.is_unsent() || self.code() == Code::Unavailable)
     }
 
     /// Whether a write got no answer, or one that leaves its outcome open. See [`Self::effect`] for certainty of the opposite.
     pub fn outcome_unknown(&self) -> bool {
-        if self.kind == CallKind::Read {
-            return false;
-        }
-        match self.delivery {
-            Delivery::NotSent => false,
-            Delivery::Lost => true,
-            Delivery::Answered if self.stated_effect() == Some(Effect::Unknown) => true,
-            // A timeout without a reason comes from a component that did not know the outcome of the write.
-            Delivery::Answered => match self.reason() {
-                Some(reason) => reason == "OUTCOME_UNKNOWN",
-                None => self.timed_out(),
-            },
-        }
+        self.outcome() == Outcome::Unknown
     }
 }
 
@@ -423,7 +444,7 @@ impl fmt::Display for CallError {
             Fault::NotHttp2 => write!(f, "{endpoint} does not speak HTTP/2 without TLS"),
             Fault::ClosedBeforeCall => write!(f, "{endpoint} closed the connection before the call was sent"),
             Fault::Unreachable => write!(f, "no node answers at {endpoint}: {}", self.cause()),
-            Fault::OutcomeUnknown if !self.is_answer() => write!(
+            Fault::OutcomeUnknown if self.reason().is_none() => write!(
                 f,
                 "{endpoint} did not answer ({message}); the write may or may not have taken effect (OUTCOME_UNKNOWN)"
             ),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_io::GrpcEndpoint;
+use quorate_io::{GrpcEndpoint, Resolver};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -22,21 +22,22 @@ const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 #[derive(Debug)]
 pub(super) struct Connection {
     endpoint: GrpcEndpoint,
+    resolver: Resolver,
     /// The channel, and when the first probe since its last answer began.
     current: Mutex<(Channel, Option<Instant>)>,
 }
 
 impl Connection {
     /// Does not connect yet.
-    pub(super) fn new(mut endpoint: GrpcEndpoint) -> Self {
+    pub(super) fn new(mut endpoint: GrpcEndpoint, resolver: Resolver) -> Self {
         endpoint.endpoint = endpoint.endpoint.initial_connection_window_size(MAX_WINDOW_BYTES);
-        Self { current: Mutex::new((endpoint.connect_lazy(), None)), endpoint }
+        Self { current: Mutex::new((endpoint.connect_lazy_with(&resolver), None)), endpoint, resolver }
     }
 
     pub(super) fn channel(&self) -> Channel {
         let mut current = self.current.lock();
         if current.1.is_some_and(|since| since.elapsed() >= MAX_SILENCE) {
-            *current = (self.endpoint.connect_lazy(), None);
+            *current = (self.endpoint.connect_lazy_with(&self.resolver), None);
         }
         current.0.clone()
     }
@@ -99,7 +100,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
         tokio::spawn(answer_in_turn(listener));
-        let connection = Connection::new(endpoint.into());
+        let connection = Connection::new(endpoint.into(), Resolver::default());
         let mut unread = Vec::new();
         for count in 0..16 {
             let call = connection.channel().oneshot(http::Request::new(Body::empty()));

@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use quorate_core::model::Effect;
-use quorate_io::GrpcEndpoint;
+use quorate_io::{GrpcEndpoint, Resolver};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -32,6 +32,8 @@ pub const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// With [`Probing::Eager`]: how long a call waits before each probe, and how long the probe may take.
 const EAGER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A call with at least this much time has half of it left when it leaves a silent node, and needs no hedging.
+const HEDGE_BELOW: Duration = PROBE_TIMEOUT.saturating_mul(6);
 /// The pause before the nodes are asked again about a write with an idempotency key whose outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -228,13 +230,28 @@ impl Failover {
         if endpoints.is_empty() {
             return Err(SetupError::NoEndpoint);
         }
-        let nodes = endpoints.into_iter().map(|(name, endpoint)| {
-            let connect = || Arc::new(Connection::new(endpoint.clone()));
+        let nodes = endpoints.into_iter().map(|(name, endpoint)| (name, endpoint, Resolver::shared().clone()));
+        Ok(Self::with_resolvers(nodes.collect(), timeout, probing))
+    }
+
+    /// `endpoints` must not be empty.
+    pub(crate) fn with_resolvers(
+        endpoints: Vec<(String, GrpcEndpoint, Resolver)>,
+        timeout: Timeout,
+        probing: Probing,
+    ) -> Self {
+        let nodes = endpoints.into_iter().map(|(name, endpoint, resolver)| {
+            let connect = || Arc::new(Connection::new(endpoint.clone(), resolver.clone()));
             let connection = connect();
             let probe_connection = if probing == Probing::Eager { Arc::clone(&connection) } else { connect() };
             Node { endpoint: name, connection, probing, probe_connection, is_responsive: AtomicBool::new(false) }
         });
-        Ok(Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout })
+        Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout }
+    }
+
+    /// The position of the node that answered last.
+    pub(crate) fn preferred(&self) -> usize {
+        self.preferred.load(Ordering::Relaxed)
     }
 
     /// Probes the node at this position among the endpoints, without a time limit.
@@ -263,10 +280,74 @@ impl Failover {
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
+        self.run(self.begin(timeout, kind), &AtomicUsize::new(0), send).await
+    }
+
+    /// Like [`Self::call`]. After half of a short timeout, a call that may be sent twice also goes to the other nodes. The first
+    /// attempt keeps running, since its node may only be slow.
+    pub(crate) async fn call_hedged<T, F, Answer>(
+        &self,
+        kind: CallKind,
+        deadline: Instant,
+        send: F,
+    ) -> Result<Response<T>, CallError>
+    where
+        F: Fn(Attempt) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (window, asked) = (self.timeout.retry_window(), AtomicUsize::new(self.preferred()));
+        let call = CallState { deadline, ..self.begin(self.timeout, kind) };
+        let mut first = pin!(self.run(call, &asked, &send));
+        if window >= HEDGE_BELOW || kind == CallKind::Write {
+            return first.await;
+        }
+        if let Ok(answer) = tokio::time::timeout_at(deadline - window / 2, &mut first).await {
+            return answer;
+        }
+        let slow = asked.load(Ordering::Relaxed);
+        if self.nodes.iter().all(|node| node.endpoint == self.nodes[slow].endpoint) {
+            return first.await;
+        }
+        let hedge =
+            CallState { deadline, unprobed: slow + 1..slow + self.nodes.len(), ..self.begin(self.timeout, kind) };
+        let (error, of_hedge) = match select(first, Box::pin(self.run(hedge, &asked, &send))).await {
+            Either::Left((Ok(response), _)) => return Ok(response),
+            Either::Right((Ok(response), _)) => {
+                self.nodes[slow].is_responsive.store(false, Ordering::Relaxed);
+                return Ok(response);
+            }
+            Either::Left((Err(error), _)) if kind == CallKind::Read && !error.is_transient() => return Err(error),
+            Either::Left((Err(error), hedge)) => match hedge.await {
+                Ok(response) => return Ok(response),
+                Err(of_hedge) => (error, of_hedge),
+            },
+            Either::Right((Err(of_hedge), first)) => match first.await {
+                Ok(response) => return Ok(response),
+                Err(error) => (error, of_hedge),
+            },
+        };
+        let may_have_effect = [&error, &of_hedge].iter().any(|error| error.effect() != Effect::None);
+        let is_settled =
+            of_hedge.is_not_enforced() || (!may_have_effect && error.is_transient() && !of_hedge.is_transient());
+        Err(if is_settled { of_hedge } else { error.after_attempts(may_have_effect) })
+    }
+
+    /// Makes the attempts of `call`, and notes the node of each in `asked`.
+    async fn run<T, F, Answer>(
+        &self,
+        mut call: CallState,
+        asked: &AtomicUsize,
+        send: F,
+    ) -> Result<Response<T>, CallError>
+    where
+        F: Fn(Attempt) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
         // Each caller compiles its own copy of this function, so all else is in functions that are not generic.
-        let mut call = self.begin(timeout, kind);
+        let (timeout, kind) = (call.timeout, call.kind);
         loop {
             let at = self.next_node(&mut call).await?;
+            asked.store(at, Ordering::Relaxed);
             let attempt =
                 Attempt { channel: self.nodes[at].connection.channel(), timeout: timeout.for_attempt(call.deadline) };
             let answer = async {
@@ -306,7 +387,7 @@ impl Failover {
 
     /// All nodes, the preferred one first: see [`CallState::unprobed`].
     fn round(&self) -> Range<usize> {
-        let first = self.preferred.load(Ordering::Relaxed);
+        let first = self.preferred();
         first..first + self.nodes.len()
     }
 

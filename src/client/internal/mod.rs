@@ -6,6 +6,7 @@ mod connection;
 mod endpoint;
 mod failover;
 mod older_nodes;
+mod proxy_errors;
 mod request_headers;
 
 pub use call_error::{CallError, CallKind, Fault};

@@ -11,13 +11,15 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+use super::proxy_errors::{ProxiedChannel, with_proxy_errors};
+
 /// The metadata with the idempotency key of a write.
 pub const IDEMPOTENCY_KEY_HEADER: &str = "quorate-idempotency-key";
 /// The metadata with the name or the id of a store.
 pub const STORE_HEADER: &str = quorate_convert::STORE_METADATA;
 
 /// A channel to one node, for the generated client of any service.
-pub type NodeChannel = InterceptedService<Channel, RequestHeaders>;
+pub type NodeChannel = InterceptedService<ProxiedChannel, RequestHeaders>;
 
 /// One attempt of a call: the node that is asked, and the time that it has.
 #[derive(Debug, Clone)]
@@ -32,7 +34,7 @@ impl Attempt {
     /// The channel to the node, with the deadline and `metadata` in every request.
     pub fn channel(&self, metadata: MetadataMap) -> NodeChannel {
         let headers = RequestHeaders { headers: metadata.into_headers(), timeout: self.timeout };
-        InterceptedService::new(self.channel.clone(), headers)
+        InterceptedService::new(with_proxy_errors(self.channel.clone()), headers)
     }
 }
 

@@ -2,6 +2,8 @@
 //! into UNKNOWN. This module keeps the number in the status's metadata, and maps it to a gRPC code for retries and
 //! hints.
 
+use std::collections::HashMap;
+
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use quorate_client::internal::NodeChannel;
@@ -9,6 +11,7 @@ use quorate_wire::openfga::v1::{AuthErrorCode, ErrorCode, InternalErrorCode};
 use tonic::body::Body;
 use tonic::service::interceptor::ResponseBody;
 use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 use tower::util::MapResponse;
 
 /// The metadata of a status that keeps the number.
@@ -52,6 +55,11 @@ pub fn with_grpc_code(status: Status) -> Status {
         (Ok(InternalErrorCode::ResourceExhausted), _) => Code::ResourceExhausted,
         (_, Ok(AuthErrorCode::Forbidden)) => Code::PermissionDenied,
         (_, Ok(_)) => Code::Unauthenticated,
+        // Without a reason, this refusal would count as a proxy's error, which leaves the outcome of a write open.
+        _ if number != Code::Unknown as i32 && status.details().is_empty() => {
+            let details = ErrorDetails::with_error_info("UNKNOWN", "openfga.dev", HashMap::new());
+            return Status::with_error_details(Code::Unknown, status.message(), details);
+        }
         _ => return status,
     };
     Status::new(code, status.message())

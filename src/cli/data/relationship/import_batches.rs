@@ -143,6 +143,7 @@ pub(super) async fn send(cluster: &Connection, request: WriteRelationshipsReques
     let key = WriteKey::random();
     let mut retries = 0;
     let mut notes = WaitNotes::default();
+    let mut unknown = None;
     loop {
         let attempt =
             cluster.write_once(&key, async |node| node.permissions().write_relationships(request.clone()).await).await;
@@ -152,7 +153,10 @@ pub(super) async fn send(cluster: &Connection, request: WriteRelationshipsReques
                 notes.note(error.to_string());
                 tokio::time::sleep(BACKOFF.nth(retries)).await;
                 retries += 1;
+                unknown = unknown.or(Some(error).filter(CallError::outcome_unknown));
             }
+            // This attempt says nothing about an earlier one.
+            Err(error) if error.is_transient() => return Err(unknown.unwrap_or(error)),
             Err(error) => return Err(error),
         }
     }

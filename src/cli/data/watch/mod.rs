@@ -131,7 +131,7 @@ impl Watch {
             let before = self.after.clone();
             let StreamEnd::Failed(error) = self.listen(&mut was_there).await? else { return Ok(()) };
             // An error in the first attempt is probably caused by the command line.
-            if !was_there || !error.is_transient() {
+            if !was_there || !(error.is_transient() || error.is_unexplained()) {
                 return Err(error.into());
             }
             if self.after != before {
