@@ -109,6 +109,7 @@ fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Op
         }
         return;
     }
+    quorate_convert::bound_status(trailers);
     number_instead_of_code(trailers);
     if let Some(id) = id {
         trailers.insert(REQUEST_ID, id.clone());
@@ -245,6 +246,14 @@ mod tests {
         assert!(silent.headers()[MESSAGE].to_str().expect("text").contains("does not have"));
         let told = annotate(answer(&[(STATUS, NOT_SERVED), (MESSAGE, "why")], Body::empty()), false, None);
         assert_eq!(told.headers()[MESSAGE], "why");
+    }
+
+    #[test]
+    fn a_long_error_fits_the_default_buffer_of_nginx() {
+        let response = annotate(tonic::Status::not_found("a b".repeat(5_000)).into_http(), true, POSITION);
+        let bytes: usize = response.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        assert!(bytes < 4096, "{bytes}");
+        assert_eq!(code_in(response.headers()), Some(Code::NotFound));
     }
 
     fn status(code: &'static str) -> HeaderMap {

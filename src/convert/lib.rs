@@ -15,6 +15,7 @@ mod proofs;
 mod reflection;
 mod relationships;
 mod staleness;
+mod status_size;
 mod suspensions;
 mod zookie;
 mod zookie_list;
@@ -39,6 +40,7 @@ pub use relationships::{
     to_timestamp, to_tuple,
 };
 pub use staleness::StalenessBound;
+pub use status_size::bound_status;
 pub use suspensions::{from_suspension_update, to_suspension_update};
 pub use zookie::{ZedToken, Zookie, ZookieError, is_of_spicedb};
 pub use zookie_list::ZookieList;

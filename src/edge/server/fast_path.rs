@@ -59,6 +59,11 @@ impl Parts {
     }
 }
 
+fn bounded(mut answer: Response<Body>) -> Response<Body> {
+    quorate_convert::bound_status(answer.headers_mut());
+    answer
+}
+
 fn is_check_path(path: &str) -> bool {
     let call = path.strip_prefix('/').and_then(|path| path.strip_prefix(Checks::NAME)?.strip_prefix('/'));
     call.is_some_and(|call| !call.is_empty())
@@ -80,8 +85,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         match self.0.direct(&request) {
-            Some((mut checks, binding)) => with_binding(binding, checks.call(request)).boxed(),
-            None => self.0.router.clone().call(request).map_ok(|answer| answer.map(Body::new)).boxed(),
+            Some((mut checks, binding)) => with_binding(binding, checks.call(request)).map_ok(bounded).boxed(),
+            None => self.0.router.clone().call(request).map_ok(|answer| bounded(answer.map(Body::new))).boxed(),
         }
     }
 }
