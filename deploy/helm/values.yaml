@@ -58,6 +58,8 @@ voters:
     requests: { cpu: 500m, memory: 512Mi }
   # The memory that a node's caches and buffers follow. 0: the pod's memory limit, or without one, the memory of the whole machine.
   memoryMiB: 0
+  # How long a stopping node still serves, while Services and load balancers remove it. The pod's grace period grows by this time.
+  shutdownDelaySeconds: 5
   nodeSelector: {}
   tolerations: []
   # The Service for clients: `annotations`, `labels`, and fields of its spec, such as `type: LoadBalancer`.

@@ -1,6 +1,7 @@
 //! Assembles the services of a node over one [`Backend`], and connects them to the node's lifecycle.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_consistency::{ChangeSource, ViewSource};
@@ -56,6 +57,7 @@ pub struct Services {
     pub(crate) backend: Arc<Backend>,
     pub(crate) foreign_zookies: ForeignZookies,
     ready: watch::Sender<bool>,
+    is_draining: AtomicBool,
 }
 
 impl Services {
@@ -94,6 +96,7 @@ impl Services {
             backend,
             foreign_zookies: ForeignZookies::Full,
             ready: watch::Sender::new(false),
+            is_draining: AtomicBool::new(false),
         }
     }
 
@@ -134,7 +137,16 @@ impl Services {
 
     /// Sets whether the node is ready for requests.
     pub fn set_ready(&self, ready: bool) {
-        self.ready.send_if_modified(|known| std::mem::replace(known, ready) != ready);
+        self.ready.send_if_modified(|known| {
+            let ready = ready && !self.is_draining.load(Ordering::Relaxed);
+            std::mem::replace(known, ready) != ready
+        });
+    }
+
+    /// Reports the node as not ready from now on. Requests are still served.
+    pub fn drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+        self.set_ready(false);
     }
 
     /// Whether the node is ready for requests, now and from now on.

@@ -179,6 +179,14 @@ def check_chart_listens_on_ipv6(product: Product) -> None:
     assert all(config[role]["listen"].startswith("[::]:") for role in ("client", "gateway", "peer", "metrics")), config
 
 
+def check_the_grace_period_includes_the_shutdown_delay(_: Product) -> None:
+    objects = render({"learners": {"south": {"shutdownDelaySeconds": 40}, "west": {"shutdownDelaySeconds": 0}}})
+    for name, expected in (("quorate", ("5000", 35)), ("quorate-south", ("40000", 70)), ("quorate-west", (None, 30))):
+        pod = objects["StatefulSet", name]["spec"]["template"]["spec"]
+        variables = {each["name"]: each.get("value") for each in pod["containers"][0]["env"]}
+        assert (variables.get("QUORATE_CLIENT_SHUTDOWN_DELAY_MS"), pod["terminationGracePeriodSeconds"]) == expected, name
+
+
 def check_what_the_chart_installs_it_can_restore(_: Product) -> None:
     longest = {"StatefulSet": 52, "Service": 63, "Job": 63}
     for release, values in (("r" * 44, {}), ("r" * 38, {"learners": {"south": {}, "north": {}}})):

@@ -129,7 +129,7 @@ spec:
     spec:
       {{- include "quorate.pod" (list $ $group $placement) | nindent 6 }}
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ add 30 (int $group.shutdownDelaySeconds) }}
       initContainers:
         - {{- include "quorate.container" (list $ $group (dict "name" "generation")) | nindent 10 }}
           command:
@@ -154,6 +154,10 @@ spec:
             - { name: QUORATE_PEER_ADVERTISE, value: "$(POD_NAME).{{ $domain }}:50151" }
             {{- with int $group.memoryMiB }}
             - { name: QUORATE_MEMORY_MIB, value: "{{ . }}" }
+            {{- end }}
+            {{- with int $group.shutdownDelaySeconds }}
+            # A variable and not a key of the configuration, which older images would refuse.
+            - { name: QUORATE_CLIENT_SHUTDOWN_DELAY_MS, value: "{{ mul . 1000 }}" }
             {{- end }}
             {{- if $.Values.keys.operator }}
             - name: QUORATE_KEYS

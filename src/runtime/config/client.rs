@@ -39,6 +39,10 @@ section! {
         /// [default: false]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         plaintext: bool = false, "client-plaintext", "QUORATE_CLIENT_PLAINTEXT";
+        /// Time, in milliseconds, for which a stopping node reports "not ready" and still serves, so that load balancers can
+        /// react [default: 0]
+        #[arg(value_name = "MS")]
+        shutdown_delay_ms: u64 = 0, "client-shutdown-delay-ms", "QUORATE_CLIENT_SHUTDOWN_DELAY_MS";
     }
 }
 
@@ -103,6 +107,7 @@ impl fmt::Debug for ClientSection {
             .field("tls_key", &self.tls_key)
             .field("tls_ca", &self.tls_ca)
             .field("plaintext", &self.plaintext)
+            .field("shutdown_delay_ms", &self.shutdown_delay_ms)
             .finish()
     }
 }

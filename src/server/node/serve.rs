@@ -83,6 +83,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let secrets = Secrets::load(&mut config)?;
     let audit = open_audit_log(&config).map_err(ServeError::Audit)?.map(Arc::new);
     let data_dir = config.data_dir.clone();
+    let shutdown_delay = Duration::from_millis(config.client.shutdown_delay_ms);
     let trail = config.audit.trail().map(TrailDirectory::open).transpose().map_err(ServeError::Trail)?;
     let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
     let services = Arc::new(services.with_foreign_zookies(config.reads.foreign_zookies));
@@ -117,7 +118,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let api_server = tokio::spawn(quorate_api::serve(listeners, api, keyring, requests, stop_api.clone()));
 
     let fault = tokio::select! {
-        () = shutdown.of_node.cancelled() => None,
+        () = drained(&shutdown.of_node, &stopping, shutdown_delay) => None,
         () = shutdown.of_all.cancelled() => None,
         reason = faulted(&node) => Some(ServeError::Faulted(reason)),
         error = formation::enroll(&node) => Some(not_a_member(error)),
@@ -168,6 +169,16 @@ fn not_a_member(error: LifecycleError) -> ServeError {
     match error {
         LifecycleError::Identity(error) => ServeError::DataDir(error),
         LifecycleError::Replica(error) => ServeError::Replica(error),
+    }
+}
+
+/// Waits for the request to stop, and then gives load balancers `delay` to notice that the node is not ready.
+async fn drained(stop: &CancellationToken, services: &Services, delay: Duration) {
+    stop.cancelled().await;
+    if !delay.is_zero() {
+        services.drain();
+        tracing::info!(?delay, "this node reports that it is not ready, and stops after the delay");
+        tokio::time::sleep(delay).await;
     }
 }
 
