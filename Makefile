@@ -391,6 +391,11 @@ test-services: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/services/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
+## test-proxies: the packages and the command line behind nginx and Envoy, while nodes fail. ARGS=envoy selects by name. Not in CI
+test-proxies: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/proxies/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
 ## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
 test-h2spec: packages-test
 	$(BINARIES)
