@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { promises as dns } from 'node:dns';
 import { getEventListeners, once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer as createHttp2Server } from 'node:http2';
@@ -119,7 +120,7 @@ test('a watch holds its process only while somebody waits for a change', async (
   assert.equal(await outputOf(script), '1\n2');
 });
 
-test('TLS to an IP address needs that address in the certificate, and does not send it as a name', async (t) => {
+test('TLS to an IP address needs that address in the certificate, and sends no server name', async (t) => {
   const [host, port] = process.env.QUORATE_ENDPOINT.split(':');
   const serverNames = [];
   async function ask(names) {
@@ -135,6 +136,35 @@ test('TLS to an IP address needs that address in the certificate, and does not s
     return quorate.call('GetStore', {}, { signal: stop.signal });
   }
   assert.ok((await ask('IP:127.0.0.1')).store);
-  assert.deepEqual(serverNames, ['quorate.invalid']);
-  await assert.rejects(ask('IP:127.0.0.2,DNS:localhost,DNS:quorate.invalid'), { cause: /does not match/ });
+  assert.deepEqual(serverNames, [false]);
+  await assert.rejects(ask('IP:127.0.0.2,DNS:localhost'), { cause: /does not match/ });
+});
+
+test(
+  'a silent address of a name is skipped without waiting for a share of the deadline',
+  { timeout: PATIENT_MS },
+  async (t) => {
+    const [host, port] = process.env.QUORATE_ENDPOINT.split(':');
+    const server = silentServer().listen(port, '127.0.0.2');
+    t.after(() => server.close());
+    await once(server, 'listening');
+    t.mock.method(dns, 'lookup', async () => [{ address: '127.0.0.2' }, { address: host }]);
+    await clientOf(t, { endpoints: `http://nodes.test:${port}`, timeoutMs: 1e9 }).writeSchema(SCHEMA);
+  },
+);
+
+test('closing the only derived client frees the connection, and fails no call', { timeout: PATIENT_MS }, async (t) => {
+  const [host, port] = process.env.QUORATE_ENDPOINT.split(':');
+  const ends = [];
+  const proxy = createServer((socket) => ends.push(new Promise((end) => pipeline(socket, connect(port, host), socket, end))));
+  const quorate = clientOf(t, { endpoints: await listen(t, proxy) });
+  const running = quorate.writeSchema(SCHEMA);
+  quorate.withStore('default').close();
+  await running;
+  await ends[0];
+  for (const _ of [1, 2]) {
+    await quorate.check(...ANN);
+    quorate.withStore('default').close();
+  }
+  assert.equal(ends.length, 2, 'a client for each request keeps the shared connection');
 });

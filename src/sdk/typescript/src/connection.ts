@@ -26,9 +26,6 @@ const CHANNEL_OPTIONS: grpc.ChannelOptions = {
   'grpc.enable_channelz': 0,
 };
 
-/** grpc-js always sends a server name, and TLS forbids an IP address there. */
-const NO_SERVER_NAME = 'quorate.invalid';
-
 export type TlsFiles = Pick<Settings, 'ca' | 'certificate' | 'certificateKey'>;
 
 export interface Server {
@@ -48,13 +45,15 @@ export class Connection {
   /** Connects when it is first used. `onConnect` is called before anything is sent. */
   constructor(address: string, server: Server, onConnect: () => void) {
     const original = server.credentials();
+    // grpc-js sends the target as the server name. TLS forbids an IP address there, and proxies refuse a name that they lack.
+    const target = { scheme: 'dns', path: isIP(server.name) ? '' : server.name };
     // Only the credentials get to see the socket.
     const credentials: grpc.ChannelCredentials = Object.create(original);
-    credentials._createSecureConnector = (...given) => this.#observe(original._createSecureConnector(...given), onConnect);
+    credentials._createSecureConnector = (_, ...rest) =>
+      this.#observe(original._createSecureConnector(target, ...rest), onConnect);
     this.client = new grpc.Client(`dns:///${address}`, credentials, {
       ...CHANNEL_OPTIONS,
       'grpc.default_authority': server.authority,
-      'grpc.ssl_target_name_override': isIP(server.name) ? NO_SERVER_NAME : server.name,
     });
   }
 

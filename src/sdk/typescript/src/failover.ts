@@ -16,6 +16,8 @@ export const IDEMPOTENCY_KEY = 'quorate-idempotency-key';
 /** The share of the deadline after which the first attempt is hedged. The delay then doubles. */
 const HEDGE_SHARE = 1 / 5;
 const MAX_RUNNING = 3;
+/** How long one address of a name may take to connect before the others are tried too, as in RFC 8305. */
+const NEXT_ADDRESS_MS = 250;
 const FIRST_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 1_000;
 /** What grpc-js puts around the cause of a failed connection. */
@@ -158,7 +160,7 @@ export class Failover<T> {
   #choose(): Endpoint | undefined {
     const { nodes, edges } = this.servers;
     const order = this.call.kind !== 'check' ? [nodes] : this.#prefersEdges ? [edges, nodes] : [nodes, edges];
-    const isBusy = (endpoint: Endpoint): boolean => this.#running.some((it) => it.endpoint === endpoint);
+    const isBusy = this.#isBusy.bind(this);
     // If a server has answered, its other IP version would only repeat the answer, sooner than the server asked for.
     const isCandidate = (it: Endpoint): boolean =>
       !this.#failed.has(it) && !this.#excluded.has(it) && !(it.isFallback && this.#history.hasAnswerOf(it.host));
@@ -199,7 +201,25 @@ export class Failover<T> {
     if (!this.#running.includes(attempt)) return undefined;
     if (this.servers.closing.aborted) throw new Failure(Code.CANCELLED, 'the client was closed');
     attempt.pending = this.actions[action](endpoint, this.#end - performance.now());
-    return attempt.pending.result;
+    if (endpoint.host.endpoints.length === 1 || (this.call.kind === 'write' && action === 'send'))
+      return attempt.pending.result;
+    const timer = setInterval(() => this.#awaitsConnection(attempt) || clearInterval(timer), NEXT_ADDRESS_MS).unref();
+    return attempt.pending.result.finally(() => clearInterval(timer));
+  }
+
+  /** Fails an attempt that has no connection yet, once another address of its name has one. Returns whether to ask again. */
+  #awaitsConnection(attempt: Attempt): boolean {
+    const { endpoint } = attempt;
+    const { endpoints } = endpoint.host;
+    if (this.servers.closing.aborted || !endpoints.includes(endpoint) || endpoint.connection.connect()) return false;
+    if (!endpoints.some((it) => !this.#isBusy(it) && !it.isAvoided() && it.connection.connect())) return true;
+    attempt.outcome ??= { error: new Failure(Code.UNAVAILABLE, 'another address of the name has connected first') };
+    this.#wake();
+    return false;
+  }
+
+  #isBusy(endpoint: Endpoint): boolean {
+    return this.#running.some((it) => it.endpoint === endpoint);
   }
 
   /** Ends an attempt that got a result or a final refusal. The earlier attempts that it has overtaken count as failed. */

@@ -68,6 +68,7 @@ export class Session {
 
   /** A session that shares this one's connections. */
   with(settings: Pick<Settings, 'store' | 'actor'>): Session {
+    this.transport.derivedClients++;
     return new Session({ ...this.#settings, ...settings }, this.transport);
   }
 
@@ -80,6 +81,8 @@ export class Session {
     this.#closing?.abort();
     this.#closing = undefined;
     if (this.#ownsTransport) this.transport.close();
+    // After `Client.fromEnv().withStore(…)`, nobody has the original client to close it.
+    else if (this.transport.derivedClients === 1) this.transport.disconnectWhenIdle();
   }
 
   read(options: ReadOptions, kind: 'check' | 'read' = 'read'): Read {

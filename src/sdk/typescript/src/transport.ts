@@ -49,6 +49,10 @@ export function encode<Input extends DescMessage>(schema: Input, request: Messag
 export class Transport implements Servers {
   readonly #closing = new AbortController();
   readonly closing: AbortSignal = this.#closing.signal;
+  /** How many clients were ever derived from the original one. */
+  derivedClients = 0;
+  #runningCalls = 0;
+  #wantsToDisconnect = false;
   #turn = Math.floor(Math.random() * 1_000);
 
   constructor(
@@ -62,6 +66,16 @@ export class Transport implements Servers {
 
   close(): void {
     this.#closing.abort();
+    this.#disconnect();
+  }
+
+  /** Closes the connections as soon as no call runs. A later call connects again. */
+  disconnectWhenIdle(): void {
+    this.#wantsToDisconnect = this.#runningCalls > 0;
+    if (!this.#wantsToDisconnect) this.#disconnect();
+  }
+
+  #disconnect(): void {
     for (const endpoint of [...this.nodes, ...this.edges].flatMap((host) => host.endpoints)) endpoint.close();
   }
 
@@ -91,7 +105,13 @@ export class Transport implements Servers {
       probe: (endpoint, timeoutMs) => probe(endpoint, call, timeoutMs),
       report: (endpoint, failure) => this.report(method, endpoint, failure),
     };
-    return new Failover(this, call, actions, this.#turn++).run();
+    this.#runningCalls++;
+    try {
+      return await new Failover(this, call, actions, this.#turn++).run();
+    } finally {
+      this.#runningCalls--;
+      if (this.#wantsToDisconnect) this.disconnectWhenIdle();
+    }
   }
 
   /** Tells the application of a failed or slow attempt. An error of its hook must not change the outcome of a call. */
