@@ -1,6 +1,7 @@
 """Scenarios for the choice of an endpoint. Relays in front of a healthy node play the slow and the failed nodes."""
 
 import time
+import uuid
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -54,6 +55,18 @@ def a_slow_call_has_its_whole_timeout(store: Store) -> None:
             client.check(*ANN, timeout=2)
 
         succeeds_once(slow_everywhere)
+
+
+def a_slow_creation_does_not_collide_with_itself(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+
+        def is_sent_once() -> bool:
+            relay.script("CreateStore", answer_after(0.4))
+            client.call("CreateStore", {"name": f"slow-{uuid.uuid4().hex}"}, timeout=1)
+            return len(relay.sent("CreateStore", KEY_HEADER)) == 1
+
+        succeeds_once(is_sent_once)
 
 
 def a_refusal_beside_a_running_attempt_has_an_unknown_effect(store: Store) -> None:
@@ -165,6 +178,7 @@ def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
 SCENARIOS = [
     a_short_timeout_reaches_a_second_node,
     a_slow_call_has_its_whole_timeout,
+    a_slow_creation_does_not_collide_with_itself,
     a_refusal_beside_a_running_attempt_has_an_unknown_effect,
     a_name_with_several_addresses_is_several_nodes,
     an_unused_address_family_fails_no_attempt,

@@ -17,6 +17,8 @@ from ._steps import Attempt, Flow, Metadata, Wait
 _HEDGE_AFTER_SHARE = 0.2
 # The least time for an attempt that cannot be hedged. An awaited write waits 10.5 seconds for a node that is down.
 _MIN_SERIAL_SECONDS, _MIN_AWAITED_SERIAL_SECONDS = 1, 15
+# Nodes may not remember the keys of these writes. A hedge would find the first attempt's work, and give another answer.
+_HEDGED_LATE = ("CreateStore", "UndoRelationships")
 # An attempt with less time would only replace a telling error by a timeout.
 _USELESS_SECONDS = 0.05
 # gRPC ends each attempt at the deadline. If a fork has broken gRPC, the call ends this much later.
@@ -123,7 +125,7 @@ class _HedgedCall:
         attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)
         attempt.serial_seconds, attempt.is_hedge = max(self._hedge_after, least), bool(self._running)
         self._running.append(attempt)
-        hedge_at = time.monotonic() + self._hedge_after
+        hedge_at = time.monotonic() + (attempt.serial_seconds if self._method.name in _HEDGED_LATE else self._hedge_after)
         self._next_at, self._is_retry = hedge_at if hedge_at < self._deadline else math.inf, False
         yield attempt
 
