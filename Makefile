@@ -535,7 +535,7 @@ unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
-test-services: export TEST_TIME_LIMIT ?= 1800
+test-services test-connectors-all: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
