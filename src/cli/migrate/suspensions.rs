@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_cli_common::failure::Failure;
 use quorate_convert::Zookie;
-use quorate_core::model::{Language, ObjectRef, limits};
-use quorate_validation::text_format::relationship_syntax::wire_object_to_text;
+use quorate_core::model::{Language, ObjectRef, limits, other_spelling};
+use quorate_validation::text_format::relationship_syntax::{object_to_wire, wire_object_to_text};
 use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest, Suspension};
 
 /// The most subjects that a message names.
@@ -47,7 +47,19 @@ impl SuspensionDifferences {
                 Some(_) | None => differences.missing.push(copy),
             }
         }
-        differences.ended = held.into_values().filter(|own| own.reason.ends_with(&mark)).cloned().collect();
+        let originals = target.iter().filter(|it| !it.store.is_empty() && !it.reason.ends_with(&mark));
+        let staying = longest(source.iter().chain(originals));
+        for copy in held.into_values().filter(|own| own.reason.ends_with(&mark)) {
+            // `Resume` ends both spellings of an id. If the other one must stay, it denies the subject anyway; so the copy
+            // stays too, but for no longer.
+            match other_identity(copy).and_then(|other| staying.get(&other)) {
+                Some(other) if end(copy) > end(other) => {
+                    differences.shortened.push(Suspension { until: other.until, ..copy.clone() })
+                }
+                Some(_) => {}
+                None => differences.ended.push(copy.clone()),
+            }
+        }
         differences
     }
 
@@ -72,6 +84,13 @@ pub(super) fn without_covered(source: &[Suspension], target: &[Suspension]) -> V
 
 fn subject(suspension: &Suspension) -> String {
     wire_object_to_text(suspension.subject.clone())
+}
+
+/// The other spelling of the subject, if its id has two; and the origin.
+fn other_identity(suspension: &Suspension) -> Option<(String, String)> {
+    let subject = suspension.subject.as_ref()?;
+    let (_, other) = other_spelling(&ObjectRef::kept(&subject.object_type, &subject.object_id).ok()?)?;
+    Some((wire_object_to_text(Some(object_to_wire(&other))), suspension.origin.clone()))
 }
 
 /// Orders suspensions by their ends.
@@ -149,4 +168,57 @@ pub(super) fn suspend_requests(suspensions: &[Suspension]) -> Vec<SuspendRequest
 pub(super) fn resume_requests(suspensions: &[Suspension]) -> Vec<ResumeRequest> {
     let resume = |SuspendRequest { subjects, origin, .. }| ResumeRequest { subjects, all_stores: false, origin };
     suspend_requests(suspensions).into_iter().map(resume).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    const SPELLINGS: [&str; 2] = ["uid=u1", "uid=3Du1"];
+
+    /// Every way in which the two spellings can be suspended with these reasons: not at all, until one of two times, or for ever.
+    fn states(reasons: &[&str]) -> Vec<Vec<Suspension>> {
+        let [first, second] = SPELLINGS.map(|id| {
+            let mut all = vec![None];
+            for seconds in [Some(1), Some(2), None] {
+                all.extend(reasons.iter().map(|reason| {
+                    Some(Suspension {
+                        subject: Some(object_to_wire(&ObjectRef::new("user", id).expect("valid"))),
+                        store: "default".to_owned(),
+                        reason: (*reason).to_owned(),
+                        until: seconds.map(|seconds| (SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)).into()),
+                        ..Suspension::default()
+                    })
+                }));
+            }
+            all
+        });
+        first
+            .iter()
+            .flat_map(|one| second.iter().map(move |other| one.iter().chain(other).cloned().collect()))
+            .collect()
+    }
+
+    #[test]
+    fn a_subject_with_two_spellings_is_denied_as_long_as_the_source_or_the_targets_operator_wants() {
+        for source in states(&["leave"]) {
+            for before in states(&["own", &mark("")]) {
+                let SuspensionDifferences { missing, shortened, ended } =
+                    SuspensionDifferences::find(&source, &before, Some(""));
+                let mut after = before.clone();
+                for new in missing.into_iter().chain(shortened) {
+                    after.retain(|old| old.subject != new.subject);
+                    after.push(new);
+                }
+                if !ended.is_empty() {
+                    after.clear();
+                }
+                let wanted = source.iter().chain(before.iter().filter(|it| it.reason == "own"));
+                assert_eq!(after.iter().map(end).max(), wanted.map(end).max(), "{source:?} {before:?}");
+                assert_eq!(SuspensionDifferences::find(&source, &after, Some("")), SuspensionDifferences::default());
+            }
+        }
+    }
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use quorate_core::model::{self, ObjectRef};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -39,7 +40,7 @@ impl Resource {
         self.subject.iter().chain(self.former_subjects.keys())
     }
 
-    fn has(&self, subject: &str) -> bool {
+    pub(super) fn has(&self, subject: &str) -> bool {
         self.subject.as_deref() == Some(subject)
     }
 
@@ -85,6 +86,16 @@ fn value_key(kind: ResourceKind, name: &str, value: &str) -> String {
 
 fn subject_key(subject: &str) -> String {
     format!("subject {subject}")
+}
+
+/// The other spelling of a subject whose id has an equals sign. A suspension covers both spellings, and `Resume` ends both.
+pub(super) fn other_spelling(subject: &str) -> Option<String> {
+    let (object_type, id) = subject.split_once(':').filter(|(_, id)| id.contains('='))?;
+    model::other_spelling(&ObjectRef::kept(object_type, id).ok()?).map(|(_, other)| other.to_string())
+}
+
+pub(super) fn spellings(subject: &str) -> impl Iterator<Item = String> {
+    [subject.to_owned()].into_iter().chain(other_spelling(subject))
 }
 
 /// What the users of a directory say about the suspension of a subject.
@@ -186,9 +197,12 @@ impl Directory {
         self.indexed(&subject_key(subject)).into_iter().filter_map(|id| self.get(id)).collect()
     }
 
-    /// Whether a deleted user had `subject`.
+    /// Whether a deleted user had `subject`, in either spelling.
     pub(super) fn was_deleted(&self, subject: &str) -> bool {
-        self.deleted_subjects.contains(subject) || self.users_of(subject).iter().any(|user| user.succeeds(subject))
+        spellings(subject).any(|subject| {
+            self.deleted_subjects.contains(&subject)
+                || self.users_of(&subject).iter().any(|user| user.succeeds(&subject))
+        })
     }
 
     /// A subject is suspended if an inactive or deleted user has or had it, and no active user has it now.
@@ -248,12 +262,12 @@ impl Directory {
         }
         let Some(resource) = self.discard(id) else { return };
         self.changed.insert(RowId::resource(resource.kind(), id));
-        for subject in resource.subjects() {
+        for subject in resource.subjects().flat_map(|subject| spellings(subject)) {
             self.deleted_subjects.insert(subject.clone());
-            let others: Vec<String> = self.indexed(&subject_key(subject)).into_iter().map(str::to_owned).collect();
+            let others: Vec<String> = self.indexed(&subject_key(&subject)).into_iter().map(str::to_owned).collect();
             for other in others {
                 let Some(user) = self.resources.get_mut(&other) else { continue };
-                match user.former_subjects.get_mut(subject) {
+                match user.former_subjects.get_mut(&subject) {
                     Some(is_successor) => *is_successor = true,
                     None => user.is_successor = true,
                 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::model::{ObjectRef, limits};
 
-use super::directory::{Directory, SubjectState};
+use super::directory::{Directory, SubjectState, other_spelling, spellings};
 use crate::cluster_api::{ClusterError, ClusterResult};
 
 /// Up to this many suspensions, reading them all costs less than an entry that repeats one.
@@ -65,6 +65,28 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
         Ok(self.cluster.suspended(self.source).await?.iter().map(ObjectRef::to_string).collect())
     }
 
+    fn may_be_denied(&self, subject: &str) -> bool {
+        spellings(subject).any(|spelling| self.suspended.contains(&spelling))
+    }
+
+    /// The state of `subject`, given that of its [other spelling](other_spelling). An active user who has one spelling overrules
+    /// the deleted users of the other spelling, but no inactive user.
+    fn wanted_state(&self, directory: &Directory, subject: &str) -> SubjectState {
+        use SubjectState::{Resumed, Suspended, Undecided};
+        let state = directory.subject_state(subject);
+        let Some(other) = other_spelling(subject) else { return state };
+        let overrules = |held: &str, left: &str| {
+            directory.users_of(held).iter().any(|user| user.is_active && user.has(held))
+                && directory.users_of(left).iter().all(|user| user.is_active && user.round == directory.round)
+        };
+        match (state, directory.subject_state(&other)) {
+            (Suspended, Resumed) if overrules(&other, subject) => Resumed,
+            (Resumed, Suspended) if !overrules(subject, &other) => Undecided,
+            (Resumed, Undecided) if self.suspended.contains(&other) && !overrules(subject, &other) => Undecided,
+            _ => state,
+        }
+    }
+
     /// If a comparison is due: the subjects whose suspension is not as it should be.
     pub(super) async fn compare(&mut self, directory: &mut Directory) -> ClusterResult<Vec<String>> {
         if Instant::now() < self.next_comparison {
@@ -74,9 +96,9 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
         self.next_comparison = Instant::now() + COMPARISON_INTERVAL;
         let deleted = self.suspended.iter().filter(|subject| directory.users_of(subject).is_empty()).cloned().collect();
         directory.deleted_subjects = deleted;
-        let differs = |subject: &&String| match directory.subject_state(subject) {
+        let differs = |subject: &&String| match self.wanted_state(directory, subject) {
             SubjectState::Suspended => !self.suspended.contains(*subject),
-            SubjectState::Resumed => self.suspended.contains(*subject),
+            SubjectState::Resumed => self.may_be_denied(subject),
             SubjectState::Undecided => false,
         };
         Ok(directory.subjects().filter(differs).cloned().collect())
@@ -87,9 +109,9 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
         let mut to_suspend = Vec::new();
         let mut to_resume = Vec::new();
         for subject in subjects {
-            match directory.subject_state(&subject) {
+            match self.wanted_state(directory, &subject) {
                 SubjectState::Suspended => to_suspend.push(subject),
-                SubjectState::Resumed if self.suspended.contains(&subject) => to_resume.push(subject),
+                SubjectState::Resumed if self.may_be_denied(&subject) => to_resume.push(subject),
                 SubjectState::Resumed | SubjectState::Undecided => _ = self.pending.remove(&subject),
             }
         }
@@ -110,8 +132,8 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
         }
         for subjects in to_resume.chunks(limits::SUSPENDED_PER_CALL) {
             let result = self.cluster.resume(self.source, &objects(subjects)).await;
-            for subject in subjects.iter().filter(|_| result.is_ok()) {
-                self.suspended.remove(subject);
+            for subject in subjects.iter().filter(|_| result.is_ok()).flat_map(|subject| spellings(subject)) {
+                self.suspended.remove(&subject);
             }
             self.note(subjects, result, &mut changes);
         }

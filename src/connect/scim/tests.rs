@@ -1,6 +1,8 @@
 //! Tests the SCIM connector's in-memory directory with requests in the shapes that Okta and Entra document. After each
 //! request, the rows recorded as changed must include every change, and must be enough to restore the directory.
 
+mod spellings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
