@@ -303,6 +303,9 @@ fn suspended(golden: &mut Golden) {
         golden
             .record(name, &CommandBody::from(ChangeSuspensions { scope, subjects: [subject.clone()].into(), change }));
     }
+    let change = SuspensionChange::Resume { origin: None };
+    let change = ChangeSuspensions { scope, subjects: [subject.clone()].into(), change };
+    golden.record("keyed_resume", &CommandBody::KeyedSuspensions { change, request: keyed().unwrap() });
     let start = SuspensionStart { index: Revision::new(5), time: TimestampMs(55) };
     let from = Revision::new(6);
     let to = Some(Revision::new(9));
@@ -366,6 +369,7 @@ fn history(golden: &mut Golden) {
     let guarded =
         quorate_state_machine::GuardedUndo { undo: undo.clone(), deletions: [key()].into(), touches: BTreeSet::new() };
     golden.record("guarded_undo", &CommandBody::from(guarded));
+    golden.record("undone", &Outcome::Undone { planned_at: Revision::new(7), time: TimestampMs(8) });
     golden.record("trace_of_keys", &IntentRecord { operation: 9, intent: Intent::Keys(vec![key()]) });
     let intent = Intent::Filter { filter: Box::default(), after: Some(Box::new(key())) };
     golden.record("trace_of_filter", &IntentRecord { operation: 9, intent });

@@ -62,8 +62,9 @@ impl WriteAdmission {
     /// `None` if the write is shed.
     pub(crate) fn admit(&self, body: &CommandBody, now: Instant) -> Option<AdmittedWrite> {
         let is_bulk = bulk_tuples(body).is_some();
-        let may_shed =
-            is_bulk || (self.may_shed_small() && !matches!(body.change(), CommandBody::ChangeSuspensions(_)));
+        let may_shed = is_bulk
+            || (self.may_shed_small()
+                && !matches!(body.change(), CommandBody::ChangeSuspensions(_) | CommandBody::KeyedSuspensions { .. }));
         let class = if is_bulk { &self.bulk } else { &self.small };
         // All are changes, so none needs protection from reads.
         let mut client = Client { is_change: false, ..Client::current() };

@@ -442,6 +442,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::WriteSchema(_)
         | CommandBody::SetShadow(_)
         | CommandBody::ChangeSuspensions(_)
+        | CommandBody::KeyedSuspensions { .. }
         | CommandBody::AdvanceWatermark { .. }
         | CommandBody::RaiseLevel(_) => None,
     }

@@ -5,12 +5,15 @@
 //! Fields that are added to requests later are omitted from the text when unset, so that older requests keep their
 //! digest.
 
+use std::collections::BTreeSet;
+
 use quorate_core::model::{
-    self, PreconditionKind, RelationName, StoreId, SubjectRelationFilter, TupleFilter, UpdateKind,
+    self, ObjectRef, PreconditionKind, RelationName, SourceName, StoreId, SubjectRelationFilter, SuspensionTerms,
+    TupleFilter, UpdateKind,
 };
 use serde::Serialize;
 
-use crate::Consistency;
+use crate::{Consistency, Undo};
 
 /// A write that its client may send again.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +48,18 @@ pub(crate) enum RepeatableWrite<'a> {
         name: &'a str,
         filter: Option<&'a TupleFilter>,
     },
+    Suspend {
+        all_stores: bool,
+        subjects: &'a BTreeSet<ObjectRef>,
+        terms: &'a SuspensionTerms,
+    },
+    Resume {
+        all_stores: bool,
+        subjects: &'a BTreeSet<ObjectRef>,
+        origin: Option<&'a SourceName>,
+    },
+    /// One part of an undo.
+    Undo(&'a Undo),
 }
 
 /// The parts of a read that must stay the same from page to page.
@@ -103,8 +118,23 @@ impl RepeatableWrite<'_> {
             Self::Schema { text } => json(&("schema", text)),
             Self::Candidate { text } => json(&("candidate", text)),
             Self::Counter { name, filter } => json(&("counter", (name, filter.map(Filter::from)))),
+            // A retry may have another API key.
+            Self::Suspend { all_stores, subjects, terms: SuspensionTerms { origin, key: _, reason, until } } => {
+                let origin = origin.as_ref().map(SourceName::as_str);
+                json(&("suspend", (all_stores, sorted_names(subjects), origin, reason, until.map(|until| until.0))))
+            }
+            Self::Resume { all_stores, subjects, origin } => {
+                json(&("resume", (all_stores, sorted_names(subjects), origin.map(SourceName::as_str))))
+            }
+            Self::Undo(Undo { zookie, operation, allows_new_access, cursor, dry_run: _, key: _ }) => {
+                json(&("undo", (zookie, operation, allows_new_access, cursor)))
+            }
         }
     }
+}
+
+fn sorted_names(subjects: &BTreeSet<ObjectRef>) -> BTreeSet<String> {
+    subjects.iter().map(ToString::to_string).collect()
 }
 
 impl PagedRead<'_> {

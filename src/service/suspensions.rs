@@ -11,21 +11,27 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, StoreRecord, SubjectFilter,
+    Error, ErrorCode, IdempotencyKey, ObjectRef, Revision, SourceName, StoreId, StoreName, StoreRecord, SubjectFilter,
     SubjectRelationFilter, Suspension, SuspensionHistory, SuspensionScope, SuspensionTerms, TupleFilter, TypeName,
     escaped_object, limits, other_spelling, unescaped_object,
 };
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
+use quorate_state_machine::{
+    ChangeSuspensions, CommandBody, FeatureLevel, KeyedRequest, SuspensionChange, TooManySuspensions,
+};
 
 use self::sorted_list::{PagedList, SortedList};
 use crate::Call;
-use crate::backend::{Backend, proposal_result};
+use crate::backend::{Backend, WriteReceipt, keyed, proposal_result};
+use crate::request_digest::RepeatableWrite;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SuspendAnswer {
     /// The first state in which they are suspended on these terms.
     pub zookie: Zookie,
+    /// Whether the request took effect when it was sent before.
+    pub replayed: bool,
     /// Those that no relationship of the store names: they may be misspelled.
     pub unknown: Vec<ObjectRef>,
     /// Those that stay suspended for longer than was asked.
@@ -36,6 +42,8 @@ pub struct SuspendAnswer {
 pub struct ResumeAnswer {
     /// The first state without the suspensions.
     pub zookie: Zookie,
+    /// Whether the request took effect when it was sent before.
+    pub replayed: bool,
     /// The number of suspensions that ended.
     pub ended: u64,
     /// The first of their other suspensions.
@@ -63,6 +71,11 @@ impl SuspensionService {
         Self { backend: Arc::clone(backend), paged_list: Arc::default() }
     }
 
+    /// Whether the cluster's feature level lets a change have an idempotency key.
+    pub async fn remembers_keys(&self, call: Call) -> Result<bool, Error> {
+        self.backend.has_level(call.deadline, FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS).await
+    }
+
     /// Suspends `subjects` in the store of the call, or in all stores.
     pub fn suspend(
         &self,
@@ -70,13 +83,15 @@ impl SuspensionService {
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         terms: SuspensionTerms,
+        key: Option<IdempotencyKey>,
     ) -> BoxFuture<'_, Result<SuspendAnswer, Error>> {
         Box::pin(async move {
-            self.check_terms(&terms)?;
+            let request = keyed(key, RepeatableWrite::Suspend { all_stores, subjects: &subjects, terms: &terms });
+            self.check_terms(call, &terms, request.as_ref()).await?;
             let subjects = in_all_forms(all_stores, subjects)?;
             let change = SuspensionChange::Suspend(Arc::new(terms));
-            let (zookie, _) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
-            Ok(self.answer(call, all_stores, subjects, zookie).await)
+            let (receipt, _) = self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?;
+            Ok(self.answer(call, all_stores, subjects, receipt).await)
         })
     }
 
@@ -87,12 +102,14 @@ impl SuspensionService {
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         terms: SuspensionTerms,
+        key: Option<IdempotencyKey>,
     ) -> BoxFuture<'_, Result<SuspendAnswer, Error>> {
         if terms.until.is_none() {
-            return self.suspend(call, all_stores, subjects, terms);
+            return self.suspend(call, all_stores, subjects, terms, key);
         }
         Box::pin(async move {
-            self.check_terms(&terms)?;
+            let request = keyed(key, RepeatableWrite::Suspend { all_stores, subjects: &subjects, terms: &terms });
+            self.check_terms(call, &terms, request.as_ref()).await?;
             let subjects = in_all_forms(all_stores, subjects)?;
             let terms = Arc::new(terms);
             let latest = self.backend.read_context(call, Requirement::FullyConsistent).await?.zookie;
@@ -103,20 +120,20 @@ impl SuspensionService {
                 |subject: &ObjectRef| history.in_force(scope, subject).iter().any(|it| it.terms.outlasts(&terms));
             let (longer, others): (BTreeSet<ObjectRef>, BTreeSet<ObjectRef>) =
                 subjects.iter().cloned().partition(lasts);
-            let zookie = if views.level() >= FeatureLevel::SUSPENSION_EXTENSIONS {
+            let receipt = if views.level() >= FeatureLevel::SUSPENSION_EXTENSIONS {
                 let change = SuspensionChange::Extend(Arc::clone(&terms));
-                self.change_suspensions(call, all_stores, subjects.clone(), change).await?.0
+                self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?.0
             } else if others.is_empty() {
                 // The suspensions may be newer than the state that was read, and an awaited call must wait for them.
                 let in_force = longer.iter().flat_map(|subject| history.in_force(scope, subject));
-                Zookie { revision: in_force.map(|it| it.from).fold(latest.revision, Revision::max), ..latest }
+                let revision = in_force.map(|it| it.from).fold(latest.revision, Revision::max);
+                WriteReceipt { zookie: Zookie { revision, ..latest }, replayed: false }
             } else {
                 // Apply cannot compare yet, so a suspension that is made at this very moment can be replaced.
-                self.change_suspensions(call, all_stores, others, SuspensionChange::Suspend(Arc::clone(&terms)))
-                    .await?
-                    .0
+                let change = SuspensionChange::Suspend(Arc::clone(&terms));
+                self.change_suspensions(call, all_stores, others, change, request).await?.0
             };
-            let answer = self.answer(call, all_stores, subjects, zookie).await;
+            let answer = self.answer(call, all_stores, subjects, receipt).await;
             Ok(SuspendAnswer { longer: longer.into_iter().collect(), ..answer })
         })
     }
@@ -140,6 +157,21 @@ impl SuspensionService {
             let sort = move |history: &Arc<SuspensionHistory>, store| sorted_list::sort(history, store, wanted);
             self.suspensions(call, all_stores, Requirement::FullyConsistent, sort, None).await
         })
+    }
+
+    /// The suspensions that the entry `at` has shortened to `terms`, as far as history still has them.
+    pub fn shortened_at(
+        &self,
+        call: Call,
+        all_stores: bool,
+        at: Revision,
+        terms: SuspensionTerms,
+    ) -> BoxFuture<'_, Result<Vec<ListedSuspension>, Error>> {
+        let scope = scope_of(call, all_stores);
+        let sort = move |history: &Arc<SuspensionHistory>, _: Option<StoreId>| {
+            sorted_list::sorted(history.of_scope(scope).filter(|it| it.to == Some(at) && it.terms.outlasts(&terms)))
+        };
+        Box::pin(self.suspensions(call, all_stores, Requirement::AtLeastAsFresh(at), sort, None))
     }
 
     /// Those of `types` that the schema of the call's store does not define, or that of no store. It is only a warning about a
@@ -200,14 +232,20 @@ impl SuspensionService {
         self.backend.pool.run(call.deadline, search).await
     }
 
-    fn check_terms(&self, terms: &SuspensionTerms) -> Result<(), Error> {
+    async fn check_terms(
+        &self,
+        call: Call,
+        terms: &SuspensionTerms,
+        request: Option<&KeyedRequest>,
+    ) -> Result<(), Error> {
         const MESSAGE: &str =
             "nobody was suspended: the end of the suspension is in the past; name a later time, or none";
         check_reason(&terms.reason)?;
         // Not the log's time, which ends no suspension: it stays ahead after a wrong clock.
         let now = self.backend.views()?.clock_time();
         if terms.until.is_some_and(|until| until <= now) {
-            return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
+            // A repetition may arrive after the end, and still gets its first answer.
+            self.backend.earlier_outcome(call, request, Error::new(ErrorCode::InvalidArgument, MESSAGE)).await?;
         }
         Ok(())
     }
@@ -218,10 +256,10 @@ impl SuspensionService {
         call: Call,
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
-        zookie: Zookie,
+        WriteReceipt { zookie, replayed }: WriteReceipt,
     ) -> SuspendAnswer {
         let unknown = if all_stores { None } else { self.unknown_subjects(call, zookie.revision, subjects).await.ok() };
-        SuspendAnswer { zookie, unknown: unknown.unwrap_or_default(), longer: Vec::new() }
+        SuspendAnswer { zookie, replayed, unknown: unknown.unwrap_or_default(), longer: Vec::new() }
     }
 
     /// Ends the suspensions of `subjects` that `origin` has made for the store of the call, or for all stores.
@@ -231,14 +269,18 @@ impl SuspensionService {
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         origin: Option<SourceName>,
+        key: Option<IdempotencyKey>,
     ) -> BoxFuture<'_, Result<ResumeAnswer, Error>> {
         Box::pin(async move {
+            let request =
+                keyed(key, RepeatableWrite::Resume { all_stores, subjects: &subjects, origin: origin.as_ref() });
             let mut subjects = in_all_forms(all_stores, subjects)?;
             // A suspension under the other spelling of an id would still deny its subject.
             let others: Vec<ObjectRef> = subjects.iter().filter_map(other_spelling).map(|(_, other)| other).collect();
             subjects.extend(others);
             let change = SuspensionChange::Resume { origin };
-            let (zookie, ended) = self.change_suspensions(call, all_stores, subjects.clone(), change).await?;
+            let (WriteReceipt { zookie, replayed }, ended) =
+                self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?;
             let sort = move |history: &Arc<SuspensionHistory>, store| {
                 sorted_list::sort(history, store, |suspension| subjects.contains(&suspension.subject))
             };
@@ -248,7 +290,7 @@ impl SuspensionService {
                 let message = format!("the suspensions have ended, but it is unknown whether others remain: {error}");
                 Error::new(ErrorCode::OutcomeUnknown, message)
             })?;
-            Ok(ResumeAnswer { zookie, ended, remaining })
+            Ok(ResumeAnswer { zookie, replayed, ended, remaining })
         })
     }
 
@@ -274,12 +316,15 @@ impl SuspensionService {
         all_stores: bool,
         subjects: BTreeSet<ObjectRef>,
         change: SuspensionChange,
-    ) -> Result<(Zookie, u64), Error> {
-        self.backend
-            .require_level(call.deadline, FeatureLevel::SUSPENSIONS, "nothing was changed: suspensions need")
-            .await?;
-        let scope = scope_of(call, all_stores);
-        let applied = self.backend.propose(call, ChangeSuspensions { scope, subjects, change }.into()).await?;
+        request: Option<KeyedRequest>,
+    ) -> Result<(WriteReceipt, u64), Error> {
+        let change = ChangeSuspensions { scope: scope_of(call, all_stores), subjects, change };
+        let command = match request.filter(|_| !Mutant::SuspensionKeysForgotten.is_on()) {
+            Some(request) => CommandBody::KeyedSuspensions { change, request },
+            None => change.into(),
+        };
+        self.backend.require_level(call.deadline, command.level(), "nothing was changed: suspensions need").await?;
+        let applied = self.backend.propose(call, command).await?;
         let result = proposal_result::<ChangeSuspensions>(applied)?;
         let ended = result.outcome.map_err(|TooManySuspensions { limit }| {
             let message = format!(
@@ -288,7 +333,7 @@ impl SuspensionService {
             );
             Error::new(ErrorCode::ResourceExhausted, message).with("limit", "suspensions")
         })?;
-        Ok((self.backend.receipt(call.store, result.revision, result.repeated)?.zookie, ended))
+        Ok((self.backend.receipt(call.store, result.revision, result.repeated)?, ended))
     }
 
     /// A page of the list that `sort` gives for the store of the call, or for all stores.

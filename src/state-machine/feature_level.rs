@@ -102,9 +102,11 @@ impl FeatureLevel {
     pub const STORE_STATES: Self = Self(14);
     /// A store moves with its sources, schema versions, counters and idempotency keys, and the beginning of a pause is recorded.
     pub const MOVED_STATE: Self = Self(15);
+    /// The idempotency keys of changes to suspensions, and of undos, are remembered.
+    pub const KEYED_SUSPENSIONS_AND_UNDOS: Self = Self(16);
 
     /// The highest level that this binary implements.
-    pub const NEWEST: Self = Self(15);
+    pub const NEWEST: Self = Self(16);
 
     pub fn new(number: u32) -> Self {
         Self(number)

@@ -39,6 +39,8 @@ MUTANTS = {
     "undo-forgets-versions": ["an undo ignores a revocation", "an undo lets somebody in", "an undo leaves too much", "an undo is silent about what remains"],
     "undo-ignores-wider-schema": ["an undo lets somebody in by a later schema"],
     "undo-ignores-defaults": ["an undo lets somebody in", "an undo ignores a revocation", "an undo lets somebody in by a later schema"],
+    "undo-keys-forgotten": ["relationships", "the answer to a repetition"],
+    "suspension-keys-forgotten": ["suspensions", "the answer to a repetition"],
     "object-keeps-usersets": ["relationships"],
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],

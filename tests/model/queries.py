@@ -45,17 +45,18 @@ def check_item(document: str, permission: str, person: str) -> Json:
     return {"resource": reference(f"document:{document}"), "permission": permission, "subject": subject, "context": CONTEXT}
 
 
-def stored_relationships(cluster: Cluster) -> set[str]:
-    def text(message: Json) -> str:
-        resource = "{objectType}:{objectId}".format_map(message["resource"])
-        subject = "{objectType}:{objectId}".format_map(message["subject"]["object"])
-        plain = f"{resource}#{message['relation']}@{subject}#{message['subject']['optionalRelation']}".removesuffix("#")
-        if caveat := message.get("optionalCaveat"):
-            return f'{plain}[{caveat["caveatName"]}:{{"limit":{int(caveat["context"]["limit"])}}}]'
-        return f"{plain}[expiration:{end}]" if (end := message.get("optionalExpiresAt")) else plain
+def relationship_text(message: Json) -> str:
+    resource = "{objectType}:{objectId}".format_map(message["resource"])
+    subject = "{objectType}:{objectId}".format_map(message["subject"]["object"])
+    plain = f"{resource}#{message['relation']}@{subject}#{message['subject']['optionalRelation']}".removesuffix("#")
+    if caveat := message.get("optionalCaveat"):
+        return f'{plain}[{caveat["caveatName"]}:{{"limit":{int(caveat["context"]["limit"])}}}]'
+    return f"{plain}[expiration:{end}]" if (end := message.get("optionalExpiresAt")) else plain
 
+
+def stored_relationships(cluster: Cluster) -> set[str]:
     batches = cluster.call("/v1/relationships/exportbulk", {"consistency": FULL})
-    return {text(message) for batch in batches for message in batch["relationships"]}
+    return {relationship_text(message) for batch in batches for message in batch["relationships"]}
 
 
 def bulk_check(cluster: Cluster, at: str | None = None, version: str | None = None) -> tuple[set[Query] | None, Json]:

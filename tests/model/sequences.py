@@ -130,6 +130,15 @@ class Generator:
         variant, value = self.random.choice([*values, ("unplaced", f"{document}#region@string:uk")])
         return [["write_schema", variant], ["write", [value], []], ["write", [f"{document}#viewer@{person}"], []], ["undo", 1]]
 
+    def with_late_repetitions(self, sequence: list[Step]) -> list[Step]:
+        """Gives half of the undos an idempotency key, and often repeats a recent call after a step that may contradict it."""
+        steps: list[Step] = []
+        for name, *arguments in sequence:
+            steps.append(["undo_with_key" if name == "undo" and self.random.random() < 0.5 else name, *arguments])
+            if name in ("suspend", "resume", "undo") and self.random.random() < 0.3:
+                steps.append(["repeat_late", self.random.randrange(4)])
+        return steps
+
     def steps(self) -> list[Step]:
         """One step, or the few of an accident, another write, and the undo of the accident."""
         choose = self.random.choice
@@ -177,7 +186,7 @@ def generate(seed: int, length: int) -> list[Step]:
     sequence: list[Step] = []
     while len(sequence) < length:
         sequence += generator.steps()
-    return sequence
+    return generator.with_late_repetitions(sequence)
 
 
 def shrink(sequence: list[Step], failing_prefix: Callable[[list[Step]], list[Step] | None]) -> list[Step]:

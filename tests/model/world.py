@@ -25,10 +25,12 @@ from queries import (
     compare_versions,
     reference,
     relationship_message,
+    relationship_text,
     stored_relationships,
 )
 from read_only import promote, refuse_writes
 from reader_keys import ReaderKeys
+from repetitions import KeyedCalls
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
@@ -79,6 +81,7 @@ class World:
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
+        self.keyed_calls = KeyedCalls(cluster)
         self.tables = PermissionTables(cluster, postgres)
         self.focus = QUERIES[0]
         self.moves = 0
@@ -214,10 +217,23 @@ class World:
         remaining = ["{resource}#{relation}@{subject}".format_map(line) for line in lines if line["remains"]]
         if summary.get("remaining") != len(remaining) or ran.returncode != bool(remaining or summary["undecided"]):
             raise Violation("the answer of an undo", f"{ran}")
+        self.judge_undo(index, remaining, printed_undo(summary))
+
+    def undo_with_key(self, age: int) -> None:
+        """The same by a call that can be repeated later, if one zookie names the write."""
+        index = len(self.model.writes) - 1 - age
+        if index < 0 or not self.model.writes[index].changed or len(self.undo_arguments[index]) != 1:
+            self.undo(age)
+            return
+        answer = self.keyed_calls.send("/quorate/v1/relationships/undo", {"zookie": self.undo_arguments[index][0]})
+        remaining = [relationship_text(it["relationship"]) for it in answer["relationships"] if it["remains"]]
+        self.judge_undo(index, remaining, [answer["zookie"]])
+
+    def judge_undo(self, index: int, remaining: list[str], own_undo: list[str]) -> None:
         result = stored_relationships(self.cluster)
         Undo(self.model, index, result, set(map(slot, remaining))).judge()
         self.model.undo(index, result)
-        self.undo_arguments.append(printed_undo(summary))
+        self.undo_arguments.append(own_undo)
 
     def suspend(self, suspension: list[Json], days: int | None, caller: str) -> None:
         person, origin, all_stores = suspension
@@ -225,18 +241,19 @@ class World:
         body = {"subjects": [reference(f"user:{person}")], "reason": "incident", "origin": origin, "allStores": all_stores}
         key = self.alarm_key if caller == "alarm" else KEY
         end = {"until": rfc3339(until)} if days else {}
-        status, answer = self.cluster.try_call("/quorate/v1/subjects/suspend", body | end, {"Authorization": f"Bearer {key}"})
-        shortens = until < self.model.suspensions.get((person, origin, all_stores), 0)
-        if status != 200 and not (shortens and caller == "alarm"):
-            raise Violation("a suspension failed", f"{status} {answer}")
+        headers = {"Authorization": f"Bearer {key}", "quorate-may-shorten": "true"}
+        self.keyed_calls.send("/quorate/v1/subjects/suspend", body | end, headers)
         self.model.suspend((person, origin, all_stores), until, may_resume=caller == "operator")
 
     def resume(self, number: int) -> None:
         if suspensions := list(self.model.suspensions):
             person, origin, all_stores = suspension = suspensions[number % len(suspensions)]
             body = {"subjects": [reference(f"user:{person}")], "origin": origin, "allStores": all_stores}
-            self.cluster.call("/quorate/v1/subjects/resume", body)
+            self.keyed_calls.send("/quorate/v1/subjects/resume", body)
             del self.model.suspensions[suspension]
+
+    def repeat_late(self, age: int) -> None:
+        self.keyed_calls.repeat(age, self.model)
 
     def put_row(self, person: str, columns: dict[str, str | None]) -> None:
         self.commit_row(person, columns)
@@ -348,6 +365,7 @@ class World:
         self.model.rows = rows
         self.model.writes = []  # their zookies are of the lost cluster
         self.undo_arguments = []
+        self.keyed_calls.sent.clear()
         self.states = []
         for moment in self.past[moments:]:
             moment.allowed = None

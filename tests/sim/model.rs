@@ -344,6 +344,7 @@ impl State {
             | CommandBody::DeleteStore(_)
             | CommandBody::SetShadow(_)
             | CommandBody::ChangeSuspensions(_)
+            | CommandBody::KeyedSuspensions { .. }
             | CommandBody::ChangeReleases(_)
             | CommandBody::ChangePoints(_)
             | CommandBody::Ingest(_)

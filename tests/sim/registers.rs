@@ -160,7 +160,7 @@ impl User {
             Revocation::Suspension => {
                 let terms =
                     SuspensionTerms { origin: None, key: String::new(), reason: "a test".to_owned(), until: None };
-                services.suspensions.suspend(call, false, [self.key().subject.object].into(), terms).await?.zookie
+                services.suspensions.suspend(call, false, [self.key().subject.object].into(), terms, None).await?.zookie
             }
         })
     }

@@ -94,7 +94,7 @@ impl Clients {
                 async move {
                     services
                         .suspensions
-                        .resume(call(store, StalenessBound::None), all_stores, [subject].into(), origin)
+                        .resume(call(store, StalenessBound::None), all_stores, [subject].into(), origin, None)
                         .await?;
                     Ok(Answer::Enforced(false))
                 }
@@ -111,7 +111,7 @@ impl Clients {
         let request: Request = Box::new(move |services| {
             async move {
                 let call = Call { deadline: monotonic() + DEADLINE, ..call(store, StalenessBound::None) };
-                let zookie = services.suspensions.suspend(call, all_stores, subjects, terms).await?.zookie;
+                let zookie = services.suspensions.suspend(call, all_stores, subjects, terms, None).await?.zookie;
                 Ok(if services.enforcement.enforced(call, zookie).await?.enforced {
                     Answer::Changed { zookie, replayed: false, count: None, cursor: None }
                 } else {

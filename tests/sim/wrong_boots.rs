@@ -88,7 +88,10 @@ impl Clients {
             let terms = SuspensionTerms { origin: None, key: String::new(), reason, until: Some(until) };
             let request: Request = Box::new(move |services| {
                 async move {
-                    services.suspensions.suspend(call(store, StalenessBound::None), false, subjects, terms).await?;
+                    services
+                        .suspensions
+                        .suspend(call(store, StalenessBound::None), false, subjects, terms, None)
+                        .await?;
                     Ok(Answer::Enforced(false))
                 }
                 .boxed()

@@ -3,7 +3,7 @@
 
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple, to_check_item};
-use quorate_core::model::{Author, Error, ErrorCode, Revision, SuspensionScope, WriteRecord};
+use quorate_core::model::{Author, Error, ErrorCode, IdempotencyKey, Revision, SuspensionScope, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{
     Deletion, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
@@ -16,7 +16,7 @@ use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, read_call, to_consistency, to_filter};
 use crate::call_info::CallInfo;
-use crate::headers::{awaits, idempotency_key, parse_operation, respond};
+use crate::headers::{self, awaits, idempotency_key, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
@@ -96,10 +96,10 @@ impl HistoryService for Handlers {
     ) -> Result<Response<wire::UndoRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
-        idempotency_key(request.metadata())?;
-        let undo = to_undo(request.into_inner()).map_err(to_status)?;
+        let key = idempotency_key(request.metadata())?;
+        let undo = to_undo(request.into_inner(), key).map_err(to_status)?;
         note_request(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
-        let UndoAnswer { tuples, write, cursor, zookie, has_intents, operation_since } =
+        let UndoAnswer { tuples, write, cursor, zookie, replayed, has_intents, operation_since } =
             self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
@@ -113,7 +113,7 @@ impl HistoryService for Handlers {
             marks_remaining: true,
             operation_since: operation_since.map(|since| since.encode()).unwrap_or_default(),
         };
-        awaits.wait_and_answer(&self.services, call, zookie, Response::new(answer)).await
+        awaits.wait_and_answer(&self.services, call, zookie, headers::answer(answer, replayed)).await
     }
 
     async fn read_trail(
@@ -147,14 +147,14 @@ fn changes(tuples: &[Undone]) -> AnswerSummary {
     AnswerSummary::Undo { updates: seen.shown().to_vec(), size: seen.size() }
 }
 
-fn to_undo(request: wire::UndoRelationshipsRequest) -> Result<Undo, Error> {
+fn to_undo(request: wire::UndoRelationshipsRequest, key: Option<IdempotencyKey>) -> Result<Undo, Error> {
     let wire::UndoRelationshipsRequest { zookie, operation, since, dry_run, cursor, allow_new_access } = request;
     if operation.is_empty() != since.is_empty() {
         return Err(Error::new(ErrorCode::InvalidArgument, "`operation` and `since` go together; give both, or none"));
     }
     let operation = if operation.is_empty() { None } else { Some((parse_operation(&operation)?, since)) };
     let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
-    Ok(Undo { zookie, operation, dry_run, allows_new_access: allow_new_access, cursor })
+    Ok(Undo { zookie, operation, dry_run, allows_new_access: allow_new_access, cursor, key })
 }
 
 /// Converts the record of a write to its message.

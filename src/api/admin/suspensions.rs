@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary, SuspensionSummary};
 use quorate_convert::{from_object, from_timestamp, to_timestamp};
-use quorate_core::model::{Error, ErrorCode, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits};
+use quorate_core::model::{
+    Error, ErrorCode, IdempotencyKey, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits,
+};
 use quorate_runtime::request_attributes::{note_answer, note_request};
-use quorate_service::{Call, ListedSuspension, Services, SuspensionPosition};
+use quorate_service::{Call, FeatureLevel, ListedSuspension, Services, SuspensionPosition};
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
@@ -17,7 +19,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary::changed;
 use crate::authzed::{call, fresh_call};
 use crate::call_info::CallInfo;
-use crate::headers::{awaits, idempotency_key};
+use crate::headers::{self, IDEMPOTENCY_KEY, MAY_SHORTEN, awaits, idempotency_key, may_shorten};
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -30,6 +32,26 @@ pub(crate) struct Suspensions {
 impl Suspensions {
     pub(crate) fn new(services: Arc<Services>) -> Self {
         Self { services }
+    }
+
+    /// `key`, if the cluster's feature level remembers the key. Below that level, a late retry could end or shorten a newer
+    /// suspension; so the metadata `refused_below` is refused, with the same detail as by nodes that lack the level.
+    async fn remembered_key(
+        &self,
+        call: Call,
+        key: Option<IdempotencyKey>,
+        refused_below: Option<&'static str>,
+    ) -> Result<Option<IdempotencyKey>, Status> {
+        if key.is_none() || self.services.suspensions.remembers_keys(call).await.map_err(to_status)? {
+            return Ok(key);
+        }
+        let Some(name) = refused_below else { return Ok(None) };
+        let message = format!(
+            "{name} is not supported by this call below feature level {}, where the call is not safe to retry: send the call \
+             once without an idempotency key, or see `quorate cluster upgrade`",
+            FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS
+        );
+        Err(to_status(Error::new(ErrorCode::InvalidArgument, message).with("metadata", name)))
     }
 
     /// The call of a request about its store, or about all.
@@ -51,8 +73,10 @@ impl SuspensionService for Suspensions {
     async fn suspend(&self, request: Request<wire::SuspendRequest>) -> Result<Response<wire::SuspendResponse>, Status> {
         let asked = request.get_ref();
         let awaits = awaits(request.metadata())?;
-        let may_be_retry = idempotency_key(request.metadata())?.is_some();
+        let given_key = idempotency_key(request.metadata())?;
+        let (may_be_retry, may_shorten) = (given_key.is_some(), may_shorten(request.metadata())?);
         let call = self.call(&request, asked.all_stores).await?;
+        let remembered_key = self.remembered_key(call, given_key, may_shorten.then_some(MAY_SHORTEN)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
             let message = "`until` is after the year 9999; leave it out if the suspension is not to end by itself";
@@ -70,43 +94,51 @@ impl SuspensionService for Suspensions {
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
         let suspensions = &self.services.suspensions;
         let types = subjects.iter().map(|subject| subject.object_type.clone()).collect();
-        // To shorten a suspension is to resume the subject earlier. A late retry must not do that to a newer suspension.
-        let (shortened, answer) = if !may_be_retry && called.binding.require_call(RESUME).is_ok() {
-            let shortened =
+        // To shorten a suspension is to resume the subject earlier.
+        let (shortened, answer) = if (!may_be_retry || may_shorten) && called.binding.require_call(RESUME).is_ok() {
+            let mut shortened =
                 suspensions.shortened_by(call, asked.all_stores, &subjects, &terms).await.map_err(to_status)?;
-            (shortened, suspensions.suspend(call, asked.all_stores, subjects, terms).await)
+            let answer = suspensions.suspend(call, asked.all_stores, subjects, terms.clone(), remembered_key);
+            let answer = answer.await.map_err(to_status)?;
+            if answer.replayed {
+                let at = answer.zookie.revision;
+                shortened = suspensions.shortened_at(call, asked.all_stores, at, terms).await.map_err(to_status)?;
+            }
+            (shortened, answer)
         } else {
-            (Vec::new(), suspensions.extend(call, asked.all_stores, subjects, terms).await)
+            let answer = suspensions.extend(call, asked.all_stores, subjects, terms, remembered_key);
+            (Vec::new(), answer.await.map_err(to_status)?)
         };
-        let answer = answer.map_err(to_status)?;
         let unknown_types = suspensions.unknown_types(call, asked.all_stores, answer.zookie.revision, types).await;
-        let response = Response::new(wire::SuspendResponse {
+        let message = wire::SuspendResponse {
             zookie: answer.zookie.encode(),
             unknown_subjects: answer.unknown.iter().map(from_object).collect(),
             longer_suspended: answer.longer.iter().map(from_object).collect(),
             shortened: shortened.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
             unknown_types: unknown_types.iter().map(ToString::to_string).collect(),
-        });
-        awaits.wait_and_answer(&self.services, call, answer.zookie, response).await
+        };
+        awaits.wait_and_answer(&self.services, call, answer.zookie, headers::answer(message, answer.replayed)).await
     }
 
     async fn resume(&self, request: Request<wire::ResumeRequest>) -> Result<Response<wire::ResumeResponse>, Status> {
         let asked = request.get_ref();
         let awaits = awaits(request.metadata())?;
+        let key = idempotency_key(request.metadata())?;
         let call = self.call(&request, asked.all_stores).await?;
+        let key = self.remembered_key(call, key, Some(IDEMPOTENCY_KEY)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_request(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));
         binding(&request)?.require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let answer =
-            self.services.suspensions.resume(call, asked.all_stores, subjects, origin).await.map_err(to_status)?;
+            self.services.suspensions.resume(call, asked.all_stores, subjects, origin, key).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::Resumed { ended: answer.ended });
-        let response = Response::new(wire::ResumeResponse {
+        let message = wire::ResumeResponse {
             zookie: answer.zookie.encode(),
             ended: u32::try_from(answer.ended).unwrap_or(u32::MAX),
             remaining: answer.remaining.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
-        });
-        awaits.wait_and_answer(&self.services, call, answer.zookie, response).await
+        };
+        awaits.wait_and_answer(&self.services, call, answer.zookie, headers::answer(message, answer.replayed)).await
     }
 
     async fn list_suspensions(

@@ -15,7 +15,7 @@ type Header = (&'static str, &'static [&'static str], &'static str);
 const TRUTH: &[&str] = &["true", "false"];
 
 /// Those of [`NAMES`] that some call of the gateway obeys.
-const OWN: [Header; 17] = [
+const OWN: [Header; 18] = [
     ("quorate-store", &[], "The name or the id of the store. Without it: the store of the key, or else `default`."),
     ("quorate-consistency", &["full", "fast"], "`full` includes every write that was acknowledged before the request."),
     ("quorate-zookie", &[], "A zookie, or several with commas: the answer is at least as fresh as each."),
@@ -36,6 +36,7 @@ const OWN: [Header; 17] = [
         "Wait until all nodes and edges enforce the change. At the deadline, `required` fails the call, though the write is stored.",
     ),
     ("quorate-idempotency-key", &[], "A new value for each write, and the same for its retries, which it makes safe."),
+    ("quorate-may-shorten", &["true"], "With an idempotency key: also replace a suspension that lasts longer."),
     ("quorate-reason", &[], "Why you write, for the history."),
     ("quorate-operation", &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
     ("quorate-new-id", &[], "The id that the new store has in another cluster."),

@@ -9,7 +9,9 @@ use tonic::{Response, Status};
 use crate::to_status;
 
 /// The client's name for its write.
-const IDEMPOTENCY_KEY: &str = "quorate-idempotency-key";
+pub(crate) const IDEMPOTENCY_KEY: &str = "quorate-idempotency-key";
+/// `true` lets a `Suspend` with an idempotency key shorten suspensions.
+pub(crate) const MAY_SHORTEN: &str = "quorate-may-shorten";
 /// `true` in the answer to a repetition.
 const REPLAYED: &str = "quorate-replayed";
 
@@ -29,6 +31,17 @@ pub(crate) fn idempotency_key(metadata: &MetadataMap) -> Result<Option<Idempoten
     }
     let key = IdempotencyKey::new(&String::from_utf8_lossy(value.as_bytes()));
     key.map(Some).map_err(|error| invalid(format!("quorate-idempotency-key: {error}")))
+}
+
+/// Whether the request has [`MAY_SHORTEN`].
+pub(crate) fn may_shorten(metadata: &MetadataMap) -> Result<bool, Status> {
+    const INVALID: &str = "quorate-may-shorten must be `true`, and given once; or omit it";
+    let mut values = metadata.get_all(MAY_SHORTEN).iter();
+    match (values.next(), values.next()) {
+        (None, _) => Ok(false),
+        (Some(value), None) if value == "true" => Ok(true),
+        (Some(_), _) => Err(to_status(Error::new(ErrorCode::InvalidArgument, INVALID))),
+    }
 }
 
 /// The answer to a write, marked if the write is a repetition.

@@ -26,7 +26,7 @@ pub(crate) enum Treatment {
 /// A name without the prefix, and what a call does with it.
 type Name = (&'static str, fn(&Method) -> Treatment);
 
-pub(crate) const NAMES: [Name; 20] = [
+pub(crate) const NAMES: [Name; 21] = [
     ("actor", |_| Treatment::Obeyed),
     // For edges, and clients may send it to both.
     ("key", |_| Treatment::Harmless),
@@ -44,6 +44,7 @@ pub(crate) const NAMES: [Name; 20] = [
     ("operation", |call| obeyed_if(call.changes())),
     ("await", awaited),
     ("idempotency-key", keyed),
+    ("may-shorten", |call| of_writes(call, call.has(Property::MayShorten), "omit it")),
     ("new-id", |call| of_writes(call, call.has(Property::NewId), "omit it")),
     ("write-times", |call| of_writes(call, call.has(Property::WriteTimes), "omit it")),
     ("watch-snapshot", with_snapshot),

@@ -11,8 +11,8 @@ use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
     AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, Lookup,
-    ManyChecks, NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, TupleWrite, Unlogged,
-    Unsampled, Version, WriteTimes,
+    ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, TupleWrite,
+    Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -67,6 +67,8 @@ pub(crate) enum Property {
     /// The write accepts an idempotency key without remembering it. That is sound only if a late repetition can neither
     /// bring access back nor delete newer data. A call that sets a value, or that deletes by name, is not repeatable.
     Repeatable,
+    /// A request with an idempotency key may ask to shorten suspensions.
+    MayShorten,
     /// A request may choose the id of what it creates.
     NewId,
     /// A request may say when its relationships were written.
@@ -184,7 +186,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
-        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await, Repeatable]),
+        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await, Idempotency]),
         ("ReadTrail", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
     ]),
     ("quorate.v1.SchemaPlanService", &[
@@ -223,8 +225,8 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("quorate.v1.SuspensionService", &[
         // The types are those of the subjects.
-        ("Suspend", Suspend, Store, Obeys, &[Await, Repeatable, AnyState]),
-        ("Resume", Suspend, Store, Obeys, &[Await, AnyState]),
+        ("Suspend", Suspend, Store, Obeys, &[Await, Idempotency, MayShorten, AnyState]),
+        ("Resume", Suspend, Store, Obeys, &[Await, Idempotency, AnyState]),
         ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly, AnyState]),
     ]),
     ("quorate.v1.StoreService", &[

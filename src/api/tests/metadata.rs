@@ -35,6 +35,7 @@ fn nonsense(name: &str) -> Option<(&'static str, &'static str)> {
         "max-staleness" | "max-lag" | "local-only" => ("banana", "the limit of staleness is invalid"),
         "await" => ("banana", "quorate-await must be"),
         "idempotency-key" => ("", "quorate-idempotency-key:"),
+        "may-shorten" => ("banana", "quorate-may-shorten must be"),
         "write-times" => ("banana", "quorate-write-times:"),
         "schema-version" => ("banana", "version"),
         "relationship-bin" => ("/w", "quorate-relationship-bin:"),

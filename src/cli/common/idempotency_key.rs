@@ -2,7 +2,7 @@
 
 pub use quorate_client::internal::random_idempotency_key;
 use quorate_client::internal::to_metadata;
-use quorate_core::model::IdempotencyKey;
+use quorate_core::model::{Effect, IdempotencyKey};
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::call_error::CallError;
@@ -27,6 +27,24 @@ impl IdempotencyKeyArgs {
 pub const NOTHING_WRITTEN: &str = "nothing was written: ";
 /// The same for one attempt of a write with an idempotency key.
 pub const NOTHING_WRITTEN_NOW: &str = "nothing was written by this attempt: ";
+
+/// What the idempotency key of a suspension, a resumption or an undo is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyUse {
+    /// The command retries the call. A `Suspend` then shortens no suspension.
+    Retries,
+    /// The command retries a `Suspend` that may shorten suspensions.
+    RetriesThatMayShorten,
+    /// The command sends the call once, since a cluster may accept the key without remembering it. A proxy may still retry.
+    ProxyRetries,
+}
+
+/// The failure of a write whose idempotency key no earlier command can have sent.
+pub fn explain_new_write(error: CallError) -> Failure {
+    let wrote_nothing = error.effect() == Effect::None;
+    let failure = Failure::from(error);
+    if wrote_nothing { failure.replace_prefix(NOTHING_WRITTEN_NOW, NOTHING_WRITTEN) } else { failure }
+}
 
 /// The idempotency key of one write.
 #[derive(Debug, Clone)]

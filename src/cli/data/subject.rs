@@ -14,6 +14,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_duration;
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::{KeyUse, WriteKey, explain_new_write};
 use quorate_cli_common::output::{Output, counted, note, table};
 use quorate_core::model::{ObjectRef, SourceName, UtcTime, escaped_object, limits, unescaped_object};
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
@@ -260,7 +261,7 @@ async fn suspend(
         } else if error.detail("limit").as_deref() == Some("suspensions") {
             Failure::from(error).hint("`quorate subject list --all-stores` shows them")
         } else {
-            Failure::from(error)
+            explain_new_write(error)
         }
     };
     let mut answer = SuspendResponse::default();
@@ -268,8 +269,12 @@ async fn suspend(
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
         let (all_stores, origin) = (target.is_in_all_stores(), target.origin_name());
         let request = SuspendRequest { subjects, reason: reason.clone(), until: end, all_stores, origin };
-        let sent =
-            cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await.map_err(explain)?;
+        let sent = cluster
+            .write_with_optional_key(&WriteKey::random(), KeyUse::RetriesThatMayShorten, async |node| {
+                node.suspensions().suspend(request.clone()).await
+            })
+            .await
+            .map_err(explain)?;
         for name in sent.unknown_types.into_iter().filter(|name| warned_of.insert(name.clone())) {
             let lack = if all_stores { "no store has the" } else { "this store has no" };
             note(format_args!("warning: {lack} type `{name}`; check the spelling"));
@@ -350,7 +355,12 @@ async fn resume(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Exit, 
     let mut answer = ResumeResponse::default();
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
         let request = ResumeRequest { subjects, all_stores: target.is_in_all_stores(), origin: target.origin_name() };
-        let sent = cluster.write(async |node| node.suspensions().resume(request.clone()).await).await?;
+        let sent = cluster
+            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
+                node.suspensions().resume(request.clone()).await
+            })
+            .await
+            .map_err(explain_new_write)?;
         answer.ended += sent.ended;
         // An earlier call has reported as remaining what this one has ended.
         let is_ended = |it: &Suspension| {

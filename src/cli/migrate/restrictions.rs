@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::KeyUse;
 use quorate_cli_common::output::note;
 use quorate_cli_data::floor::{self, FloorsByType};
 use quorate_core::model::Language;
@@ -27,7 +28,7 @@ use quorate_wire::quorate::v1::{
 use tonic::Code;
 
 use super::order::covers;
-use super::retry_budget::retry;
+use super::retry_budget::{retry, retry_with_key};
 use super::suspensions::{self, SuspensionDifferences};
 
 /// The shortest time between two comparisons while a source is followed, and as a multiple of the time that one takes.
@@ -264,7 +265,7 @@ impl RestrictionCopy {
             return if suspended.is_empty() { Ok(()) } else { Err(suspensions::cannot_hold(suspended)) };
         };
         let copied = match self.suspension_differences(wanted, &held) {
-            Ok(SuspensionDifferences { missing, .. }) => self.suspend(target, &missing).await,
+            Ok(SuspensionDifferences { missing, .. }) => self.suspend(target, &missing, KeyUse::Retries).await,
             Err(failure) => Err(failure),
         };
         let floors = self.add_floors(target, wanted, &held).await;
@@ -288,22 +289,26 @@ impl RestrictionCopy {
     async fn remove(&self, wanted: &Restrictions) -> Result<(), Failure> {
         let Some((target, held)) = self.target.as_ref().zip(self.read_target().await?) else { return Ok(()) };
         let SuspensionDifferences { shortened, ended, .. } = self.suspension_differences(wanted, &held)?;
-        self.suspend(target, &shortened).await?;
+        self.suspend(target, &shortened, KeyUse::RetriesThatMayShorten).await?;
         if self.is_move && held.floors != wanted.floors {
             set_floors(target, &held, wanted.floors.clone()).await?;
         }
         for request in suspensions::resume_requests(&ended) {
-            let resumed =
-                retry(target, self.retry_timeout, async |node| node.suspensions().resume(request.clone()).await).await;
+            let resumed = retry_with_key(target, self.retry_timeout, KeyUse::Retries, async |node| {
+                node.suspensions().resume(request.clone()).await
+            })
+            .await;
             resumed.map_err(|error| Failure::from(error).at("ending suspensions that the source has ended"))?;
         }
         Ok(())
     }
 
-    async fn suspend(&self, target: &Connection, copies: &[Suspension]) -> Result<(), Failure> {
+    async fn suspend(&self, target: &Connection, copies: &[Suspension], key_use: KeyUse) -> Result<(), Failure> {
         for request in suspensions::suspend_requests(copies) {
-            let sent =
-                retry(target, self.retry_timeout, async |node| node.suspensions().suspend(request.clone()).await).await;
+            let sent = retry_with_key(target, self.retry_timeout, key_use, async |node| {
+                node.suspensions().suspend(request.clone()).await
+            })
+            .await;
             let is_over = request.until.is_some_and(|until| until.seconds <= jiff::Timestamp::now().as_second());
             if let Err(error) = sent
                 && !(is_over && error.code() == Code::InvalidArgument)

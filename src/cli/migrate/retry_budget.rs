@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, NodeClient};
+use quorate_cli_common::idempotency_key::{KeyUse, WriteKey};
 use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::model::Backoff;
 use tonic::{Response, Status};
@@ -55,6 +56,26 @@ where
     let mut budget = RetryBudget::new(limit);
     loop {
         match side.read(&call).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => budget.wait(error).await?,
+        }
+    }
+}
+
+/// Like [`retry`], for a change of suspensions: all attempts have one idempotency key.
+pub(super) async fn retry_with_key<T, F, Answer>(
+    side: &Connection,
+    limit: Duration,
+    key_use: KeyUse,
+    call: F,
+) -> Result<T, CallError>
+where
+    F: Fn(NodeClient) -> Answer,
+    Answer: Future<Output = Result<Response<T>, Status>>,
+{
+    let (key, mut budget) = (WriteKey::random(), RetryBudget::new(limit));
+    loop {
+        match side.write_with_optional_key(&key, key_use, &call).await {
             Ok(answer) => return Ok(answer),
             Err(error) => budget.wait(error).await?,
         }

@@ -23,7 +23,15 @@ pub struct WriteReceipt {
 
 /// The request `asked` with its client's key; `None` without a key.
 pub(crate) fn keyed(key: Option<IdempotencyKey>, asked: RepeatableWrite<'_>) -> Option<KeyedRequest> {
-    Some(KeyedRequest { key: key?, digest: *blake3::hash(&asked.to_json()).as_bytes() })
+    let mut key = key?;
+    let digest = *blake3::hash(&asked.to_json()).as_bytes();
+    // Clusters below feature level 16 accept any key on these calls, so programs may send one key with several requests. A refusal
+    // would leave their revocations undone. So each different request is remembered by itself.
+    if matches!(asked, RepeatableWrite::Suspend { .. } | RepeatableWrite::Undo(_)) {
+        let hash = blake3::keyed_hash(&digest, key.as_str().as_bytes());
+        key = IdempotencyKey::new(&hash.to_hex()).expect("hexadecimal digits are printable");
+    }
+    Some(KeyedRequest { key, digest })
 }
 
 /// The result of the command whose outcome is `applied`.
@@ -74,22 +82,25 @@ impl Backend {
     }
 
     /// The outcome of `request` when it was sent before; `refused` if it has no key, or had no effect until now.
-    pub(super) async fn earlier_outcome(
+    pub(crate) async fn earlier_outcome(
         &self,
         call: Call,
         request: Option<&KeyedRequest>,
         refused: Error,
     ) -> Result<Applied, Error> {
-        let Some(request) = request.cloned() else { return Err(refused) };
+        self.recall(call, request).await?.ok_or(refused)
+    }
+
+    /// The outcome of `request` when it was sent before, if the cluster remembers its key.
+    pub(crate) async fn recall(&self, call: Call, request: Option<&KeyedRequest>) -> Result<Option<Applied>, Error> {
+        let Some(request) = request.cloned() else { return Ok(None) };
         let view = self.read_context(call, Requirement::FullyConsistent).await?.view;
-        let recalled = self
-            .pool
+        self.pool
             .run(call.deadline, move || match view.metadata().request(&request.key)? {
                 Some(record) => Ok(Some(quorate_state_machine::recall(&record, &request, view.revision())?)),
                 None => Ok(None),
             })
-            .await?;
-        recalled.ok_or(refused)
+            .await
     }
 
     /// The answer to a change of `store` that took effect at `revision`.

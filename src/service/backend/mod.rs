@@ -154,19 +154,23 @@ impl Backend {
         Ok(Zookie { lineage: self.lineage()?, shard: 0, revision, store })
     }
 
-    /// Refuses a command if the cluster is below the feature level that it needs. If only this node is, it may lack the
-    /// entry that raised the level: then it first applies all that was acknowledged before this call, and looks again.
-    /// `what` begins the refusal, as in `sources need`.
-    pub(crate) async fn require_level(&self, deadline: Instant, needed: FeatureLevel, what: &str) -> Result<(), Error> {
+    /// Whether the cluster has a feature level. A node below the level may only lack the entry that raised it: so the node
+    /// first applies all that was acknowledged before this call, and looks again.
+    pub(crate) async fn has_level(&self, deadline: Instant, needed: FeatureLevel) -> Result<bool, Error> {
         let views = self.views()?;
-        if views.level() >= needed {
+        if views.level() < needed {
+            views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
+        }
+        Ok(views.level() >= needed)
+    }
+
+    /// Refuses a command if the cluster is below the feature level that it needs. `what` begins the refusal, as in
+    /// `sources need`.
+    pub(crate) async fn require_level(&self, deadline: Instant, needed: FeatureLevel, what: &str) -> Result<(), Error> {
+        if self.has_level(deadline, needed).await? {
             return Ok(());
         }
-        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
-        let level = views.level();
-        if level >= needed {
-            return Ok(());
-        }
+        let level = self.views()?.level();
         let message =
             format!("{what} feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`");
         Err(Error::new(ErrorCode::WrongState, message))

@@ -41,6 +41,8 @@ pub(super) struct LaterWrites<'a> {
     pub(super) range: UndoRange,
     metadata: &'a dyn ViewMetadata,
     search: IntentSearch<'a>,
+    /// The intents from this entry on are ignored.
+    end: Option<Revision>,
     /// The writes that are taken back, each with its first undo.
     taken_back: BTreeMap<Revision, Revision>,
     /// Those of them that count all the same: an undo of theirs is taken back, and was only repeated before that.
@@ -55,15 +57,16 @@ impl<'a> LaterWrites<'a> {
         store: StoreId,
         metadata: &'a dyn ViewMetadata,
         key_values: &'a dyn KeyValues,
+        end: Option<Revision>,
     ) -> Result<Self, StoreError> {
         let search = IntentSearch { key_values, store, after: range.since };
         let (taken_back, revived, undos) = Default::default();
-        let mut later = Self { range, metadata, search, taken_back, revived, undos };
+        let mut later = Self { range, metadata, search, end, taken_back, revived, undos };
         // The last undo of each write, and of any write of each operation.
         let mut last_undos: HashMap<Revision, Revision> = HashMap::new();
         let mut operations: HashMap<u64, Revision> = HashMap::new();
         // Newest first: an undo can be taken back too.
-        for undo in search.undos()?.into_iter().rev() {
+        for undo in search.undos()?.into_iter().rev().filter(|undo| end.is_none_or(|end| undo.at < end)) {
             if Mutant::UndosAreLaterChanges.is_on() {
                 break;
             }
@@ -150,7 +153,7 @@ impl<'a> LaterWrites<'a> {
     ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
         IntentSearch { after, ..self.search }.find(kind, keys, |at, operation| {
             // A write that changed nothing has no undo, and no intent says whether all of its operation was taken back.
-            Ok(!(self.range.has(at, operation) || self.is_cancelled(at)))
+            Ok(!(self.range.has(at, operation) || self.is_cancelled(at) || self.end.is_some_and(|end| at >= end)))
         })
     }
 }

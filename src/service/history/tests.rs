@@ -1,6 +1,7 @@
 //! Tests queries about a past time, the log of relationships, and undo, on a node whose clock the tests set.
 
 mod intents;
+mod repetitions;
 mod rules;
 
 use std::sync::Arc;
@@ -396,9 +397,9 @@ async fn a_query_by_time_sees_the_suspensions_at_that_time() {
     let ada = || [key(&tuple("ada")).subject.object].into();
     let terms = SuspensionTerms { origin: None, key: "responder".into(), reason: "token stolen".into(), until: None };
     world.set_clock(10);
-    let suspended = world.services.suspensions.suspend(call(), false, ada(), terms).await.expect("valid").zookie;
+    let suspended = world.services.suspensions.suspend(call(), false, ada(), terms, None).await.expect("valid").zookie;
     world.set_clock(20);
-    world.services.suspensions.resume(call(), false, ada(), None).await.expect("valid");
+    world.services.suspensions.resume(call(), false, ada(), None, None).await.expect("valid");
     assert_eq!([check(9).await, check(10).await, check(19).await, check(20).await], [true, false, false, true].map(Ok));
     world.node.apply(CommandBody::AdvanceWatermark { oldest: suspended.revision });
     assert_eq!([check(9).await, check(10).await], [Err(ErrorCode::RevisionExpired), Ok(false)]);

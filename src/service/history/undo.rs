@@ -10,14 +10,16 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode};
-use quorate_state_machine::{FeatureLevel, ProposalResult, UndoTuples};
+use quorate_core::mutant::Mutant;
+use quorate_state_machine::{Applied, CommandBody, FeatureLevel, KeyedRequest, Outcome, ProposalResult, UndoTuples};
 
 use super::HistoryService;
 use super::later_writes::{UndoRange, previous};
 use super::undo_cursor::UndoCursor;
-use super::undo_plan::plan;
+use super::undo_plan::{Purpose, plan};
 use super::undo_request::{Undo, UndoAnswer};
-use crate::backend::proposal_result;
+use crate::backend::{ReadContext, keyed, proposal_result};
+use crate::request_digest::RepeatableWrite;
 use crate::{Call, Consistency};
 
 /// How often a part is planned at most, if its relationships keep changing meanwhile.
@@ -32,6 +34,10 @@ impl HistoryService {
                 .await?;
             let range = self.undo_range(call, &request)?;
             let from = UndoCursor::decode(range, request.cursor.as_deref())?;
+            let keyed = self.keyed_part(call, &request).await?;
+            if let Some(applied) = self.backend.recall(call, keyed.as_ref()).await? {
+                return self.replay(call, &request, range, from, applied).await;
+            }
             for _ in 0..ATTEMPTS {
                 let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
                 if range.through > read_context.zookie.revision {
@@ -45,19 +51,19 @@ impl HistoryService {
                                            the relationships from a backup, and write them again";
                     return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
                 };
-                let changes = self.backend.changes()?;
-                let views = Arc::clone(self.backend.views()?);
-                let asked = request.clone();
-                let plan = move || plan(&asked, range, from, [&before, &read_context], views.key_values(), &*changes);
-                let planned = self.backend.pool.run(call.deadline, plan).await;
+                let purpose = Purpose::Proposal(keyed.clone());
+                let planned = self.plan_part(call, &request, range, from, purpose, [before, read_context]).await;
                 // The plan also rests on the latest intents and sources, and no proposal follows that would wait for them.
                 if request.dry_run || !matches!(planned, Ok((_, Some(_)))) {
                     self.backend.await_stable_state(call.deadline).await?;
                 }
                 let (answer, undo) = planned?;
                 let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
-                let ProposalResult { revision, outcome, .. } =
-                    proposal_result::<UndoTuples>(self.backend.propose(call, undo).await?)?;
+                let applied = self.backend.propose(call, undo).await?;
+                if applied.repeated {
+                    return self.replay(call, &request, range, from, applied).await;
+                }
+                let ProposalResult { revision, outcome, .. } = proposal_result::<UndoTuples>(applied)?;
                 // Every refusal says that a relationship, its intents, the schema or a source has changed since the plan.
                 if outcome.is_ok() {
                     return Ok(UndoAnswer {
@@ -69,6 +75,59 @@ impl HistoryService {
             const MESSAGE: &str = "nothing was written: the relationships kept changing during the undo; try again";
             Err(Error::new(ErrorCode::Conflict, MESSAGE))
         })
+    }
+
+    /// The request with its idempotency key, if the cluster is to remember the key.
+    async fn keyed_part(&self, call: Call, request: &Undo) -> Result<Option<KeyedRequest>, Error> {
+        let key = request.key.clone().filter(|_| !request.dry_run && !Mutant::UndoKeysForgotten.is_on());
+        let Some(key) = key else { return Ok(None) };
+        if !self.backend.has_level(call.deadline, FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS).await? {
+            return Ok(None);
+        }
+        Ok(keyed(Some(key), RepeatableWrite::Undo(request)))
+    }
+
+    /// Answers the repetition of a part, by planning the part again in the state of its first plan. A plan in the latest
+    /// state would report other changes than were made, and its cursor could omit a pass.
+    async fn replay(
+        &self,
+        call: Call,
+        request: &Undo,
+        range: UndoRange,
+        from: UndoCursor,
+        applied: Applied,
+    ) -> Result<UndoAnswer, Error> {
+        const EXPIRED: &str = "an earlier request with this idempotency key has reverted this batch, but history no longer \
+                               has the state before the write";
+        let at = proposal_result::<UndoTuples>(applied.clone())?.revision;
+        let Outcome::Undone { planned_at, time } = applied.outcome else {
+            return Err(Error::new(ErrorCode::Internal, "the remembered outcome is not that of an undo"));
+        };
+        let zookie = self.backend.receipt(call.store, at, true)?.zookie;
+        let latest = self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?;
+        let before = self.backend.earlier_read_context(call, &latest, range.since).await?;
+        let then = self.backend.earlier_read_context(call, &latest, planned_at).await?;
+        let (before, mut then) = before.zip(then).ok_or_else(|| Error::new(ErrorCode::RevisionExpired, EXPIRED))?;
+        then.now = then.now.min(time);
+        let (answer, _) = self.plan_part(call, request, range, from, Purpose::Replay(at), [before, then]).await?;
+        Ok(UndoAnswer { zookie, ..answer })
+    }
+
+    /// Runs [`plan`] on a thread for evaluations.
+    async fn plan_part(
+        &self,
+        call: Call,
+        request: &Undo,
+        range: UndoRange,
+        from: UndoCursor,
+        purpose: Purpose,
+        states: [ReadContext; 2],
+    ) -> Result<(UndoAnswer, Option<CommandBody>), Error> {
+        let changes = self.backend.changes()?;
+        let views = Arc::clone(self.backend.views()?);
+        let request = request.clone();
+        let plan = move || plan(&request, range, from, purpose, states.each_ref(), views.key_values(), &*changes);
+        self.backend.pool.run(call.deadline, plan).await
     }
 
     fn undo_range(&self, call: Call, request: &Undo) -> Result<UndoRange, Error> {

@@ -13,7 +13,7 @@ use quorate_core::model::{
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
-use quorate_state_machine::{CommandBody, GuardedUndo, SourceState, UndoTuples, WriteTuples};
+use quorate_state_machine::{CommandBody, GuardedUndo, KeyedRequest, SourceState, UndoTuples, WriteTuples};
 use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, StoreError};
 
@@ -35,16 +35,30 @@ const WRITES_AT_ONCE: usize = if cfg!(test) { 2 } else { 1_000 };
 const MAX_LATER_UPDATES: usize = 1_000_000;
 const MAX_DIFFERENCES: usize = if cfg!(test) { 20 } else { 100_000 };
 
+/// What a part is planned for.
+pub(super) enum Purpose {
+    /// For a command with this idempotency key, or for a dry run.
+    Proposal(Option<KeyedRequest>),
+    /// For the answer to a repetition of the part that took effect at this revision.
+    Replay(Revision),
+}
+
 /// The part that begins at `from`, and its command if it has one. `states` are that before the writes, and the latest.
 pub(super) fn plan(
     request: &Undo,
     range: UndoRange,
     from: UndoCursor,
+    purpose: Purpose,
     [earlier, latest]: [&ReadContext; 2],
     key_values: &dyn KeyValues,
     changes: &dyn ChangeSource,
 ) -> Result<(UndoAnswer, Option<CommandBody>), Error> {
     let zookie = latest.zookie;
+    let (keyed, applied_at) = match purpose {
+        Purpose::Proposal(keyed) => (keyed, None),
+        Purpose::Replay(at) => (None, Some(at)),
+    };
+    let replayed = applied_at.is_some();
     let (at, change) = match next_write(range, latest, changes, from.after)? {
         NextWrite::Found(write) => write,
         NextWrite::NoneThrough(_) if range.operation.is_none() => return Err(no_write(range.through)),
@@ -53,7 +67,10 @@ pub(super) fn plan(
             (next.after, next.updates) = (after, 0);
             let cursor = next.encode(range);
             let (tuples, write, operation_since) = Default::default();
-            return Ok((UndoAnswer { tuples, write, cursor, zookie, has_intents: true, operation_since }, None));
+            return Ok((
+                UndoAnswer { tuples, write, cursor, zookie, replayed, has_intents: true, operation_since },
+                None,
+            ));
         }
     };
     let readers = [earlier.view.tuples(), latest.view.tuples()];
@@ -65,7 +82,7 @@ pub(super) fn plan(
         earlier,
         latest,
         changes,
-        later: LaterWrites::read(range, latest.store, latest.view.metadata(), key_values)?,
+        later: LaterWrites::read(range, latest.store, latest.view.metadata(), key_values, applied_at)?,
         effects: Effects::new(earlier, latest, [&*readers[0], &*readers[1]])?,
         sources: quorate_state_machine::sources(key_values, latest.store)?,
         schemas: [&active].into_iter().chain(&rolled_out).map(|ready| ready.schema()).collect(),
@@ -87,13 +104,15 @@ pub(super) fn plan(
     updates.extend(unowned.flat_map(Reversal::idle_updates));
     // Also an undo that changes nothing is recorded: from then on, its write is no later change for other undos.
     let needs_record = undos_since.is_some() && from.pass == Pass::Taking && next.after == at;
-    let command = (needs_record || !updates.is_empty()).then(|| {
+    let has_effect = needs_record || !updates.is_empty();
+    // A part without an effect may have one when it is repeated. So its key is remembered, by a command that leaves no intent.
+    let command = (has_effect || keyed.is_some()).then(|| {
         let schema_revision = latest.validation_revision(active.revision).unwrap_or_default();
-        let (preconditions, metadata_json, request) = Default::default();
+        let (preconditions, metadata_json, request) = (Vec::new(), String::new(), keyed);
         let write =
             WriteTuples { store: latest.store, schema_revision, preconditions, updates, metadata_json, request };
         let undo = UndoTuples { of: at, planned_at: zookie.revision, write };
-        match intents_since {
+        match intents_since.filter(|_| has_effect) {
             Some(_) => CommandBody::GuardedUndo(GuardedUndo { undo, deletions, touches }),
             None => CommandBody::UndoTuples(undo),
         }
@@ -106,7 +125,10 @@ pub(super) fn plan(
     let is_named_alone = range.operation.is_none() && from == UndoCursor::start(range);
     let first = if is_named_alone { planner.later.unfinished_operation(at, zookie.revision)? } else { None };
     let operation_since = first.map(|first| Zookie { revision: previous(first), ..zookie });
-    Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, has_intents, operation_since }, command))
+    Ok((
+        UndoAnswer { tuples, write, cursor: next.encode(range), zookie, replayed, has_intents, operation_since },
+        command,
+    ))
 }
 
 enum NextWrite {

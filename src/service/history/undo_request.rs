@@ -1,7 +1,7 @@
 //! The request and the response of an undo.
 
 use quorate_consistency::Zookie;
-use quorate_core::model::{Revision, SourceName, Tuple, TupleKey, WriteRecord};
+use quorate_core::model::{IdempotencyKey, Revision, SourceName, Tuple, TupleKey, WriteRecord};
 
 /// A request to take a write back.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,6 +15,8 @@ pub struct Undo {
     pub allows_new_access: bool,
     /// Continues after the answer with this cursor.
     pub cursor: Option<String>,
+    /// The idempotency key of this part. A dry run ignores the key.
+    pub key: Option<IdempotencyKey>,
 }
 
 /// The result of the undo for one relationship that the write changed.
@@ -60,6 +62,8 @@ pub struct UndoAnswer {
     pub cursor: Option<String>,
     /// A state that includes this part.
     pub zookie: Zookie,
+    /// Whether the part took effect when it was sent before.
+    pub replayed: bool,
     /// Whether all later writes that changed nothing are known.
     pub has_intents: bool,
     /// In the first part of the undo of one write: the state before its operation, if that has other writes that still stand.

@@ -197,7 +197,10 @@ fn export_requests(views: &dyn ViewSource, store: StoreId, after: Revision) -> R
     for (key, record) in requests {
         let request = KeyedRequest { key, digest: record.digest };
         let outcome = quorate_state_machine::recall(&record, &request, record.at)?.outcome;
-        moved.push((request, outcome));
+        // An undo names a zookie of this cluster, so the new cluster refuses its repetition anyway.
+        if !matches!(outcome, Outcome::Undone { .. }) {
+            moved.push((request, outcome));
+        }
     }
     let exported = if moved.is_empty() { ExportStoreResponse::default() } else { Records::Requests(moved).exported() };
     Ok(ExportStoreResponse { through: through.index(), has_more, ..exported })

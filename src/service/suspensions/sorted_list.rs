@@ -18,7 +18,11 @@ pub(super) fn sort(
     let scopes: Vec<SuspensionScope> =
         store.map_or_else(|| history.scopes().collect(), |store| SuspensionScope::covering(store).into());
     let all = scopes.into_iter().flat_map(|scope| history.of_scope(scope));
-    let mut found: Vec<Arc<Suspension>> = all.filter(|it| it.to.is_none() && wanted(it)).cloned().collect();
+    sorted(all.filter(|it| it.to.is_none() && wanted(it)))
+}
+
+pub(super) fn sorted<'a>(suspensions: impl Iterator<Item = &'a Arc<Suspension>>) -> SortedList {
+    let mut found: Vec<Arc<Suspension>> = suspensions.cloned().collect();
     found.sort_unstable_by(|a, b| (&a.subject, a.from).cmp(&(&b.subject, b.from)));
     found.into()
 }

@@ -35,11 +35,11 @@ fn terms() -> SuspensionTerms {
 }
 
 async fn suspend(services: &Services, id: &str) -> Zookie {
-    services.suspensions.suspend(call(), false, users(&[id]), terms()).await.expect("valid").zookie
+    services.suspensions.suspend(call(), false, users(&[id]), terms(), None).await.expect("valid").zookie
 }
 
 async fn resume(services: &Services, id: &str) -> Zookie {
-    services.suspensions.resume(call(), false, users(&[id]), None).await.expect("valid").zookie
+    services.suspensions.resume(call(), false, users(&[id]), None, None).await.expect("valid").zookie
 }
 
 async fn check(services: &Services, at: Option<Zookie>, text: &str) -> Result<Decision, ErrorCode> {
@@ -101,7 +101,7 @@ async fn suspend_refuses_invalid_requests_and_reports_unknown_subjects() {
     let (node, old) = TestNode::start();
     node.raise(FeatureLevel::WRITE_TIMES);
     let refused =
-        old.suspensions.suspend(call(), false, users(&["tom"]), terms()).await.expect_err("the level is too low");
+        old.suspensions.suspend(call(), false, users(&["tom"]), terms(), None).await.expect_err("the level is too low");
     assert!(refused.message.contains("suspensions need feature level 9, but the cluster is at 8"), "{refused}");
 
     let (_, services) = start().await;
@@ -115,11 +115,12 @@ async fn suspend_refuses_invalid_requests_and_reports_unknown_subjects() {
         (&["tom"], SuspensionTerms { until: Some(TimestampMs(1)), ..terms() }, ErrorCode::InvalidArgument),
     ] {
         assert_eq!(
-            services.suspensions.suspend(call(), false, users(ids), terms).await.expect_err("invalid").code,
+            services.suspensions.suspend(call(), false, users(ids), terms, None).await.expect_err("invalid").code,
             expected
         );
     }
-    let answer = services.suspensions.suspend(call(), false, users(&["tom", "tmo"]), terms()).await.expect("valid");
+    let answer =
+        services.suspensions.suspend(call(), false, users(&["tom", "tmo"]), terms(), None).await.expect("valid");
     assert_eq!(answer.unknown, Vec::from_iter(users(&["tmo"])));
 }
 
@@ -127,8 +128,8 @@ async fn suspend_refuses_invalid_requests_and_reports_unknown_subjects() {
 async fn suspensions_are_listed_in_pages_and_resume_reports_the_remaining_ones() {
     let (_, services) = start().await;
     let many = (0..limits::SUSPENDED_PER_CALL).map(|n| ObjectRef::new("user", &format!("a{n}")).expect("valid"));
-    services.suspensions.suspend(call(), false, many.collect(), terms()).await.expect("valid");
-    services.suspensions.suspend(call(), true, users(&["tom"]), terms()).await.expect("valid");
+    services.suspensions.suspend(call(), false, many.collect(), terms(), None).await.expect("valid");
+    services.suspensions.suspend(call(), true, users(&["tom"]), terms(), None).await.expect("valid");
     suspend(&services, "tom").await;
     let first = services.suspensions.list_suspensions(call(), false, None).await.expect("a page");
     let last = &first[limits::SUSPENDED_PER_CALL - 1].suspension;
@@ -138,7 +139,7 @@ async fn suspensions_are_listed_in_pages_and_resume_reports_the_remaining_ones()
         .await
         .expect("a page");
     assert_eq!(second.iter().map(|it| it.store.clone()).collect::<Vec<_>>(), [None, Some(StoreName::of_default())]);
-    let answer = services.suspensions.resume(call(), false, users(&["tom"]), None).await.expect("valid");
+    let answer = services.suspensions.resume(call(), false, users(&["tom"]), None, None).await.expect("valid");
     assert_eq!((answer.ended, &answer.remaining[..]), (1, &second[..1]));
 }
 
@@ -213,10 +214,11 @@ async fn extend_shortens_no_suspension_at_any_feature_level() {
         let (node, services) = TestNode::start();
         node.raise(level);
         let suspensions = &services.suspensions;
-        suspensions.suspend(call(), false, users(&["tom"]), terms()).await.expect("valid");
+        suspensions.suspend(call(), false, users(&["tom"]), terms(), None).await.expect("valid");
         let until = Some(TimestampMs(quorate_runtime::clock::wall_clock().0 + 3_600_000));
         for ids in [&["tom"][..], &["eve", "tom"][..]] {
-            let answer = suspensions.extend(call(), false, users(ids), SuspensionTerms { until, ..terms() }).await;
+            let answer =
+                suspensions.extend(call(), false, users(ids), SuspensionTerms { until, ..terms() }, None).await;
             assert_eq!(answer.expect("valid").longer, Vec::from_iter(users(&["tom"])));
         }
         let listed = suspensions.list_suspensions(call(), false, None).await.expect("readable");

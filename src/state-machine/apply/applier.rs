@@ -416,7 +416,7 @@ impl<S: StateStore> Applier<S> {
                 stores::delete(store, batch, (floors, shadows, points, sources, suspensions), context, *delete)
             }
             CommandBody::SetShadow(set) => shadows::set(batch, &mut self.shadows, context.at, set),
-            CommandBody::ChangeSuspensions(change) => {
+            CommandBody::ChangeSuspensions(change) | CommandBody::KeyedSuspensions { change, .. } => {
                 history::note_time(batch, context)?;
                 suspensions::change(batch, &mut self.suspensions, context, change)
             }
@@ -491,6 +491,7 @@ fn scans(entry: &Entry) -> bool {
         | CommandBody::DeleteStore(_)
         | CommandBody::SetShadow(_)
         | CommandBody::ChangeSuspensions(_)
+        | CommandBody::KeyedSuspensions { .. }
         | CommandBody::ChangePoints(_)
         | CommandBody::Ingest(_)
         | CommandBody::ChangeSource(_)

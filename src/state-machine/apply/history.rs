@@ -129,7 +129,10 @@ pub(super) fn undo<S: StateStore>(
             }
         }
     }
-    tuples::write(store, batch, context, write, None)
+    Ok(match tuples::write(store, batch, context, write, None)? {
+        Outcome::Done if write.request.is_some() => Outcome::Undone { planned_at: *planned_at, time: context.now },
+        outcome => outcome,
+    })
 }
 
 /// Like [`undo`], unless a write since the plan has spoken against it.

@@ -160,6 +160,7 @@ pub(super) fn record_command<B: StateBatch>(
         | CommandBody::SetShadow(_)
         | CommandBody::ChangeCounter(_)
         | CommandBody::ChangeSuspensions(_)
+        | CommandBody::KeyedSuspensions { .. }
         | CommandBody::SetFloors(_)
         | CommandBody::ChangePoints(_)
         | CommandBody::CreateStore(_)

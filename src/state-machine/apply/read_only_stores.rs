@@ -68,7 +68,7 @@ fn stays_possible(state: StoreState, change: &CommandBody) -> bool {
         CommandBody::AlterStore(_) | CommandBody::RemoveExpired(_) => true,
         CommandBody::SetFloors(_) | CommandBody::SetShadow(_) => is_open,
         CommandBody::ChangePoints(points) => is_open || !matches!(points.change, PointChange::SetMode { .. }),
-        CommandBody::ChangeSuspensions(suspensions) => {
+        CommandBody::ChangeSuspensions(suspensions) | CommandBody::KeyedSuspensions { change: suspensions, .. } => {
             is_open || matches!(suspensions.change, SuspensionChange::Expire { .. })
         }
         CommandBody::ChangeSource(source) => {

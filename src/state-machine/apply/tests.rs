@@ -457,7 +457,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::CreateStore(_)
         | CommandBody::DeleteStore(_)
         | CommandBody::SetShadow(_)
-        | CommandBody::ChangeSuspensions(_)
+        | CommandBody::ChangeSuspensions(_) | CommandBody::KeyedSuspensions { .. }
         | CommandBody::ChangePoints(_)
         | CommandBody::Ingest(_)
         | CommandBody::ChangeSource(_)

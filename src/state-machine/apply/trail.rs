@@ -188,7 +188,7 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
             Some(trial) => Some(TrailAction::StartShadow { text: SchemaDigest::of(&trial.text), share: trial.share }),
             None => as_it_is(command.change.clone()),
         },
-        CommandBody::ChangeSuspensions(change) => {
+        CommandBody::ChangeSuspensions(change) | CommandBody::KeyedSuspensions { change, .. } => {
             let before = Revision::new(context.at.index().saturating_sub(1));
             let store = change.store().unwrap_or(StoreId::DEFAULT);
             let update = command.suspensions.changes(store, before, context.at).pop()?;

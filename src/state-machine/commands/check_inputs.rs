@@ -59,6 +59,7 @@ impl CommandBody {
             | Self::SetShadow(_)
             | Self::ChangeCounter(_)
             | Self::ChangeSuspensions(_)
+            | Self::KeyedSuspensions { .. }
             | Self::SetFloors(_)
             | Self::CreateStore(_)
             | Self::DeleteStore(_)

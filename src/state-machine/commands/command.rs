@@ -65,7 +65,7 @@ impl fmt::Display for Command {
             CommandBody::CreateStore(_) => "create a store",
             CommandBody::DeleteStore(_) => "delete a store",
             CommandBody::SetShadow(_) => "set a shadow",
-            CommandBody::ChangeSuspensions(_) => "change suspensions",
+            CommandBody::ChangeSuspensions(_) | CommandBody::KeyedSuspensions { .. } => "change suspensions",
             CommandBody::ChangeReleases(_) => "change the versions of a schema",
             CommandBody::Ingest(_) => "take rows of a source",
             CommandBody::ChangeSource(_) => "change a source",
@@ -149,6 +149,8 @@ pub enum CommandBody {
     AlterStore(AlterStore),
     /// Remove the tuples that have an object as their resource or subject.
     DeleteObject(DeleteObject),
+    /// Suspend subjects, or end suspensions, once for an idempotency key.
+    KeyedSuspensions { change: ChangeSuspensions, request: KeyedRequest },
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -203,7 +205,7 @@ impl CommandBody {
             Self::Ingest(ingest) => Some(ingest.store),
             Self::ChangeSource(change) => Some(change.store),
             Self::ChangePoints(change) => Some(change.store),
-            Self::ChangeSuspensions(change) => change.store(),
+            Self::ChangeSuspensions(change) | Self::KeyedSuspensions { change, .. } => change.store(),
             Self::Modelled(change) => change.store(),
             Self::Authored(authored) => authored.change.store(),
             Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => Some(undo.write.store),
@@ -222,6 +224,7 @@ impl CommandBody {
     }
 
     /// The idempotent request whose only effect this is, if its client gave it a key; and the store that it changes.
+    /// The default store remembers the requests about all stores.
     pub fn keyed(&self) -> Option<(StoreId, &KeyedRequest)> {
         let (store, request) = match self {
             Self::WriteTuples(write) => (write.store, &write.request),
@@ -237,6 +240,9 @@ impl CommandBody {
             Self::Modelled(change) => return Some((change.store()?, change.request()?)),
             Self::ChangeReleases(change) => return Some((change.store, change.change.request()?)),
             Self::AlterStore(alter) => return Some((alter.store, alter.change.request()?)),
+            Self::KeyedSuspensions { change, request } => {
+                return Some((change.store().unwrap_or(StoreId::DEFAULT), request));
+            }
             Self::AdmitNode(_)
             | Self::AdvanceWatermark { .. }
             | Self::SetFloors(_)
@@ -301,6 +307,10 @@ impl CommandBody {
             Self::ChangePoints(change) => change.change.level(),
             Self::Modelled(change) => change.level(),
             Self::Authored(authored) => authored.change.level().max(FeatureLevel::PROVENANCE),
+            Self::KeyedSuspensions { .. } => FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS,
+            Self::UndoTuples(_) | Self::GuardedUndo(_) if self.keyed().is_some() => {
+                FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS
+            }
             Self::UndoTuples(_) => FeatureLevel::PROVENANCE,
             Self::GuardedUndo(_) => FeatureLevel::INTENTS,
         }
@@ -521,6 +531,14 @@ pub enum Outcome {
     },
     /// A source or its rows were changed.
     SourceChanged(SourceReport),
+    /// An undo with an idempotency key took effect. Its answer is too large to remember, so a node derives the answer to a
+    /// repetition from history.
+    Undone {
+        /// The state in which the changes were chosen.
+        planned_at: Revision,
+        /// The cluster's time at the undo.
+        time: TimestampMs,
+    },
 }
 
 /// Why apply refused a command.

@@ -72,7 +72,7 @@ impl Proposal for UndoTuples {
     type Refusal = WriteRefusal;
 
     fn read(outcome: &Outcome) -> Option<Result<(), WriteRefusal>> {
-        WriteTuples::read(outcome)
+        if matches!(outcome, Outcome::Undone { .. }) { Some(Ok(())) } else { WriteTuples::read(outcome) }
     }
 }
 

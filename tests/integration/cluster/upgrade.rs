@@ -20,7 +20,7 @@ use crate::harness::{
 /// No request may need longer than this, its retries included.
 const ONE_REQUEST: Duration = Duration::from_secs(30);
 /// The highest feature level of this version.
-const NEWEST: u32 = 15;
+const NEWEST: u32 = 16;
 /// Between two tries of a request.
 const BACK_OFF: Duration = Duration::from_millis(20);
 

@@ -166,14 +166,18 @@ async fn a_key_that_cannot_be_kept_is_refused() {
 
 /// A request with an idempotency key and the API key, for the services that `Client` lacks.
 fn retried<T>(message: T) -> Request<T> {
-    let mut request = keyed("one key", message);
+    authorized("one key", message)
+}
+
+fn authorized<T>(key: &str, message: T) -> Request<T> {
+    let mut request = keyed(key, message);
     request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().expect("plain text"));
     request
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_back() {
-    let cluster = Cluster::form(1).await;
+    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(15)).await;
     let client = cluster.client(0);
     let address = format!("http://{}", cluster.nodes[0].client_address);
 
@@ -199,6 +203,11 @@ async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_bac
     assert!(refused.message().starts_with("quorate-idempotency-key is not supported"), "{refused:?}");
     let listed = run_at(&cluster, 0, &["subject", "list"]).await;
     assert!(listed.out.contains("stolen"), "{listed:?}");
+    // The command line sends these calls again without a key.
+    let shorter = run_at(&cluster, 0, &["subject", "suspend", "user:tom", "--reason", "leave", "--until", "1h"]).await;
+    assert!(shorter.code == Some(0) && shorter.err.contains("this shortens"), "{shorter:?}");
+    let resumed = run_at(&cluster, 0, &["subject", "resume", "user:tom"]).await;
+    assert!(resumed.out.starts_with("1 suspension ended"), "{resumed:?}");
 
     let mut stores = StoreServiceClient::connect(address).await.unwrap();
     let acme = CreateStoreRequest { name: "acme".to_owned(), ..Default::default() };
@@ -206,6 +215,53 @@ async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_bac
     assert_eq!(stores.create_store(retried(acme)).await.unwrap_err().code(), Code::AlreadyExists);
     let refused = stores.delete_store(retried(DeleteStoreRequest { store: "acme".to_owned() })).await.unwrap_err();
     assert!(refused.message().starts_with("quorate-idempotency-key is not supported"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_suspend_or_resume_changes_nothing_and_gets_its_first_answer() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    client.write([touch(TUPLE)]).await.unwrap();
+    let suspensions =
+        SuspensionServiceClient::connect(format!("http://{}", cluster.nodes[0].client_address)).await.unwrap();
+    let subjects = vec![ObjectReference { object_type: "user".to_owned(), object_id: "tom".to_owned() }];
+    let in_an_hour = SystemTime::now() + Duration::from_secs(3_600);
+    for all_stores in [false, true] {
+        let suspend = async |reason: &str, until: Option<SystemTime>, may_shorten: bool| {
+            let (subjects, until) = (subjects.clone(), until.map(Into::into));
+            let message =
+                SuspendRequest { subjects, reason: reason.to_owned(), until, all_stores, origin: String::new() };
+            let mut request = authorized(&format!("{reason} {all_stores}"), message);
+            if may_shorten {
+                request.metadata_mut().insert("quorate-may-shorten", "true".parse().expect("plain text"));
+            }
+            suspensions.clone().suspend(request).await
+        };
+        let resume = async |key: &str| {
+            let message = ResumeRequest { subjects: subjects.clone(), all_stores, origin: String::new() };
+            suspensions.clone().resume(authorized(&format!("{key} {all_stores}"), message)).await.unwrap()
+        };
+        suspend("stolen", None, false).await.unwrap();
+        assert_eq!(suspend("ill", Some(in_an_hour), false).await.unwrap().into_inner().longer_suspended, subjects);
+        let leave = suspend("leave", Some(in_an_hour), true).await.unwrap().into_inner();
+        assert_eq!(leave.shortened[0].reason, "stolen");
+        let resumed = resume("back").await;
+        assert!(!is_replayed(&resumed));
+
+        assert!(is_replayed(&suspend("stolen", None, false).await.unwrap()));
+        assert!(client.check(CHECK, fully()).await.unwrap().allowed);
+        suspend("fraud", None, false).await.unwrap();
+        assert_eq!(suspend("leave", Some(in_an_hour), true).await.unwrap().into_inner(), leave);
+        let late = resume("back").await;
+        assert!(is_replayed(&late));
+        let late = late.into_inner();
+        assert_eq!((late.zookie, late.ended), (resumed.into_inner().zookie, 1));
+        assert_eq!((late.remaining[0].reason.as_str(), late.remaining[0].until), ("fraud", None));
+
+        // The key of a `Suspend` is free for other requests.
+        assert!(!is_replayed(&suspend("leave", None, true).await.unwrap()));
+        assert_eq!(resume("leave").await.into_inner().ended, 1);
+    }
 }
 
 /// The first attempt has the worst outcome: the node itself does not know whether it took effect.

@@ -329,7 +329,7 @@ mod tests {
             ChangeReleases(_) => StorePart::SchemaVersions,
             ChangePoints(_) => StorePart::EnforcementModes,
             Ingest(_) | ChangeSource(_) => StorePart::Sources,
-            ChangeSuspensions(_) => StorePart::Suspensions,
+            ChangeSuspensions(_) | KeyedSuspensions { .. } => StorePart::Suspensions,
             Authored(authored) => return part_of(&authored.change),
             AlterStore(alter) => match alter.change {
                 StoreAlteration::SetLimit { .. } | StoreAlteration::Count { .. } => StorePart::Limit,

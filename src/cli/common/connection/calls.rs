@@ -15,8 +15,10 @@ use super::node_client::NodeClient;
 use super::past_query::PastQuery;
 use crate::call_error::{CallError, CallKind};
 use crate::failure::Failure;
-use crate::idempotency_key::WriteKey;
+use crate::idempotency_key::{KeyUse, WriteKey};
 use crate::tls::TlsArgs;
+
+const MAY_SHORTEN_HEADER: &str = "quorate-may-shorten";
 
 /// The metadata of an answer, shared with the code that reads it later.
 pub(super) type AnswerMetadata = Arc<Mutex<Option<MetadataMap>>>;
@@ -97,6 +99,32 @@ impl Connection {
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
         self.send(CallKind::KeyedWrite, Some(key), call).await
+    }
+
+    /// Makes a write whose idempotency key clusters remember only from feature level 16 on. If the cluster refuses the key,
+    /// sends the write once without the key.
+    pub async fn write_with_optional_key<T, F, Answer>(
+        &self,
+        key: &WriteKey,
+        key_use: KeyUse,
+        call: F,
+    ) -> Result<T, CallError>
+    where
+        F: Fn(NodeClient) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut keyed = self.clone();
+        if key_use == KeyUse::RetriesThatMayShorten {
+            keyed.metadata.insert(MAY_SHORTEN_HEADER, MetadataValue::from_static("true"));
+        }
+        let kind = if key_use == KeyUse::ProxyRetries { CallKind::Write } else { CallKind::KeyedWrite };
+        match keyed.send(kind, Some(key), &call).await {
+            Err(error)
+                if matches!(error.detail("metadata").as_deref(), Some(IDEMPOTENCY_KEY_HEADER | MAY_SHORTEN_HEADER)) => {
+            }
+            answer => return answer,
+        }
+        self.send(CallKind::Write, None, &call).await
     }
 
     /// Makes a call whose `kind` decides when another node is asked.

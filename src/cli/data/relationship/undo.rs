@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use quorate_cli_common::await_enforced::AwaitArgs;
-use quorate_cli_common::call_error::{CallError, CallKind};
-use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, NodeClient};
 use quorate_cli_common::consistency::{fully_consistent, parse_zookie};
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
+use quorate_cli_common::idempotency_key::{KeyUse, NOTHING_WRITTEN, WriteKey, explain_new_write};
 use quorate_cli_common::output::{Output, confirm, counted, note, print_answer, print_line};
 use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
 use quorate_core::model::Author;
@@ -164,9 +164,13 @@ async fn undo(
     mut show: impl FnMut(UndoneRelationship) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
     let mut tally = Tally::default();
-    let kind = if request.dry_run { CallKind::Read } else { CallKind::Write };
     loop {
-        let part = cluster.call(kind, async |node| node.history().undo_relationships(request.clone()).await).await;
+        let call = async |node: NodeClient| node.history().undo_relationships(request.clone()).await;
+        let part = if request.dry_run {
+            cluster.read(call).await
+        } else {
+            cluster.write_with_optional_key(&WriteKey::random(), KeyUse::ProxyRetries, call).await
+        };
         let changed = tally.restored + tally.deleted;
         let part = part.map_err(|error| explain(error, if request.dry_run { 0 } else { changed }))?;
         if !part.traced && !part.relationships.is_empty() {
@@ -204,7 +208,7 @@ async fn undo(
 /// The failure of a part, after `done` relationships were taken back.
 fn explain(error: CallError, done: u64) -> Failure {
     let is_expired = error.reason().as_deref() == Some("REVISION_EXPIRED");
-    let mut failure = Failure::from(error);
+    let mut failure = explain_new_write(error);
     if done > 0 {
         failure = failure.not_at(NOTHING_WRITTEN).at(format_args!("after {done} relationships were reverted"));
         failure = failure.hint("repeat the command to revert the rest");

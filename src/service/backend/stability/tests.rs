@@ -62,7 +62,7 @@ async fn check(services: &Services, consistency: &Consistency, text: &str) -> Re
 async fn suspend(services: &Services, user: &str) {
     let terms = SuspensionTerms { origin: None, key: "key".to_owned(), reason: "stolen".to_owned(), until: None };
     let subjects = BTreeSet::from([ObjectRef::new("user", user).expect("valid")]);
-    services.suspensions.suspend(call(), false, subjects, terms).await.expect("valid");
+    services.suspensions.suspend(call(), false, subjects, terms, None).await.expect("valid");
 }
 
 /// Whether a call has ended in the wait for the stable index.
