@@ -330,6 +330,13 @@ test-connectors-all: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
+## test-kafka-histories: more random histories of a Kafka source; with the binary RELEASED, also a rollback. Not in CI
+test-kafka-histories: export TEST_HISTORIES ?= 100
+test-kafka-histories: export TEST_RELEASED = $(abspath $(RELEASED))
+test-kafka-histories: export TEST_TIME_LIMIT ?= 1800
+test-kafka-histories: packages-test
+	$(INTEGRATION) connect::kafka::histories $(if $(RELEASED),--include-ignored)
+
 ## test-connectors-kafka: the faults of Kafka with three brokers; as root. Not in CI
 test-connectors-kafka: packages-test
 	$(BINARIES)

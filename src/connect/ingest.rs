@@ -67,7 +67,7 @@ pub(crate) struct Ingester<'c, C, S: Source> {
     pub(crate) source: S,
     /// The progress of removing rows that a reconcile did not find; `None` if all are removed.
     pub(crate) sweeping: Option<SweepProgress>,
-    lookups: RowLookups,
+    pub(crate) lookups: RowLookups,
     /// Whether any row has lookups.
     is_linked: bool,
     pub(crate) listener: EventListener<'c>,
@@ -288,14 +288,14 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         &mut self,
         table: &TableName,
         version: RowVersion,
-        is_kept: impl Fn(&S, &wire::SourceRow) -> bool,
+        mut is_kept: impl FnMut(&mut S, &wire::SourceRow) -> bool,
     ) -> Result<bool, ConnectorError> {
         let (mut cursor, mut has_kept) = (Vec::new(), false);
         loop {
             let page = self.page(&table.to_string(), cursor).await?;
             let mut gone = Vec::new();
             for row in page.rows.iter().filter(|row| RowVersion { commit: row.version, part: row.part } < version) {
-                if is_kept(&self.source, row) {
+                if is_kept(&mut self.source, row) {
                     has_kept = true;
                 } else {
                     gone.push((table.clone(), RowKey::stored(&row.key), Change { version, state: State::Gone }));

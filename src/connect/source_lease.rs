@@ -65,6 +65,7 @@ pub struct SourceLease<'c, C> {
     source: String,
     holder: String,
     epoch: u64,
+    opened_with: wire::OpenSourceRequest,
     position: Vec<u8>,
     counts: wire::SourceCounts,
     last_heard: Instant,
@@ -110,13 +111,14 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             hold_ms: u32::try_from(claim.lapses_after.as_millis()).unwrap_or(u32::MAX),
             take_over: claim.take_over,
         };
-        match cluster.open(request).await?.result {
+        match cluster.open(request.clone()).await?.result {
             Some(open_source_response::Result::Opened(opened)) => {
                 let lease = Self {
                     cluster,
                     source: claim.source.clone(),
                     holder: claim.holder.clone(),
                     epoch: opened.epoch,
+                    opened_with: request,
                     position: opened.position.clone(),
                     counts: opened.counts.unwrap_or_default(),
                     last_heard: Instant::now(),
@@ -133,6 +135,21 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 Err(ConnectorError::Held { holder: held.holder, lapses_in: Duration::from_millis(held.lapses_in_ms) })
             }
             None => Err(unknown_response()),
+        }
+    }
+
+    /// What the source's relations can do under the schema versions now in use. Only `OpenSource` tells that, so this call
+    /// changes the epoch.
+    pub(crate) async fn current_effects(&mut self) -> Result<Vec<wire::RelationEffect>, ConnectorError> {
+        // A process that has lost the source must not take it back.
+        self.keep().await?;
+        let request = wire::OpenSourceRequest { take_over: false, ..self.opened_with.clone() };
+        match self.cluster.open(request).await?.result.ok_or_else(unknown_response)? {
+            open_source_response::Result::Opened(opened) => {
+                self.epoch = opened.epoch;
+                Ok(opened.effects)
+            }
+            open_source_response::Result::Held(held) => Err(ConnectorError::Lost(held.holder)),
         }
     }
 

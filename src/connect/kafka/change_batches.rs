@@ -64,9 +64,6 @@ pub(super) struct BatchBuilder {
     /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
     /// was read before them would lose against changes that Debezium repeats.
     pub(super) is_loading: bool,
-    /// Whether deletions are kept back until [`Self::release_deletions`].
-    pub(super) defers_deletions: bool,
-    deferred: PendingChanges,
     /// The topics whose last row of the current snapshot has arrived.
     complete_topics: BTreeSet<String>,
     /// The topics with several partitions.
@@ -87,8 +84,6 @@ impl BatchBuilder {
             max_rows,
             forgets_before,
             is_loading: false,
-            defers_deletions: false,
-            deferred: PendingChanges::default(),
             complete_topics: BTreeSet::new(),
             partitioned: BTreeSet::new(),
         }
@@ -108,11 +103,6 @@ impl BatchBuilder {
         batch.bound = tables.bound();
         batch.position = self.position.clone();
         batch
-    }
-
-    pub(super) fn release_deletions(&mut self) {
-        self.defers_deletions = false;
-        self.batch.changes.append(std::mem::take(&mut self.deferred));
     }
 
     /// Processes one message. An error says why the source cannot be followed.
@@ -249,13 +239,11 @@ impl BatchBuilder {
         Ok(key)
     }
 
-    fn add(&mut self, message: &Message, key: RowKey, change: Change) {
+    pub(super) fn add(&mut self, message: &Message, key: RowKey, change: Change) {
         let is_deletion = matches!(change.state, State::Gone);
         let is_forgotten = message.time < self.forgets_before && is_deletion;
         if let Some(table) = self.tables.name(&message.topic).filter(|_| !is_forgotten) {
-            let changes =
-                if is_deletion && self.defers_deletions { &mut self.deferred } else { &mut self.batch.changes };
-            changes.add(table, key, change);
+            self.batch.changes.add(table, key, change);
         }
     }
 
@@ -315,6 +303,7 @@ impl BatchBuilder {
     /// Marks the rows of `topic` as deleted that are older than `version`.
     fn renew(&mut self, topic: &str, version: RowVersion) {
         if let Some(table) = self.tables.name(topic) {
+            self.batch.unseen.remove(table);
             self.batch.renewed.push((table.clone(), version));
         }
     }

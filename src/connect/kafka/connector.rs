@@ -4,13 +4,15 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_core::model::{SourceFindings, limits};
+use quorate_core::model::limits;
+use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
 use super::broker_state::{BrokerState, ExcusedLoss};
 use super::change_batches::BatchBuilder;
+use super::held_rows::OpenReconcile;
 use super::ingest::{TopicIngester, Topics, time_text};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
@@ -65,12 +67,6 @@ impl KafkaConnector {
     }
 }
 
-/// The number of stored rows.
-fn rows<C: ConnectorApi>(ingester: &TopicIngester<'_, C>) -> u64 {
-    let wire::SourceCounts { applied, parked, dead, retries, .. } = *ingester.lease.counts();
-    applied + parked + dead + retries
-}
-
 /// Whether a comparison at this time, in milliseconds since 1970, is due again.
 fn is_old(compared_at: u64, now: u64) -> bool {
     Duration::from_millis(now.saturating_sub(compared_at)) >= COMPARISON_INTERVAL
@@ -107,10 +103,17 @@ impl Connector for Attempts {
         let (lease, opened) = SourceLease::open(cluster, &job.claim, mapping, lineage, relations(&job.mapping)).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
-        let position = stored.clone().unwrap_or_default();
+        let mut position = stored.clone().unwrap_or_default();
+        if phase == wire::ReconcilePhase::None {
+            position.reconcile = OpenReconcile::default();
+        }
+        if Mutant::HoldsForceReloads.is_on() {
+            position.reconcile.unseen_below = None;
+        }
+        let resumes = position.reconcile.unseen_below.is_some() && phase != wire::ReconcilePhase::Due;
         let truncations = found.compare_ends(&position).await?;
         let reason = match (stored, phase) {
-            (_, wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending) => {
+            (_, wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending) if !resumes => {
                 Some(opened.reasons().next().map_or("the previous read was not finished", reason_text).to_owned())
             }
             (None, _) => Some("the cluster has no position for it".to_owned()),
@@ -120,38 +123,42 @@ impl Connector for Attempts {
                 .or_else(|| found.missed_deletions(&position)),
         };
         let effects = RelationEffects::new(&job.mapping, &opened.effects);
-        let topics = Topics::new(job.mapping.source(), tables.linked(), health.clone(), effects, &position);
+        let topics = Topics::new(job.mapping.source(), &tables, health.clone(), effects, &position);
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         tables.learn(&stored_columns(cluster, job.mapping.source()).await?);
         ingester.source.bound.extend(tables.bound());
-        if reason.is_none() {
+        if reason.is_none() && resumes {
+            tables.store_again();
+            ingester.resume_reconcile().await?;
+        } else if reason.is_none() {
             ingester.learn().await?;
             ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
         } else {
             // A reload learns the columns from the messages.
             tables = Tables::new(&job.mapping, &job.address.prefix);
-            ingester.source.losses = found.losses(&tables.topics(), &position, &truncations, rows(&ingester) > 0);
+            ingester.source.losses = found.losses(&tables.topics(), &position, &truncations, ingester.row_count() > 0);
         }
         let mut builder = BatchBuilder::new(tables, position);
         builder.partitioned =
             found.topics.iter().filter(|(_, topic)| topic.partitions > 1).map(|(name, _)| name.clone()).collect();
         if let Some(reason) = reason {
-            found.validate(excused, job.is_full.then_some(&ingester.position))?;
+            match found.validate(excused, job.is_full.then_some(&ingester.position)) {
+                Err(_) if resumes && Mutant::HoldsExcuseLosses.is_on() => {}
+                validated => validated?,
+            }
             listener(ConnectorEvent::Reading { reason });
-            if !super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, listener, stop).await? {
+            let Some(reload) =
+                super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, stop).await?
+            else {
                 ingester.lease.release().await;
                 return Ok(());
-            }
-            progress.has_all = true;
+            };
             // Nothing is removed if a topic has lost messages during the read.
             let mut after = BrokerState::read(&job.address, &builder.tables).await?;
             let truncations = after.compare_ends(&builder.position).await?;
             after.reason_to_reload(&builder.position, &truncations).map(ConnectorError::Altered).map_or(Ok(()), Err)?;
-            ingester.sweeping = Some(SweepProgress::default());
-            // Rows that the topics no longer have are added to the findings when they are removed.
-            ingester.lease.findings =
-                SourceFindings { compared_at: now(), compared_rows: rows(&ingester), ..SourceFindings::default() };
-            ingester.hold_unseen().await?;
+            ingester.finish_reload(reload, builder.position.clone()).await?;
+            progress.has_all = true;
         }
         for (name, topic) in &found.topics {
             builder.position.topics.entry(name.clone()).or_default().0.clone_from(&topic.id);

@@ -1,35 +1,44 @@
-//! A row that was not seen is not a deleted row. After a reload, the sweep removes all rows that the reload did not find.
-//! If the topic of bans was deleted, that would lift every ban.
+//! Keeps the bans that Kafka may have lost, until they arrive again or an operator confirms their removal.
 //!
-//! So after a [`Loss`], the connector *holds* the unseen rows whose removal can give access, and does not sweep. A held row
-//! is released when a message about that row arrives. The hold ends when all are released, or when an operator confirms the
-//! removal. The reconcile stays open meanwhile: a restarted connector reloads and finds the same rows, and a confirmation
-//! covers this reload only.
+//! Example: `view = viewer - banned`, and the table `bans` has rows for Bob and Eve.
+//!
+//! 1. Somebody deletes the topic of `bans`. That is a [`Loss`]. Meanwhile, the database lifts Bob's ban.
+//! 2. The connector *reloads*: it reads all topics from their beginning. It finds neither ban, so both rows are *unseen*.
+//! 3. A reload usually removes unseen rows, which would let Eve in. So the connector *holds* both rows: they stay in the
+//!    cluster, and the source reports trouble. Later changes are applied as usual.
+//! 4. Debezium takes a snapshot. Eve's row arrives, and is no longer held.
+//! 5. The operator runs `quorate connect sources confirm`. The connector removes Bob's row, and the trouble ends.
+//!
+//! A hold also begins without a reload, when a snapshot of all tables has no row of `bans`.
+//!
+//! The cluster accepts a confirmation only during a *reconcile*, which ends with a *sweep* of all rows that were not sent
+//! again. So a hold keeps a reconcile open, and delays its sweep. Each new hold begins a new reconcile, which cancels earlier
+//! confirmations. A restarted connector finds the held rows by their versions: see [`OpenReconcile`].
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use quorate_core::model::may_remove_rows;
 use quorate_core::mutant::Mutant;
-use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::{self as wire, row_change};
 use serde::{Deserialize, Serialize};
 
-use super::ingest::{TopicIngester, row_digest};
-use super::relation_effects::Relation;
-use super::tables::{COLUMNS, Tables};
+use super::ingest::{RowUpdate, TopicIngester, Topics};
+use super::partition_merge::now;
+use super::position::TopicsPosition;
+use super::tables::COLUMNS;
 use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
-use crate::ingest::{Position, Source};
+use crate::ingest::{Position, Source, SweepProgress};
 use crate::mapping::TableName;
 use crate::row::RowKey;
-use crate::row_relationships::PREFERRED_CALL_ROWS;
+use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, calls, kept};
 
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a topic may lack rows that its table has. Of several losses, the first one here counts.
+/// Why a topic may lack rows that its table has. A topic with several losses reports the first one in this list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Loss {
@@ -39,9 +48,16 @@ pub(super) enum Loss {
     Missing,
     UnfinishedSnapshot,
     NotInSnapshot,
-    /// The stored rows came from elsewhere.
+    /// The stored rows came from another topic, or from another kind of connector.
     #[serde(other)]
     Unknown,
+}
+
+impl Loss {
+    /// Whether the topic has all its messages, and only Debezium's last snapshot is incomplete.
+    pub(super) fn is_of_snapshot(self) -> bool {
+        matches!(self, Self::UnfinishedSnapshot | Self::NotInSnapshot)
+    }
 }
 
 impl fmt::Display for Loss {
@@ -61,26 +77,67 @@ impl fmt::Display for Loss {
 /// The losses by topic.
 pub(super) type Losses = BTreeMap<String, Loss>;
 
+/// Records a loss. Lost messages take precedence over an incomplete snapshot, because they put more rows in doubt.
 pub(super) fn add_loss(losses: &mut Losses, topic: &str, loss: Loss) {
     let known = losses.entry(topic.to_owned()).or_insert(loss);
-    *known = loss.min(*known);
+    *known = std::cmp::min_by_key(loss, *known, |loss| (loss.is_of_snapshot(), *loss));
 }
 
 /// A table and a key, as the cluster stores them.
-type RowId = (String, String);
+pub(super) type RowId = (String, String);
+
+/// What a restarted connector needs to continue a reconcile without a reload, which Kafka's retention may have made impossible.
+/// Stored with the position. The numbers are *generations*, the leading parts of row versions (see `version_order`).
+///
+/// A connector that does not know this record reloads, and holds the rows again because of the stored [`Losses`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct OpenReconcile {
+    /// Rows of earlier generations are unseen. `None` if a restart must reload: the reload has not ended, or some unseen rows
+    /// have the versions of another kind of connector.
+    pub(super) unseen_below: Option<u64>,
+    /// By table: rows of earlier generations are held.
+    pub(super) held_below: BTreeMap<String, u64>,
+    /// Whether the reconcile began without a reload, so that the rows which stay have not been sent again yet.
+    pub(super) must_resend: bool,
+}
+
+impl OpenReconcile {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn holds(&self, row: &wire::SourceRow) -> bool {
+        self.held_below.get(&row.table).is_some_and(|below| row.version < *below)
+    }
+
+    fn is_unseen(&self, row: &wire::SourceRow) -> bool {
+        self.unseen_below.is_some_and(|below| row.version < below)
+    }
+}
 
 /// The unseen rows that wait for a confirmation.
+#[derive(Default)]
 pub(super) struct HeldRows {
-    cause: String,
-    /// The rows that only restrict, and the rows that also grant.
+    /// Held rows that only take access away, such as bans.
     restrictions: BTreeSet<RowId>,
+    /// Held rows that also grant access, such as the members of a team that can be banned.
     mixed: BTreeSet<RowId>,
-    /// The other unseen rows, if they are too many to be removed without a confirmation.
-    others: BTreeSet<RowId>,
-    polled: Instant,
+    /// Unseen rows that are not held, but were too many to remove without a confirmation.
+    pub(super) others: BTreeSet<RowId>,
+    /// When the cluster was last asked for a confirmation.
+    polled: Option<Instant>,
+    /// When the connector learned of the confirmation, in milliseconds since 1970.
+    confirmed_at: Option<u64>,
 }
 
 impl HeldRows {
+    pub(super) fn add(&mut self, row: RowId, grants: bool) {
+        self.others.remove(&row);
+        let rows = if grants { &mut self.mixed } else { &mut self.restrictions };
+        rows.insert(row);
+    }
+
     pub(super) fn contains(&self, row: &wire::SourceRow) -> bool {
         let row = (row.table.clone(), row.key.clone());
         self.restrictions.contains(&row) || self.mixed.contains(&row)
@@ -93,137 +150,237 @@ impl HeldRows {
         }
     }
 
+    /// The table of each held row.
+    pub(super) fn tables(&self) -> impl Iterator<Item = &String> {
+        self.restrictions.iter().chain(&self.mixed).map(|(table, _)| table)
+    }
+
+    pub(super) fn has_held_rows(&self) -> bool {
+        self.tables().next().is_some()
+    }
+
     fn count(&self) -> u64 {
         (self.restrictions.len() + self.mixed.len() + self.others.len()) as u64
     }
+}
 
-    pub(super) fn trouble(&self, source: &str) -> String {
-        let held = self.restrictions.len() + self.mixed.len();
-        let pending = match self.mixed.len() + self.others.len() {
+/// A row to hold because a snapshot had no row of its table.
+pub(super) struct MissedBySnapshot {
+    pub(super) row: RowId,
+    pub(super) grants: bool,
+    /// The generation of the snapshot.
+    pub(super) generation: u64,
+}
+
+/// The deletion of a row as of the start of `generation`. `None` for a table name that no mapping can have, as in JSON lines:
+/// only the sweep removes such a row.
+pub(super) fn deletion((table, key): &RowId, generation: u64) -> Option<RowUpdate> {
+    let table = TableName::parse(table).filter(|name| name.to_string() == *table)?;
+    let version = RowVersion { commit: generation.saturating_sub(1), part: u64::MAX };
+    Some((table, RowKey::stored(key), Change { version, state: State::Gone }))
+}
+
+/// The change that stores a row again exactly as it is.
+fn unchanged(row: wire::SourceRow) -> wire::RowChange {
+    let state = row.state();
+    let wire::SourceRow { table, key, version, part, reason, relationships, content, .. } = row;
+    // The markers of unknown values are among the stored relationships.
+    let unknown = Some(wire::UnknownValues::default());
+    let change = match state {
+        wire::RowState::Applied | wire::RowState::ParkedForSchema | wire::RowState::Unspecified => {
+            row_change::Change::Gives(wire::RowGives { relationships, failure: String::new(), unknown })
+        }
+        wire::RowState::Parked => row_change::Change::Waits(wire::RowWaits { reason, unknown }),
+        wire::RowState::Dead | wire::RowState::Retry => {
+            row_change::Change::Gives(wire::RowGives { relationships, failure: reason, unknown })
+        }
+    };
+    wire::RowChange { table, key, version, part, change: Some(change), content }
+}
+
+impl Topics {
+    /// The topic of `table` with its loss, if it has one.
+    pub(super) fn loss_of(&self, table: &str) -> Option<(&String, &Loss)> {
+        self.losses.get_key_value(self.topic_names.get(table)?)
+    }
+
+    /// The status of a source that holds rows.
+    pub(super) fn hold_trouble(&self, position: &TopicsPosition) -> Option<String> {
+        let held = self.held.as_ref()?;
+        let table = held.tables().next()?;
+        let cause = match self.loss_of(table).or_else(|| self.losses.iter().min_by_key(|(_, loss)| **loss)) {
+            Some((topic, Loss::NotInSnapshot)) if position.snapshots.contains_key(topic) => {
+                format!("topic {topic:.100} {}", Loss::UnfinishedSnapshot)
+            }
+            Some((topic, loss)) => format!("topic {topic:.100} {loss}"),
+            None => format!("table {table:.100}"),
+        };
+        let pending = match held.mixed.len() + held.others.len() {
             0 => String::new(),
             rows => format!(". A revocation is pending for {rows} unseen rows that may grant access"),
         };
-        format!(
-            "{}: {held} rows that were not seen are kept, because their removal can give access{pending}. Have Debezium \
-             take a snapshot; to remove the rows that are still missing then: quorate connect sources confirm {source}",
-            self.cause
-        )
+        Some(format!(
+            "{cause}: {} rows that were not seen are kept, because their removal can give access{pending}. Have Debezium \
+             take a snapshot; to remove the rows that are still missing then: quorate connect sources confirm {}",
+            held.restrictions.len() + held.mixed.len(),
+            self.name()
+        ))
     }
-}
 
-/// What a reload with losses must know to find the rows to hold.
-#[derive(Default)]
-pub(super) struct IncompleteRead {
-    /// The restricting relations that depend on a topic with a loss, each with that loss in words.
-    causes: BTreeMap<Relation, String>,
-    /// The digests of the rows that were sent.
-    pub(super) seen: HashSet<u128>,
+    /// Whether `row` is held even if a complete snapshot of its table lacks the row. A topic that has lost messages may have
+    /// lost a part of that snapshot too.
+    pub(super) fn needs_confirmation(&self, row: &wire::SourceRow) -> bool {
+        self.held.as_ref().is_some_and(|held| held.contains(row))
+            && !self.loss_of(&row.table).is_some_and(|(_, loss)| loss.is_of_snapshot())
+    }
+
+    /// The stored values of a held row that takes part in a join, so that a ban follows when its user's login changes.
+    /// `None` if the row was stored under a mapping that used other columns: deriving it again could lift the ban.
+    pub(super) fn joined_values(&self, row: &wire::SourceRow) -> Option<RowUpdate> {
+        let (name, key, change) = self.stored(row)?;
+        let State::Present { table, values } = &change.state else { return None };
+        let stored = kept(&row.content);
+        let is_complete = table.used(values).all(|(column, _)| stored.contains_key(column));
+        (is_complete && self.is_linked(&name)).then_some((name, key, change))
+    }
 }
 
 impl<C: ConnectorApi> TopicIngester<'_, C> {
-    /// Prepares a reload with these losses, before its first row is stored.
-    pub(super) async fn expect_losses(&mut self, losses: &Losses, tables: &Tables) -> Result<(), ConnectorError> {
-        if Mutant::UnseenBansAreDeleted.is_on() {
-            return Ok(());
+    /// Stores `position`, and reports the held rows if there are any.
+    pub(super) async fn hold(&mut self, held: HeldRows, position: TopicsPosition) -> Result<(), ConnectorError> {
+        if held.has_held_rows() {
+            self.lease.findings.unconfirmed = held.count();
+            self.source.held = Some(held);
+        } else {
+            self.source.reconcile.held_below.clear();
         }
-        let mut read = IncompleteRead::default();
-        let mut incomplete = BTreeSet::new();
-        for (topic, loss) in losses {
-            let Some(table) = tables.name(topic) else { continue };
-            for relation in self.source.effects.restrictions(table) {
-                read.causes.entry(relation.clone()).or_insert_with(|| format!("topic {topic:.100} {loss}"));
-                incomplete.extend((*loss != Loss::Unknown).then(|| relation.clone()));
-            }
-            // Otherwise a ban in an intact topic would be lost with the row that it looks up.
-            if self.source.effects.is_looked_up_by_restriction(&table.to_string()) {
-                self.learn_values(table).await?;
-            }
+        if let Some(trouble) = self.source.hold_trouble(&position) {
+            (self.listener)(ConnectorEvent::Note(trouble));
         }
-        let relation = |(object_type, relation): Relation| wire::SourceRelation { object_type, relation };
-        self.lease.incomplete = incomplete.into_iter().map(relation).collect();
-        self.source.incomplete = Some(read).filter(|read| !read.causes.is_empty());
-        Ok(())
+        self.sweeping = Some(SweepProgress::default());
+        self.store(Vec::new(), position).await
     }
 
-    /// After a reload: holds the unseen rows whose removal can give access. Revocations do not wait with them, unless the
-    /// sweep would ask too.
-    pub(super) async fn hold_unseen(&mut self) -> Result<(), ConnectorError> {
-        let Some(IncompleteRead { causes, seen }) = self.source.incomplete.take() else { return Ok(()) };
-        let (restrictions, mixed, others) = Default::default();
-        let mut held = HeldRows { cause: String::new(), restrictions, mixed, others, polled: Instant::now() };
-        let (mut all, mut cursor) = (0, Vec::new());
+    /// Holds `rows` without a reload, and stores `position` in the same step.
+    pub(super) async fn hold_missed(
+        &mut self,
+        rows: Vec<MissedBySnapshot>,
+        position: TopicsPosition,
+    ) -> Result<(), ConnectorError> {
+        if self.sweeping.is_none() {
+            self.source.reconcile = OpenReconcile { unseen_below: Some(0), ..OpenReconcile::default() };
+        }
+        let mut held = self.source.held.take().unwrap_or_default();
+        held.confirmed_at = None;
+        for MissedBySnapshot { row, grants, generation } in rows {
+            if self.source.reconcile.unseen_below.is_none() {
+                // The unseen rows of the open reconcile cannot be told from those to send again.
+                return Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {}", row.0)));
+            }
+            if let Some(topic) = self.source.topic_names.get(&row.0) {
+                add_loss(&mut self.source.losses, topic, Loss::NotInSnapshot);
+            }
+            self.source.reconcile.held_below.insert(row.0.clone(), generation);
+            held.add(row, grants);
+        }
+        self.source.reconcile.must_resend = true;
+        self.source.resend_cursor.clear();
+        self.lease.begin_reconcile(self.source.mark(&position).position).await?;
+        self.hold(held, position).await
+    }
+
+    /// After a restart during a reconcile: finds the held rows again, and loads the joins of all rows that stay.
+    pub(super) async fn resume_reconcile(&mut self) -> Result<(), ConnectorError> {
+        if Mutant::HoldsAreForgotten.is_on() {
+            self.source.reconcile.held_below.clear();
+        }
+        let (mut held, mut cursor) = (HeldRows::default(), Vec::new());
         loop {
             let page = self.page("", cursor).await?;
-            all += page.rows.len() as u64;
-            let is_unseen =
-                |row: &wire::SourceRow| row.table != COLUMNS && !seen.contains(&row_digest(&row.table, &row.key));
-            for row in page.rows.into_iter().filter(is_unseen) {
-                let effects = &self.source.effects;
-                let rows = match effects.relations(&row).iter().find_map(|relation| causes.get(relation)) {
-                    None => &mut held.others,
-                    Some(cause) => {
-                        held.cause.clone_from(cause);
-                        if effects.of_row(&row).grants { &mut held.mixed } else { &mut held.restrictions }
-                    }
+            let mut joined = Vec::new();
+            for row in page.rows.into_iter().filter(|row| row.table != COLUMNS) {
+                // A table can have both bans and grants. Unseen grants are left to the sweep.
+                let is_for_sweep = self.source.reconcile.is_unseen(&row) && {
+                    let effect = self.source.effects.of_row(&row);
+                    effect.grants && !effect.restricts
                 };
-                rows.insert((row.table, row.key));
+                if self.source.reconcile.holds(&row) && !is_for_sweep {
+                    self.offer_to_joins(&row);
+                    joined.extend(self.source.joined_values(&row));
+                    let grants = self.source.effects.of_row(&row).grants;
+                    held.add((row.table, row.key), grants);
+                } else if self.source.reconcile.is_unseen(&row) {
+                    held.others.insert((row.table, row.key));
+                } else {
+                    joined.extend(self.source.stored(&row).filter(|(table, ..)| self.source.is_linked(table)));
+                }
             }
-            self.send_heartbeat().await?;
+            self.lookups.apply(joined);
             if page.cursor.is_empty() {
                 break;
             }
             cursor = page.cursor;
+            self.lease.keep().await?;
         }
-        if held.cause.is_empty() {
-            return Ok(());
-        }
-        // Rows that no table of a mapping can have, such as those of JSON lines, are left to the sweep. So are late rows.
-        if may_remove_rows(held.others.len() as u64, all) {
-            let late = &self.source.late.removals;
-            let is_gone = |(table, _): &RowId| {
-                TableName::parse(table).is_some_and(|name| name.to_string() == *table) && !late.contains_key(table)
-            };
-            let removed: Vec<RowId> = held.others.extract_if(.., is_gone).collect();
-            self.lease.findings.differences += removed.len() as u64;
-            self.remove_unseen(&removed).await?;
-        }
-        (self.listener)(ConnectorEvent::Note(held.trouble(self.source.name())));
-        self.lease.findings.unconfirmed = held.count();
-        self.source.held = Some(held);
-        self.store(Vec::new(), self.position.clone()).await
+        self.source.resumed_at = now();
+        self.lease.incomplete = self.source.restrictions_in(self.source.losses.keys());
+        self.hold(held, self.position.clone()).await
     }
 
-    /// Ends the hold if no row is held any more, or the removal is confirmed. The sweep then removes what is left.
-    pub(super) async fn review_held(&mut self) -> Result<(), ConnectorError> {
+    /// Lets restrictions look up the stored values of an unseen row. Otherwise a ban would be lost with the row of its user.
+    pub(super) fn offer_to_joins(&mut self, row: &wire::SourceRow) {
+        if self.source.effects.is_looked_up_by_restriction(&row.table)
+            && let Some((table, key, change)) = self.source.stored(row)
+        {
+            self.lookups.offer(&table, &key, &change);
+        }
+    }
+
+    /// Ends the hold once all held rows have arrived again, or removes the unseen rows once an operator has confirmed that.
+    /// All messages up to the time `read_to` are stored.
+    pub(super) async fn review_held(&mut self, read_to: u64) -> Result<(), ConnectorError> {
         let Some(held) = &mut self.source.held else { return Ok(()) };
         self.lease.findings.unconfirmed = held.count();
-        if !(held.restrictions.is_empty() && held.mixed.is_empty()) {
-            if held.polled.elapsed() < CONFIRMATION_POLL_INTERVAL {
+        if held.has_held_rows() {
+            let is_poll_due = held.polled.is_none_or(|polled| polled.elapsed() >= CONFIRMATION_POLL_INTERVAL);
+            if is_poll_due && held.confirmed_at.is_none() {
+                held.polled = Some(Instant::now());
+                held.confirmed_at = self.lease.is_confirmed().await?.then(now);
+            }
+            // The snapshot that the operator took before the confirmation may still be unread.
+            if held.confirmed_at.is_none_or(|confirmed_at| read_to < confirmed_at) || self.source.late.are_expected() {
                 return Ok(());
             }
-            held.polled = Instant::now();
-            if !self.lease.is_confirmed().await? {
-                return Ok(());
+            // Grants go first, so that no grant outlasts its ban. Unlike the sweep, these deletions also update joined rows.
+            let held_below = &self.source.reconcile.held_below;
+            let delete = |row: &RowId| deletion(row, held_below.get(&row.0).copied().unwrap_or(self.position.since));
+            let deletions: Vec<RowUpdate> =
+                held.others.iter().chain(&held.mixed).chain(&held.restrictions).filter_map(delete).collect();
+            self.lease.findings.differences += deletions.len() as u64;
+            for deletions in deletions.chunks(MAX_CALL_ROWS) {
+                self.changes(deletions.to_vec(), Position::next_step).await?;
             }
         }
-        let held = self.source.held.take().into_iter().flat_map(|held| held.restrictions.into_iter().chain(held.mixed));
-        // A sweep would not derive the rows again that look these rows up.
-        let looked_up: Vec<RowId> =
-            held.filter(|(table, _)| self.source.effects.is_looked_up_by_restriction(table)).collect();
-        self.remove_unseen(&looked_up).await?;
+        self.source.held = None;
+        self.source.reconcile.held_below.clear();
         self.lease.findings.unconfirmed = 0;
         self.store(Vec::new(), self.position.clone()).await
     }
 
-    /// Removes rows with the version that the sweep would give them.
-    async fn remove_unseen(&mut self, rows: &[RowId]) -> Result<(), ConnectorError> {
-        let version = RowVersion { commit: self.source.swept_at(&self.position), part: u64::MAX };
-        let gone = |(table, key): &RowId| {
-            Some((TableName::parse(table)?, RowKey::stored(key), Change { version, state: State::Gone }))
-        };
-        for rows in rows.chunks(PREFERRED_CALL_ROWS) {
-            self.changes(rows.iter().filter_map(gone).collect(), Position::next_step).await?;
+    /// Sends the next page of stored rows back to the cluster, so that the sweep spares them. Their messages may have expired.
+    pub(super) async fn resend_page(&mut self) -> Result<(), ConnectorError> {
+        let page = self.page("", self.source.resend_cursor.clone()).await?;
+        let rows: Vec<wire::RowChange> =
+            page.rows.into_iter().filter(|row| !self.source.reconcile.is_unseen(row)).map(unchanged).collect();
+        let calls: Vec<_> = rows.chunks(PREFERRED_CALL_ROWS).flat_map(|rows| calls(rows.to_vec())).collect();
+        for call in calls {
+            // `Self::store` would report the rows that have changed during the hold as repeated events.
+            let position = self.position.clone().next_step();
+            self.lease.store(call, self.source.mark(&position)).await?;
+            self.position = position;
         }
+        self.source.reconcile.must_resend = !page.cursor.is_empty();
+        self.source.resend_cursor = page.cursor;
         Ok(())
     }
 }

@@ -7,11 +7,12 @@ use jiff::Timestamp;
 use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
-use super::held_rows::{HeldRows, IncompleteRead, Losses};
+use super::held_rows::{HeldRows, Losses, MissedBySnapshot, OpenReconcile};
 use super::late_rows::LateRows;
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::skipped_deletions::SkippedDeletions;
+use super::tables::Tables;
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -26,10 +27,15 @@ use crate::source_lease::PositionUpdate;
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
 
+/// A row and its new state.
+pub(super) type RowUpdate = (TableName, RowKey, Change);
+
 pub(super) struct Topics {
     name: String,
     health: Health,
     linked: Vec<TableName>,
+    /// The topic of each mapped table.
+    pub(super) topic_names: BTreeMap<String, String>,
     /// The bound mappings of the tables, from the columns in their messages.
     pub(super) bound: BTreeMap<String, Arc<BoundTable>>,
     /// Whether everything before the position is stored, and not only a part of all rows.
@@ -39,10 +45,13 @@ pub(super) struct Topics {
     /// When the last change was committed, in milliseconds since 1970.
     committed: Option<i64>,
     pub(super) effects: RelationEffects,
-    /// During a reload that may not find all restrictions.
-    pub(super) incomplete: Option<IncompleteRead>,
     pub(super) held: Option<HeldRows>,
-    /// These three are stored with each position.
+    /// Where `resend_page` continues.
+    pub(super) resend_cursor: Vec<u8>,
+    /// When this process took over an open reconcile. The sweep waits for the messages up to then, which may bring rows back.
+    pub(super) resumed_at: u64,
+    /// These four are stored with each position.
+    pub(super) reconcile: OpenReconcile,
     pub(super) losses: Losses,
     pub(super) skipped: SkippedDeletions,
     pub(super) late: LateRows,
@@ -51,7 +60,7 @@ pub(super) struct Topics {
 impl Topics {
     pub(super) fn new(
         name: &str,
-        linked: Vec<TableName>,
+        tables: &Tables,
         health: Health,
         effects: RelationEffects,
         position: &TopicsPosition,
@@ -59,38 +68,49 @@ impl Topics {
         Self {
             name: name.to_owned(),
             health,
-            linked,
+            linked: tables.linked(),
+            topic_names: tables.topic_names(),
             bound: BTreeMap::new(),
             is_whole: false,
             behind: 0,
             committed: None,
             effects,
-            incomplete: None,
             held: None,
+            resend_cursor: Vec::new(),
+            resumed_at: 0,
+            reconcile: position.reconcile.clone(),
             losses: position.losses.clone(),
             skipped: position.skipped.clone(),
             late: LateRows::new(position.delayed.clone()),
         }
     }
 
-    /// Notes that a message about a row was read.
-    fn note_seen(&mut self, table: &str, key: &str) {
-        if let Some(read) = &mut self.incomplete {
-            read.seen.insert(row_digest(table, key));
-        }
+    /// Notes that a message or a complete snapshot has told the state of a row.
+    pub(super) fn note_seen(&mut self, table: &str, key: &str) {
         if let Some(held) = &mut self.held {
             held.release(table, key);
         }
         self.skipped.settle_row(table, key);
     }
 
-    pub(super) fn holds(&self, row: &wire::SourceRow) -> bool {
-        self.held.as_ref().is_some_and(|held| held.contains(row))
+    pub(super) fn is_linked(&self, table: &TableName) -> bool {
+        self.linked.contains(table)
+    }
+
+    /// The relations that depend on one of `topics`, and can take access away.
+    pub(super) fn restrictions_in<'t>(
+        &self,
+        topics: impl IntoIterator<Item = &'t String>,
+    ) -> Vec<wire::SourceRelation> {
+        let topics: BTreeSet<&String> = topics.into_iter().collect();
+        let tables = self.topic_names.iter().filter(|(_, topic)| topics.contains(topic));
+        let relations: BTreeSet<_> = tables.flat_map(|(table, _)| self.effects.restrictions(table)).cloned().collect();
+        relations.into_iter().map(|(object_type, relation)| wire::SourceRelation { object_type, relation }).collect()
     }
 
     /// What an operator must look at, although all duties succeed.
-    fn pending_work(&self) -> Option<String> {
-        self.held.as_ref().map(|held| held.trouble(&self.name)).or_else(|| self.skipped.trouble())
+    fn pending_work(&self, position: &TopicsPosition) -> Option<String> {
+        self.hold_trouble(position).or_else(|| self.skipped.trouble())
     }
 }
 
@@ -119,9 +139,10 @@ impl Source for Topics {
             nanos: i32::try_from(time.rem_euclid(1_000) * 1_000_000).expect("below a thousand million"),
         });
         let Assessment { trouble, is_reliable } = self.health.assess();
-        let trouble = if trouble.is_empty() { self.pending_work().unwrap_or_default() } else { trouble };
+        let trouble = if trouble.is_empty() { self.pending_work(position).unwrap_or_default() } else { trouble };
         let mut stored = position.clone();
         stored.losses.clone_from(&self.losses);
+        stored.reconcile.clone_from(&self.reconcile);
         stored.skipped = self.skipped.to_stored();
         stored.delayed.clone_from(&self.late.removals);
         let progress =
@@ -152,9 +173,10 @@ impl Source for Topics {
 impl<C: ConnectorApi> TopicIngester<'_, C> {
     /// Stores a batch, or does other work that is due. `is_awaited` if a client waits for the time of the position.
     pub(super) async fn work(&mut self, batch: Batch, is_awaited: bool) -> Result<(), ConnectorError> {
-        self.source.late.note_batch(batch.position.time, &batch.in_snapshot);
+        let read_to = batch.position.time;
+        self.source.late.note_batch(read_to, &batch.in_snapshot);
         if batch.messages > 0 || !batch.beside.is_empty() {
-            self.batch(batch, false).await?;
+            self.batch(batch).await?;
         } else if (is_awaited && batch.position.complete_to > self.position.complete_to)
             || self.lease.silence() > self.lease.heartbeat()
         {
@@ -164,79 +186,110 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.retry().await?;
         }
         self.remove_delayed().await?;
-        self.review_held().await?;
-        let may_sweep = self.source.held.is_none() && !self.source.late.are_expected();
-        if may_sweep && self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
+        self.review_held(read_to).await?;
+        let may_sweep =
+            self.source.held.is_none() && !self.source.late.are_expected() && read_to >= self.source.resumed_at;
+        if may_sweep && self.source.reconcile.must_resend {
+            self.resend_page().await?;
+        } else if may_sweep && self.sweeping.as_ref().is_some_and(SweepProgress::is_due) {
             self.sweep().await?;
         }
-        if self.sweeping.is_none() && !self.source.losses.is_empty() {
+        if self.sweeping.is_none() && !(self.source.losses.is_empty() && self.source.reconcile.is_empty()) {
             self.source.losses.clear();
+            self.source.reconcile = OpenReconcile::default();
             self.store(Vec::new(), self.position.clone()).await?;
         }
         self.report_unapplied();
         Ok(())
     }
 
-    /// Stores a batch with the position after it, or as a part of all rows.
-    pub(super) async fn batch(&mut self, batch: Batch, is_part: bool) -> Result<(), ConnectorError> {
-        let Batch { changes, beside, renewed, unseen, in_snapshot, old_deletions, committed, position, bound, .. } =
-            batch;
-        let rows = changes.len();
-        self.source.bound.extend(bound);
-        self.source.committed = committed.or(self.source.committed);
+    /// The number of stored rows.
+    pub(super) fn row_count(&self) -> u64 {
+        let wire::SourceCounts { applied, parked, dead, retries, .. } = *self.lease.counts();
+        applied + parked + dead + retries
+    }
+
+    /// Must precede the removal of unseen rows: a schema change may have turned their relation into a ban.
+    pub(super) async fn refresh_effects(&mut self) -> Result<(), ConnectorError> {
+        let effects = self.lease.current_effects().await?;
+        self.source.effects.update(&effects);
+        Ok(())
+    }
+
+    /// Stores the columns and the unreadable rows of a batch. Returns its changes in order, with all their values.
+    pub(super) async fn prepare(&mut self, batch: &mut Batch) -> Result<Vec<RowUpdate>, ConnectorError> {
+        self.source.bound.extend(std::mem::take(&mut batch.bound));
+        self.source.committed = batch.committed.or(self.source.committed);
         // Partly stored batches are read again after a crash, and their versions must not be used twice.
-        self.position.order.clone_from(&position.order);
-        for rows in beside.chunks(MAX_CALL_ROWS) {
+        self.position.order.clone_from(&batch.position.order);
+        for rows in batch.beside.chunks(MAX_CALL_ROWS) {
             self.store(rows.to_vec(), self.position.clone().next_step()).await?;
         }
-        let mut changes = changes.into_ordered();
+        let mut changes = std::mem::take(&mut batch.changes).into_ordered();
         self.complete(&mut changes).await?;
+        Ok(changes)
+    }
+
+    /// Stores a batch with the position after it.
+    async fn batch(&mut self, mut batch: Batch) -> Result<(), ConnectorError> {
+        if batch.renewed.iter().any(|(table, _)| batch.unseen.contains(table) || batch.in_snapshot.contains(table)) {
+            self.refresh_effects().await?;
+        }
+        let changes = self.prepare(&mut batch).await?;
+        let Batch { beside, renewed, unseen, in_snapshot, old_deletions, position, .. } = batch;
+        let rows = changes.len();
         beside.iter().for_each(|row| self.source.note_seen(&row.table, &row.key));
         changes.iter().for_each(|(table, key, _)| self.source.note_seen(&table.to_string(), key.as_str()));
-        if is_part {
-            // Rows that a snapshot did not have are removed after all rows were read.
-            self.changes(changes, Position::next_step).await?;
-        } else if renewed.is_empty() && old_deletions.is_empty() {
+        if renewed.is_empty() && old_deletions.is_empty() {
             self.changes(changes, |_| position.clone()).await?;
         } else {
             self.changes(changes, Position::next_step).await?;
-            self.renew(&renewed, &unseen, &in_snapshot).await?;
+            let missed = self.renew(&renewed, &unseen, &in_snapshot).await?;
             self.note_skipped(old_deletions).await?;
-            self.store(Vec::new(), position).await?;
+            if missed.is_empty() {
+                self.store(Vec::new(), position).await?;
+            } else {
+                self.hold_missed(missed, position).await?;
+            }
         }
-        if rows > 0 && !is_part {
+        if rows > 0 {
             (self.listener)(ConnectorEvent::Stored { position: time_text(&self.position), rows, behind: 0 });
         }
         Ok(())
     }
 
-    /// Removes the rows that a snapshot or a truncation has outdated, except held rows. That a table is empty because a
-    /// snapshot had none of its rows is only a guess; so a reload holds the restrictions of these `unseen` tables. The
-    /// restrictions of the tables `in_snapshot` wait for late rows.
+    /// Removes the rows that a snapshot or a truncation has outdated. That a table is empty because a snapshot had none of
+    /// its rows is only a guess; so the restrictions of these `unseen` tables stay, and are returned unless they are held
+    /// already. The restrictions of the tables `in_snapshot` wait for late rows.
     async fn renew(
         &mut self,
         renewed: &[(TableName, RowVersion)],
         unseen: &BTreeSet<TableName>,
         in_snapshot: &BTreeSet<TableName>,
-    ) -> Result<(), ConnectorError> {
-        let mut doubtful = None;
+    ) -> Result<Vec<MissedBySnapshot>, ConnectorError> {
+        let mut missed = Vec::new();
         for (table, version) in renewed {
             let (is_unseen, may_be_late) = (unseen.contains(table), in_snapshot.contains(table));
-            let is_kept = |source: &Topics, row: &wire::SourceRow| {
-                source.holds(row) || ((is_unseen || may_be_late) && source.effects.of_row(row).restricts)
+            let is_kept = |source: &mut Topics, row: &wire::SourceRow| {
+                let effect = source.effects.of_row(row);
+                let is_held = source.held.as_ref().is_some_and(|held| held.contains(row));
+                if is_unseen && effect.restricts && !is_held {
+                    let row = (row.table.clone(), row.key.clone());
+                    missed.push(MissedBySnapshot { row, grants: effect.grants, generation: version.commit });
+                }
+                let is_kept =
+                    source.needs_confirmation(row) || ((is_unseen || may_be_late) && (effect.restricts || is_held));
+                if !is_kept {
+                    source.note_seen(&row.table, &row.key);
+                }
+                is_kept
             };
-            let has_kept = self.empty_except(table, *version, is_kept).await?;
-            if has_kept && is_unseen {
-                doubtful = Some(table);
-            } else if has_kept && may_be_late {
+            if self.empty_except(table, *version, is_kept).await? && may_be_late && !is_unseen {
                 self.source.late.delay_removal(table, *version);
             }
             self.source.skipped.settle_table(&table.to_string());
         }
-        match doubtful {
-            Some(table) => Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {table}"))),
-            None => Ok(()),
-        }
+        Ok(missed)
     }
 
     /// Remembers the rows that have outlasted their deletion. If Debezium only repeats events, their insertion follows.

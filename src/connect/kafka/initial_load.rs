@@ -6,36 +6,43 @@
 //! A message that was consumed before never brings back a row that the cluster no longer has. The row's deletion may have
 //! been in another partition, and Kafka compacts each partition by itself.
 //!
-//! Tables that can take access away are stored first, and their deletions last, so that no grant is ahead of its ban.
+//! Tables that can take access away are read first, so that no grant is ahead of its ban. `reload` stores the rows.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use quorate_core::mutant::Mutant;
+use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::broker::{Broker, Offsets, PartitionConsumer};
 use super::broker_state::BrokerState;
 use super::change_batches::{BatchBuilder, Message};
-use super::held_rows::{Loss, add_loss};
-use super::ingest::TopicIngester;
+use super::held_rows::Loss;
+use super::ingest::{TopicIngester, row_digest};
 use super::late_rows::{LateRows, QUIET_TIME_MS};
 use super::message::{DecodedMessage, Decoder, RowEvent, SnapshotMarker};
 use super::position::{Epochs, NO_EPOCH};
 use super::relation_effects::RelationEffects;
+use super::reload::{Impact, Reload};
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
-use crate::change::{Change, RowVersion};
+use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
-use crate::events::{ConnectorEvent, EventListener};
+use crate::events::ConnectorEvent;
 use crate::ingest::Source;
+use crate::mapping::TableName;
 use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
 use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, row_change};
 
-/// Deletions older than this are not stored. After a crash, Debezium repeats only minutes.
+/// Older deletions are stored only if the cluster has their row. After a crash, Debezium repeats only minutes.
 const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
+/// The version, within the generation before a reload, of a row that an unfinished snapshot has not reached: later than all
+/// changes, with room for those of looked up rows.
+const UNREACHED_PART: u64 = u64::MAX - (1 << 32);
 
 /// The messages between two offsets of each partition.
 pub(super) struct OffsetRange {
@@ -96,6 +103,12 @@ struct NewestMessages {
     emptied: Option<(i64, Option<u64>, Option<i64>)>,
     /// When Debezium last read the whole table.
     read: i64,
+    /// The same for the last snapshot that has the table's last row, and for the last one that has probably got that far.
+    certainly_read: i64,
+    probably_read: i64,
+    /// The offset and the time of each partition's last message, and the time after which compaction last removed a message.
+    last: BTreeMap<usize, (i64, i64)>,
+    compacted: Option<i64>,
 }
 
 fn digest(key: &[u8]) -> [u8; 16] {
@@ -107,6 +120,8 @@ fn digest(key: &[u8]) -> [u8; 16] {
 impl NewestMessages {
     fn note(&mut self, message: &Message) {
         let Message { partition, offset, time, .. } = message;
+        let before_gap = self.last.insert(*partition, (*offset, *time)).filter(|(last, _)| last + 1 < *offset);
+        self.compacted = self.compacted.max(before_gap.map(|(_, time)| time));
         let Some(key) = &message.key else {
             if let Some(DecodedMessage { row_event: RowEvent::Emptied, origin }) = event(message) {
                 let (position, committed) = origin.map_or((None, None), |origin| (origin.position, origin.time));
@@ -130,9 +145,9 @@ impl NewestMessages {
         newest == Some((message.partition, message.offset))
     }
 
-    /// Whether the row was gone later: the table was truncated, or Debezium did not find the row when it read the table.
-    fn is_void(&self, message: &Message) -> bool {
-        if message.time < self.read {
+    /// Whether the row was gone later: the table was truncated, or Debezium did not find the row at the time `read`.
+    fn is_void(&self, message: &Message, read: i64) -> bool {
+        if message.time < read {
             return true;
         }
         let Some((time, position, _)) = self.emptied else { return false };
@@ -166,6 +181,8 @@ async fn begin<C: ConnectorApi>(
             position.set_epochs(name, at, Epochs { leader, message: NO_EPOCH });
         }
     }
+    ingester.source.reconcile.unseen_below = None;
+    ingester.source.reconcile.must_resend = false;
     ingester.source.skipped = SkippedDeletions::default();
     // Rows that were late before are still expected. No row has a lower version than this one, so only the sweep is delayed.
     let expected = ingester.source.late.removals.keys().map(|table| (table.clone(), (0, 0)));
@@ -180,15 +197,14 @@ fn load_order(tables: &Tables, effects: &RelationEffects) -> Vec<String> {
     tables.topics_by(|table| (!effects.can_restrict(table), effects.can_grant(table)))
 }
 
-/// Stores the rows of all topics. Returns false if it was stopped before the end.
+/// Reads the rows of all topics. Returns `None` if it was stopped before the end.
 pub(super) async fn read<C: ConnectorApi>(
     found: &BrokerState,
     truncations: &Offsets,
     builder: &mut BatchBuilder,
     ingester: &mut TopicIngester<'_, C>,
-    listener: EventListener<'_>,
     stop: &CancellationToken,
-) -> Result<bool, ConnectorError> {
+) -> Result<Option<Reload>, ConnectorError> {
     let BrokerState { broker, topics, first, .. } = found;
     let time = found.time;
     let effects = &ingester.source.effects;
@@ -205,7 +221,6 @@ pub(super) async fn read<C: ConnectorApi>(
     builder.tables.forget();
     builder.max_rows = PREFERRED_CALL_ROWS;
     builder.is_loading = true;
-    builder.forgets_before = i64::try_from(time).unwrap_or(i64::MAX) - REPLAY_WINDOW_MS;
     let mut all: BTreeMap<&String, NewestMessages> =
         topics.keys().map(|topic| (topic, NewestMessages::default())).collect();
     let mut snapshots = DebeziumSnapshots::default();
@@ -215,7 +230,7 @@ pub(super) async fn read<C: ConnectorApi>(
     let mut span = OffsetRange::new(broker, first, &ends).await?;
     while let Some(messages) = span.next().await? {
         if stop.is_cancelled() {
-            return Ok(false);
+            return Ok(None);
         }
         for message in &messages {
             all.get_mut(&message.topic).into_iter().for_each(|newest| newest.note(message));
@@ -231,11 +246,15 @@ pub(super) async fn read<C: ConnectorApi>(
         }
         ingester.send_heartbeat().await?;
     }
-    let mut losses = ingester.source.losses.clone();
-    for name in topics.keys() {
-        snapshots.loss(name).into_iter().for_each(|loss| add_loss(&mut losses, name, loss));
+    let mut reload = Reload::new(ingester.row_count().saturating_sub(ingester.source.bound.len() as u64));
+    reload.snapshot_losses = topics.keys().filter_map(|name| Some((name.clone(), snapshots.loss(name)?))).collect();
+    for (topic, loss) in ingester.source.losses.clone() {
+        let Some(table) = builder.tables.name(&topic).filter(|_| !loss.is_of_snapshot()) else { continue };
+        // Otherwise a ban in an intact topic would be lost with the row that it looks up.
+        if ingester.source.effects.is_looked_up_by_restriction(&table.to_string()) {
+            ingester.learn_values(table).await?;
+        }
     }
-    ingester.expect_losses(&losses, &builder.tables).await?;
     let has_rows = ingester.lease.counts().applied > 0;
     let may_be_late =
         |name: &&String| has_rows && builder.partitioned.contains(*name) && snapshots.is_recent(name, time);
@@ -247,38 +266,26 @@ pub(super) async fn read<C: ConnectorApi>(
     let mut emptied = BTreeMap::new();
     let mut last_truncation = None;
     for name in names {
-        let Some(topic) = topics.get(&name) else { continue };
-        builder.defers_deletions = restricting.contains_key(&name);
+        let (Some(topic), Some(table)) = (topics.get(&name), builder.tables.name(&name).cloned()) else { continue };
         let mut newest = all.remove(&name).unwrap_or_default();
         newest.read = snapshots.since(&name);
+        newest.certainly_read = snapshots.last_where(&name, |_, snapshot| snapshot.complete.contains(&name));
+        newest.probably_read = snapshots
+            .last_where(&name, |since, snapshot| snapshot.has_passed(&name, since) || newest.compacted >= Some(since));
         let from = first.iter().filter(|((of, _), _)| *of == name).map(|(at, first)| (at.clone(), *first)).collect();
-        let mut span = OffsetRange::new(broker, &from, &ends).await?;
-        let mut rows = 0;
-        while let Some(mut messages) = span.next().await? {
-            messages.retain(|message| newest.has(message));
-            let outdated = outdated_messages(&name, &messages, builder, ingester).await?;
-            for (at, message) in messages.iter().enumerate() {
-                let mut is_void = newest.is_void(message);
-                if !is_void && outdated.contains(&at) {
-                    is_void = true;
-                    listener(ConnectorEvent::Note(format!(
-                        "topic {name} has old messages of rows that were deleted or changed since. These messages are ignored \
-                         until their rows are sent again"
-                    )));
-                }
-                if is_void { builder.learn(message) } else { builder.read(message) }.map_err(ConnectorError::Setup)?;
-                if builder.is_full() {
-                    rows += part(builder, ingester).await?;
-                    listener(ConnectorEvent::Read { table: name.clone(), rows });
-                }
-            }
-            if stop.is_cancelled() {
-                return Ok(false);
-            }
-            ingester.send_heartbeat().await?;
+        let span = OffsetRange::new(broker, &from, &ends).await?;
+        let replays_since = i64::try_from(time).unwrap_or(i64::MAX) - REPLAY_WINDOW_MS;
+        let mut load =
+            TopicLoad { topic: &name, table, newest: &newest, replays_since, builder, ingester, reload: &mut reload };
+        let loaded = load.read_all(span, stop).await;
+        if matches!(loaded, Err(ConnectorError::Setup(_) | ConnectorError::Stuck(_))) {
+            // The revocations so far need not wait until somebody has corrected this table.
+            ingester.store_deferred(&mut reload, |impact| impact <= Impact::MixedWrite).await?;
         }
-        rows += part(builder, ingester).await?;
-        listener(ConnectorEvent::Read { table: name.clone(), rows });
+        loaded?;
+        if stop.is_cancelled() {
+            return Ok(None);
+        }
         if let Some((_, Some(position), committed)) = newest.emptied.filter(|(time, ..)| *time > newest.read) {
             last_truncation = last_truncation.max(committed);
             emptied.insert(name.clone(), position);
@@ -295,66 +302,130 @@ pub(super) async fn read<C: ConnectorApi>(
     builder.max_rows = MAX_CALL_ROWS;
     builder.forgets_before = i64::MIN;
     builder.is_loading = false;
-    builder.release_deletions();
-    ingester.batch(builder.take(), false).await?;
-    Ok(true)
+    Ok(Some(reload))
 }
 
-/// The indexes of the `messages` that were consumed before, and were followed by a message that the topic has lost: the
-/// cluster no longer has the row, or after a truncation has another state of the row.
-async fn outdated_messages<C: ConnectorApi>(
-    topic: &str,
-    messages: &[Message],
-    builder: &mut BatchBuilder,
-    ingester: &TopicIngester<'_, C>,
-) -> Result<BTreeSet<usize>, ConnectorError> {
-    let mut outdated = BTreeSet::new();
-    let Some(table) = builder.tables.name(topic).cloned() else { return Ok(outdated) };
-    let is_truncated = ingester.source.losses.get(topic) == Some(&Loss::Truncated);
-    let is_linked = ingester.source.linked().contains(&table);
-    let mut consumed: Vec<(usize, RowKey)> = Vec::new();
-    for (at, message) in messages.iter().enumerate() {
-        if (is_truncated || message.value.is_some())
-            && Some(message.offset) < ingester.position.next(topic, message.partition)
-        {
-            consumed.extend(builder.row_key(message).map(|key| (at, key)));
-        }
-    }
-    let keys: Vec<String> = consumed.iter().map(|(_, key)| key.as_str().to_owned()).collect();
-    let stored = ingester.stored_rows(&table.to_string(), &keys).await?;
-    for (at, key) in consumed {
-        let is_outdated = match stored.get(key.as_str()) {
-            None => matches!(event(&messages[at]), Some(DecodedMessage { row_event: RowEvent::Row(_), .. })),
-            Some(_) if !is_truncated => false,
-            Some(row) => {
-                let Some(state) = builder.row_state(&messages[at]) else { continue };
-                let mut changes = [(table.clone(), key, Change { version: RowVersion::default(), state })];
-                ingester.complete(&mut changes).await?;
-                let [(_, key, change)] = changes;
-                let wanted = row_change(&table, &key, &change, &RowLookups::default());
-                // The cluster stores the values of linked rows, whose relationships also depend on other rows.
-                if is_linked {
-                    wanted.content != row.content
-                } else {
-                    RowMatch::compare(&wanted, Some(row)) == RowMatch::Different
+/// The second pass over one topic.
+struct TopicLoad<'l, 'c, C> {
+    topic: &'l str,
+    table: TableName,
+    newest: &'l NewestMessages,
+    /// Debezium may still repeat the messages since this time.
+    replays_since: i64,
+    builder: &'l mut BatchBuilder,
+    ingester: &'l mut TopicIngester<'c, C>,
+    reload: &'l mut Reload,
+}
+
+impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
+    async fn read_all(&mut self, mut span: OffsetRange, stop: &CancellationToken) -> Result<(), ConnectorError> {
+        let mut rows = 0;
+        while let Some(mut messages) = span.next().await? {
+            messages.retain(|message| self.newest.has(message));
+            let has_rows = self.reload.has_rows;
+            let keys: Vec<Option<RowKey>> =
+                messages.iter().map(|message| if has_rows { self.builder.row_key(message) } else { None }).collect();
+            let texts: Vec<String> = keys.iter().flatten().map(|key| key.as_str().to_owned()).collect();
+            let stored = self.ingester.stored_rows(&self.table.to_string(), &texts).await?;
+            for (message, key) in messages.iter().zip(keys) {
+                self.read(message, key.and_then(|key| stored.get(key.as_str()))).await?;
+                if self.builder.is_full() {
+                    self.store(&mut rows).await?;
                 }
             }
-        };
-        outdated.extend(is_outdated.then_some(at));
+            if stop.is_cancelled() {
+                return Ok(());
+            }
+            self.ingester.send_heartbeat().await?;
+        }
+        self.store(&mut rows).await
     }
-    Ok(outdated)
-}
 
-async fn part<C: ConnectorApi>(
-    builder: &mut BatchBuilder,
-    ingester: &mut TopicIngester<'_, C>,
-) -> Result<u64, ConnectorError> {
-    let batch = builder.take();
-    let rows = batch.changes.len() as u64;
-    if rows > 0 || !batch.beside.is_empty() {
-        ingester.batch(batch, true).await?;
+    async fn store(&mut self, rows: &mut u64) -> Result<(), ConnectorError> {
+        *rows += self.ingester.store_part(self.reload, self.builder.take()).await?;
+        (self.ingester.listener)(ConnectorEvent::Read { table: self.topic.to_owned(), rows: *rows });
+        Ok(())
     }
-    Ok(rows)
+
+    /// Handles the newest message of a row. `stored` is the cluster's copy of that row.
+    async fn read(&mut self, message: &Message, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
+        let is_consumed = Some(message.offset) < self.ingester.position.next(self.topic, message.partition);
+        self.builder.forgets_before = if stored.is_some() { i64::MIN } else { self.replays_since };
+        if Mutant::DeletedRowsAreHeld.is_on() {
+            self.builder.forgets_before = self.replays_since;
+        }
+        // The snapshot that lacked a held row may have been compacted since. Only a new message releases that row.
+        let stays_held = is_consumed && stored.is_some_and(|row| self.ingester.source.reconcile.holds(row));
+        if stays_held || self.newest.is_void(message, self.newest.read) {
+            self.read_void(message, stored, is_consumed);
+            return self.builder.learn(message).map_err(ConnectorError::Setup);
+        }
+        if is_consumed && self.is_outdated(message, stored).await? {
+            (self.ingester.listener)(ConnectorEvent::Note(format!(
+                "topic {} has old messages of rows that were deleted or changed since. These messages are ignored until their \
+                 rows are sent again",
+                self.topic
+            )));
+            return self.builder.learn(message).map_err(ConnectorError::Setup);
+        }
+        self.reload.stored.extend(stored.map(|row| (row.key.clone(), row.clone())));
+        self.builder.read(message).map_err(ConnectorError::Setup)
+    }
+
+    /// Handles a message that precedes a snapshot without its row, or a truncation. A deletion still counts. A ban that an
+    /// unfinished snapshot has not reached yet is stored too, with an old version, so that the end of the snapshot can remove it.
+    fn read_void(&mut self, message: &Message, stored: Option<&wire::SourceRow>, is_consumed: bool) {
+        let is_unreached = !self.newest.is_void(message, self.newest.probably_read);
+        if stored.is_none() && (is_consumed || !is_unreached) {
+            return;
+        }
+        let state = self.builder.row_state(message);
+        let is_deletion = matches!(state, Some(State::Gone));
+        if let Some(row) = stored
+            && !is_deletion
+            && !self.newest.is_void(message, self.newest.certainly_read)
+        {
+            self.reload.doubtful.insert(row_digest(&row.table, &row.key));
+            self.ingester.offer_to_joins(row);
+        }
+        if !is_consumed
+            && (is_deletion || is_unreached)
+            && let Some((key, state)) = self.builder.row_key(message).zip(state)
+        {
+            let part = if is_deletion { u64::MAX } else { UNREACHED_PART };
+            let version = RowVersion { commit: self.ingester.position.since.saturating_sub(1), part };
+            self.reload.stored.extend(stored.map(|row| (row.key.clone(), row.clone())));
+            self.builder.add(message, key, Change { version, state });
+        }
+    }
+
+    /// Whether a message that was consumed before was followed by a message that the topic has lost: the cluster no longer has
+    /// the row, or after a truncation has another state of the row.
+    async fn is_outdated(
+        &mut self,
+        message: &Message,
+        stored: Option<&wire::SourceRow>,
+    ) -> Result<bool, ConnectorError> {
+        let Some(row) = stored else {
+            let is_row = matches!(event(message), Some(DecodedMessage { row_event: RowEvent::Row(_), .. }));
+            return Ok(is_row && self.builder.row_key(message).is_some());
+        };
+        if self.ingester.source.losses.get(self.topic) != Some(&Loss::Truncated) {
+            return Ok(false);
+        }
+        let Some(state) = self.builder.row_state(message) else { return Ok(false) };
+        let change = Change { version: RowVersion::default(), state };
+        let mut changes = [(self.table.clone(), RowKey::stored(&row.key), change)];
+        self.ingester.complete(&mut changes).await?;
+        let [(table, key, change)] = changes;
+        let wanted = row_change(&table, &key, &change, &RowLookups::default());
+        // The cluster stores the values of linked rows, whose relationships also depend on other rows.
+        Ok(if self.ingester.source.is_linked(&table) {
+            wanted.content != row.content
+        } else {
+            RowMatch::compare(&wanted, Some(row)) == RowMatch::Different
+        })
+    }
 }
 
 // Debezium's snapshots in topics that are read from their beginning. Debezium takes one when it has missed changes, so a
@@ -383,6 +454,13 @@ struct TableSnapshots {
     has_ended: bool,
     /// The topics whose last row is there. The end of the snapshot may arrive in one topic before the rest of another.
     complete: BTreeSet<String>,
+}
+
+impl TableSnapshots {
+    /// Whether Debezium has got beyond the table of `topic`, which it began at `since`.
+    fn has_passed(&self, topic: &str, since: i64) -> bool {
+        self.has_ended || self.complete.contains(topic) || self.topics.values().any(|other| *other > since)
+    }
 }
 
 impl DebeziumSnapshots {
@@ -421,24 +499,29 @@ impl DebeziumSnapshots {
         }
     }
 
-    /// The last snapshot of a topic's table, and its time.
-    fn last(&self, topic: &str) -> Option<(i64, &TableSnapshots)> {
-        let snapshots = self.known.values().filter_map(|known| {
+    /// The snapshots of a topic's table, each with its time.
+    fn of(&self, topic: &str) -> impl Iterator<Item = (i64, &TableSnapshots)> {
+        self.known.values().filter_map(move |known| {
             // Nothing is sent about empty tables.
             let of_all = || known.topics.values().min().filter(|_| known.has_all);
             Some((*known.topics.get(topic).or_else(of_all)?, known))
-        });
-        snapshots.max_by_key(|(since, _)| *since)
+        })
+    }
+
+    /// The time of the last of these snapshots that `counts`.
+    fn last_where(&self, topic: &str, counts: impl Fn(i64, &TableSnapshots) -> bool) -> i64 {
+        self.of(topic).filter(|(since, known)| counts(*since, known)).map(|(since, _)| since).max().unwrap_or(i64::MIN)
     }
 
     /// The time of the last snapshot of a topic's table. Rows without a later message are gone.
     pub(super) fn since(&self, topic: &str) -> i64 {
-        self.last(topic).map_or(i64::MIN, |(since, _)| since)
+        self.last_where(topic, |_, _| true)
     }
 
     /// Why that snapshot does not prove that they are gone, if it does not.
     fn loss(&self, topic: &str) -> Option<Loss> {
-        let (_, last) = self.last(topic).filter(|(_, last)| !last.complete.contains(topic))?;
+        let (_, last) =
+            self.of(topic).max_by_key(|(since, _)| *since).filter(|(_, last)| !last.complete.contains(topic))?;
         Some(if last.topics.contains_key(topic) { Loss::UnfinishedSnapshot } else { Loss::NotInSnapshot })
     }
 
@@ -459,8 +542,6 @@ impl DebeziumSnapshots {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-
-    use quorate_wire::quorate::v1 as wire;
 
     use super::*;
     use crate::mapping::Mapping;

@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ingest::TopicIngester;
+use quorate_wire::quorate::v1 as wire;
+
+use super::ingest::{TopicIngester, Topics};
 use crate::change::RowVersion;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -59,14 +61,21 @@ impl LateRows {
 }
 
 impl<C: ConnectorApi> TopicIngester<'_, C> {
-    /// Removes the rows that have not arrived within the quiet time, except held rows.
+    /// Removes the rows that have not arrived within the quiet time, except those that need a confirmation.
     pub(super) async fn remove_delayed(&mut self) -> Result<(), ConnectorError> {
         if !self.source.late.is_due() {
             return Ok(());
         }
         for (table, (commit, part)) in self.source.late.removals.clone() {
             let Some(table) = TableName::parse(&table) else { continue };
-            self.empty_except(&table, RowVersion { commit, part }, |source, row| source.holds(row)).await?;
+            let is_kept = |source: &mut Topics, row: &wire::SourceRow| {
+                let is_kept = source.needs_confirmation(row);
+                if !is_kept {
+                    source.note_seen(&row.table, &row.key);
+                }
+                is_kept
+            };
+            self.empty_except(&table, RowVersion { commit, part }, is_kept).await?;
         }
         self.source.late.removals.clear();
         self.store(Vec::new(), self.position.clone()).await

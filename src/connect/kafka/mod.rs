@@ -18,6 +18,7 @@ mod partition_merge;
 mod position;
 mod preview;
 mod relation_effects;
+mod reload;
 mod skipped_deletions;
 mod tables;
 mod tls_tunnel;

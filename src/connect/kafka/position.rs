@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::model::limits;
 use serde::{Deserialize, Serialize};
 
-use super::held_rows::Losses;
+use super::held_rows::{Losses, OpenReconcile};
 use super::late_rows::DelayedRemovals;
 use super::skipped_deletions::SkippedDeletions;
 use super::version_order::VersionOrder;
@@ -49,6 +49,8 @@ pub(super) struct TopicsPosition {
     /// The losses whose reconcile has not ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) losses: Losses,
+    #[serde(default, skip_serializing_if = "OpenReconcile::is_empty")]
+    pub(super) reconcile: OpenReconcile,
     #[serde(default, skip_serializing_if = "SkippedDeletions::is_empty")]
     pub(super) skipped: SkippedDeletions,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -100,7 +102,14 @@ impl TopicsPosition {
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let bytes = serde_json::to_vec(self).expect("texts and numbers are always JSON");
-        if bytes.len() + FINDINGS_BYTES <= limits::SOURCE_POSITION_BYTES || self.epochs.is_empty() {
+        let fits = bytes.len() + FINDINGS_BYTES <= limits::SOURCE_POSITION_BYTES;
+        if !fits && !self.reconcile.is_empty() {
+            // A restarted connector then reloads, and finds the incomplete snapshots again.
+            let mut smaller = Self { reconcile: OpenReconcile::default(), ..self.clone() };
+            smaller.losses.retain(|_, loss| !loss.is_of_snapshot());
+            return smaller.to_bytes();
+        }
+        if fits || self.epochs.is_empty() {
             return bytes;
         }
         // A source with so many partitions keeps working, and notices a truncation only while its connector runs.

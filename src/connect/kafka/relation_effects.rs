@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::schema::AccessEffect;
+use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1 as wire;
 
 use crate::mapping::{Mapping, TableName};
@@ -20,11 +21,8 @@ pub(super) struct RelationEffects {
 
 impl RelationEffects {
     pub(super) fn new(mapping: &Mapping, effects: &[wire::RelationEffect]) -> Self {
-        let reported = effects.iter().filter_map(|wire::RelationEffect { relation, grants, restricts }| {
-            let wire::SourceRelation { object_type, relation } = relation.clone()?;
-            Some(((object_type, relation), AccessEffect { grants: *grants, restricts: *restricts }))
-        });
-        let mut all = Self { reported: reported.collect(), written: BTreeMap::new(), looked_up: BTreeMap::new() };
+        let mut all = Self { reported: BTreeMap::new(), written: BTreeMap::new(), looked_up: BTreeMap::new() };
+        all.update(effects);
         for table in mapping.tables() {
             for (object_type, relation, looked_up) in table.targets() {
                 let relation = (object_type.as_str().to_owned(), relation.as_str().to_owned());
@@ -37,20 +35,28 @@ impl RelationEffects {
         all
     }
 
+    /// Replaces the effects that the cluster has reported.
+    pub(super) fn update(&mut self, effects: &[wire::RelationEffect]) {
+        let reported = effects.iter().filter_map(|wire::RelationEffect { relation, grants, restricts }| {
+            let wire::SourceRelation { object_type, relation } = relation.clone()?;
+            Some(((object_type, relation), AccessEffect { grants: *grants, restricts: *restricts }))
+        });
+        self.reported = reported.collect();
+    }
+
     /// Nodes before 1.4 report no effects, so any relation may be a ban.
     fn of(&self, relation: &Relation) -> AccessEffect {
         self.reported.get(relation).copied().unwrap_or(AccessEffect { grants: true, restricts: true })
     }
 
     /// The relations that depend on `table`, and can take access away.
-    pub(super) fn restrictions(&self, table: &TableName) -> impl Iterator<Item = &Relation> {
-        let table = table.to_string();
-        let relations = self.written.get(&table).into_iter().chain(self.looked_up.get(&table));
+    pub(super) fn restrictions(&self, table: &str) -> impl Iterator<Item = &Relation> {
+        let relations = self.written.get(table).into_iter().chain(self.looked_up.get(table));
         relations.flatten().filter(|relation| self.of(relation).restricts)
     }
 
     pub(super) fn can_restrict(&self, table: &TableName) -> bool {
-        self.restrictions(table).next().is_some()
+        self.restrictions(&table.to_string()).next().is_some()
     }
 
     /// Whether the rows of `table` write a relation that can give access.
@@ -65,17 +71,26 @@ impl RelationEffects {
 
     /// The relations that may lose a relationship when `row` is removed.
     pub(super) fn relations(&self, row: &wire::SourceRow) -> Vec<Relation> {
-        let own = row.relationships.iter().filter_map(|relationship| {
-            Some((relationship.resource.as_ref()?.object_type.clone(), relationship.relation.clone()))
-        });
+        let own = row.relationships.iter().filter_map(relation_of);
         own.chain(self.looked_up.get(&row.table).into_iter().flatten().cloned()).collect()
     }
 
     pub(super) fn of_row(&self, row: &wire::SourceRow) -> AccessEffect {
-        let relations = self.relations(row);
+        self.of_all(&self.relations(row))
+    }
+
+    pub(super) fn of_relationships<'r>(&self, relationships: impl Iterator<Item = &'r Relationship>) -> AccessEffect {
+        self.of_all(&relationships.filter_map(relation_of).collect::<Vec<_>>())
+    }
+
+    fn of_all(&self, relations: &[Relation]) -> AccessEffect {
         AccessEffect {
             grants: relations.iter().any(|relation| self.of(relation).grants),
             restricts: relations.iter().any(|relation| self.of(relation).restricts),
         }
     }
+}
+
+fn relation_of(relationship: &Relationship) -> Option<Relation> {
+    Some((relationship.resource.as_ref()?.object_type.clone(), relationship.relation.clone()))
 }

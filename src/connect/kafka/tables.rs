@@ -121,6 +121,11 @@ impl Tables {
         self.tables.get(topic).map(|table| &table.name)
     }
 
+    /// The topic of each table, by the table's name.
+    pub(super) fn topic_names(&self) -> BTreeMap<String, String> {
+        self.tables.iter().map(|(topic, table)| (table.name.to_string(), topic.clone())).collect()
+    }
+
     /// The tables whose rows have lookups, or are looked up.
     pub(super) fn linked(&self) -> Vec<TableName> {
         let tables = self.mapping.tables().iter();
@@ -230,6 +235,11 @@ impl Tables {
             Some((table.name.to_string(), table.bound.clone()?)).filter(|_| is_new)
         };
         self.tables.values_mut().filter_map(news).collect()
+    }
+
+    /// Has all known columns stored again, so that the sweep of an open reconcile spares them.
+    pub(super) fn store_again(&mut self) {
+        self.tables.values_mut().for_each(|table| table.kept = None);
     }
 
     /// Forgets which columns are stored and the keys, so that all are stored again.

@@ -2,6 +2,7 @@
 //! Debezium, or rows that change while the connector is killed.
 
 mod bans;
+mod histories;
 mod recovery;
 mod verify;
 

@@ -11,6 +11,7 @@ use krafka::testing::{ApiKey, Control};
 use super::super::stop;
 use super::{Bench, producer};
 use crate::harness::wire::authzed::WatchRequest;
+use crate::harness::wire::cluster::{ReadSourceRowsRequest, SourceRow};
 use crate::harness::{SETTLE_LIMIT, eventually, filter, fully, relationship_text, run_at};
 
 const SCHEMA: &str = "
@@ -241,6 +242,47 @@ async fn only_a_snapshot_that_has_read_a_table_to_its_end_lifts_its_bans() {
     read("vetoes", "bob", "first", 400).await;
     connector = bench.spawn(bench.command(&["run"], "crm"));
     assert_eq!(bench.bans_at(&["has an unfinished snapshot: 2 rows"]).await, ["bob", "eve", "joe"]);
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_holds_a_relation_that_has_become_a_ban_and_a_confirmation_changes_no_other_row() {
+    let mapping = format!(
+        r#"{MAPPING}
+        [tables.others]
+        relationships = ["doc:other#viewer@user:{{viewer}}", "doc:other#banned@user:{{ban}}"]
+        [tables.guests]
+        relationships = ["doc:other#viewer@user:{{who -> users.login}}"]"#
+    );
+    let topics = ["crm.public.grants", "crm.public.vetoes", "crm.public.others", "crm.public.guests"];
+    let bench = Bench::with(&SCHEMA.replace(" - banned", ""), &mapping, 1, &topics).await;
+    bench.send(row(topics[1], "bob").timestamp(1_700_000_000_000)).await;
+    let mut connector = bench.spawn(bench.command(&["run"], "crm"));
+    assert_eq!(bench.bans_at(&["following"]).await, ["bob"]);
+    bench.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
+    let value =
+        r#"{"op":"r","after":{"who":"bob"},"source":{"snapshot":"last","lsn":100,"sequence":"[null,\"100\"]"}}"#;
+    bench.send(Record::new(topics[0], value).key(r#"{"who":"bob"}"#)).await;
+    assert_eq!(bench.bans_at(&["has no row of Debezium's last snapshot"]).await, ["bob"]);
+
+    // A row that fails in part, an unreadable one, and one that waits.
+    bench.send(Record::new(topics[2], r#"{"viewer":"a@b","ban":"eve"}"#).key("1")).await;
+    bench.send(Record::new(topics[2], "{").key("2")).await;
+    bench.send(row(topics[3], "7")).await;
+    bench.send(row(topics[0], "ann")).await;
+    bench.await_viewer("ann", true).await;
+    let other_rows = async || -> Vec<SourceRow> {
+        let request = ReadSourceRowsRequest { source: "crm".to_owned(), ..Default::default() };
+        let read = bench.cluster.client(0).clone().connectors.read_source_rows(request).await.expect("it answers");
+        read.into_inner().rows.into_iter().filter(|row| row.table != "public.vetoes").collect()
+    };
+    let before = other_rows().await;
+    assert_eq!(before.iter().filter(|row| !row.reason.is_empty()).count(), 3, "{before:?}");
+    bench.expire(topics[0]);
+    bench.confirm().await;
+    bench.await_stored().await;
+    assert!(bench.users("banned").await.is_empty());
+    assert_eq!(other_rows().await, before);
     stop(&mut connector).await;
 }
 

@@ -1,0 +1,193 @@
+//! Tests the Kafka connector with random histories of a small database, with snapshots, compaction, expiry, restarts, reloads
+//! and confirmations in between. Each topic has one partition. [`Rule`] lists what must hold.
+//!
+//! `make test-kafka-histories` runs more seeds: `TEST_HISTORIES` of them, from `QUORATE_SEED` on. `TEST_MUTANT` gives their
+//! connectors a deliberate bug.
+
+mod database;
+mod world;
+
+use futures::{StreamExt as _, stream};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::Mode::{Ordinary, Released, Reload};
+use self::Step::{Compact, Confirm, Expire, Miss, Recreate, Repair, RollBack, Send, Start, Stop, Today};
+use self::database::Change::{self, Clear, Delete, Put, Rename};
+use self::database::Snapshot::{self, Blocking, Initial, Unfinished, Without};
+use self::database::Table::{self, Bans, Members, Shares, TeamBans, Viewers};
+use crate::harness::{say, seed};
+
+const HISTORIES: u64 = 12;
+const ROUNDS: usize = 8;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Rule {
+    /// The cluster equals the database, without trouble. After a loss or an incomplete snapshot, that takes the manual's repair.
+    Converges,
+    /// A ban that the database still has is never removed without a confirmation, and follows its user's login.
+    KeepsBans,
+    /// A hold stops neither later changes nor an ordinary start, and removes no grants.
+    KeepsFollowing,
+    /// A loss of unread messages stops the source, also during a hold.
+    StopsAtLoss,
+    /// Nobody is allowed who was denied in each state of the database since the connector last caught up. Exempt are lost
+    /// messages, reported pending revocations, and premature confirmations.
+    GivesNoAccess,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Ordinary,
+    Reload,
+    /// A reload by the binary `TEST_RELEASED`.
+    Released,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Send(Change),
+    /// A change that Debezium does not send.
+    Miss(Change),
+    Snapshot(Snapshot),
+    /// Messages are no longer backdated by days.
+    Today,
+    Compact {
+        tombstones: bool,
+    },
+    /// Retention keeps only the last messages of a topic.
+    Expire {
+        table: Table,
+        keep: usize,
+    },
+    /// The topic is deleted and created again.
+    Recreate(Table),
+    Stop,
+    Start(Mode),
+    /// The position loses what 1.4.0 does not know.
+    RollBack,
+    Confirm,
+    /// A snapshot of all tables, and a confirmation.
+    Repair,
+}
+
+fn random_change(random: &mut StdRng) -> Change {
+    let table = [Bans, Members, Members, Members, Shares, Shares, TeamBans, Viewers][random.random_range(0..8)];
+    // Tables of bans are small, so that they are often empty.
+    let row = (
+        table,
+        random.random_range(0..if matches!(table, Bans | TeamBans) { 1 } else { 2 }),
+        random.random_range(0..2),
+    );
+    match random.random_range(0..16) {
+        0..7 => Put(row),
+        7..14 => Delete(row),
+        14 => Clear(row),
+        _ => Rename(row.2),
+    }
+}
+
+/// Every third history loses nothing, so that no rule has an exemption.
+fn random_history(seed: u64) -> Vec<Step> {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let kinds = if seed.is_multiple_of(3) { 28 } else { 40 };
+    let mut steps = Vec::new();
+    for _ in 0..ROUNDS {
+        for _ in 0..random.random_range(4..16) {
+            let table = Table::ALL[random.random_range(0..Table::ALL.len())];
+            steps.push(match random.random_range(0..kinds) {
+                0..25 => Send(random_change(random)),
+                25 => Step::Snapshot(if random.random_bool(0.7) { Initial } else { Blocking }),
+                26 | 27 => Compact { tombstones: random.random() },
+                28..31 => Miss(random_change(random)),
+                31 => Step::Snapshot(Initial),
+                32 => Step::Snapshot(Unfinished(table)),
+                33 | 34 => Step::Snapshot(Without(table)),
+                35 | 36 => Expire { table, keep: random.random_range(0..3) },
+                37 => Confirm,
+                38 => Repair,
+                _ => [Recreate(table), RollBack][random.random_range(0..2)],
+            });
+        }
+        steps.push(Start(if random.random() { Reload } else { Ordinary }));
+        steps.extend(random.random_bool(0.7).then_some(Stop));
+        steps.extend(random.random_bool(0.1).then_some(Today));
+    }
+    steps
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_histories_keep_the_rules() {
+    let first = seed("histories");
+    let count = std::env::var("TEST_HISTORIES").map_or(HISTORIES, |count| count.parse().expect("a number"));
+    let mutant = std::env::var("TEST_MUTANT").ok();
+    let run = async |seed: u64| {
+        let (rule, finding) = world::run(&random_history(seed), mutant.as_deref()).await.err()?;
+        say(&format!("QUORATE_SEED={seed} breaks {rule:?}: {finding}"));
+        Some((seed, rule))
+    };
+    let results: Vec<_> =
+        stream::iter(0..count).map(|at| run(first.wrapping_add(at))).buffer_unordered(2).collect().await;
+    let failures: Vec<_> = results.into_iter().flatten().collect();
+    assert!(failures.is_empty(), "{failures:?}");
+}
+
+/// Checks that `steps` keep the rules, and that each mutant breaks its rule.
+async fn check(steps: &[Step], mutants: &[(&str, Rule)]) {
+    if let Err((rule, finding)) = world::run(steps, None).await {
+        panic!("{rule:?}: {finding}");
+    }
+    for (mutant, rule) in mutants {
+        let found = world::run(steps, Some(mutant)).await;
+        assert!(found.as_ref().is_err_and(|(broken, _)| broken == rule), "{mutant}: {found:?}");
+    }
+}
+
+/// User 1 is a banned viewer. The messages of the viewers expire, and then a snapshot omits the bans.
+const HOLD: [Step; 6] = [
+    Send(Put((Bans, 0, 1))),
+    Send(Put((Viewers, 0, 1))),
+    Start(Ordinary),
+    Expire { table: Viewers, keep: 0 },
+    Step::Snapshot(Without(Bans)),
+    Expire { table: Viewers, keep: 0 },
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leaver_neither_stays_nor_gets_a_later_grant_in_a_reload() {
+    let member = (Members, 0, 1);
+    let steps =
+        [Send(Put(member)), Start(Ordinary), Stop, Send(Delete(member)), Send(Put((Shares, 0, 0))), Start(Reload)];
+    check(&steps, &[("reloads-grant-first", Rule::GivesNoAccess), ("deleted-rows-are-held", Rule::Converges)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_outlasts_a_restart_a_reload_and_a_rollback() {
+    let later = [Start(Ordinary), Send(Rename(1)), Start(Reload), Start(Ordinary), RollBack, Start(Ordinary)];
+    let mutants = [("holds-force-reloads", Rule::KeepsFollowing), ("unseen-bans-are-deleted", Rule::KeepsBans)];
+    check(&[&HOLD[..], &later].concat(), &mutants).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_after_full_follows_its_join_and_excuses_no_later_loss() {
+    let loss = [Stop, Send(Rename(1)), Send(Put((Bans, 0, 0))), Expire { table: Bans, keep: 0 }, Start(Ordinary)];
+    let steps = [&HOLD[..3], &loss, &[Send(Rename(1)), Start(Ordinary), Send(Rename(1))], &loss].concat();
+    check(&steps, &[("holds-are-forgotten", Rule::KeepsBans), ("holds-excuse-losses", Rule::StopsAtLoss)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_confirmation_waits_for_the_snapshot_that_preceded_it() {
+    check(&[&HOLD[..], &[Stop, Step::Snapshot(Initial), Confirm, Start(Ordinary)]].concat(), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_load_during_a_snapshot_has_the_bans_that_the_snapshot_has_not_reached() {
+    let later = [Send(Put((Bans, 0, 0))), Step::Snapshot(Unfinished(Bans)), Start(Ordinary), Start(Reload)];
+    check(&[&HOLD[..2], &later].concat(), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the binary of 1.4.0 or later in TEST_RELEASED"]
+async fn an_earlier_release_takes_a_hold_over_and_hands_it_back() {
+    check(&[&HOLD[..], &[Start(Released), Start(Reload), Start(Ordinary)]].concat(), &[]).await;
+}
