@@ -373,7 +373,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     }
 
     /// Handles a message that precedes a snapshot without its row, or a truncation. A deletion still counts. A ban that an
-    /// unfinished snapshot has not reached yet is stored too, with an old version, so that the end of the snapshot can remove it.
+    /// unfinished snapshot has not reached yet is stored too, with an old version, so that the snapshot can still remove it.
     fn read_void(&mut self, message: &Message, stored: Option<&wire::SourceRow>, is_consumed: bool) {
         let is_unreached = !self.newest.is_void(message, self.newest.probably_read);
         if stored.is_none() && (is_consumed || !is_unreached) {

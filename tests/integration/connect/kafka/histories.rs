@@ -23,7 +23,7 @@ const ROUNDS: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
-    /// The cluster equals the database, without trouble. After a loss or an incomplete snapshot, that takes the manual's repair.
+    /// The cluster equals the database, without trouble. After a loss or an incomplete snapshot, that takes a repair.
     Converges,
     /// A ban that the database still has is never removed without a confirmation, and follows its user's login.
     KeepsBans,
