@@ -1,6 +1,6 @@
 //! Simulates enforcement points ("points": processes, such as sidecars, that answer checks from their own replica), and
 //! a client whose writes wait for all of them. Each point follows the default store at one node, switches when that
-//! node stops answering, and restarts now and then. `src/core/enforcement/simulation/` tests their rules without a
+//! node stops answering, and restarts now and then. `src/core/enforcement/model_check/` tests their rules without a
 //! cluster.
 //!
 //! The invariant: after a write was acknowledged as enforced, no point answers from a state without that write.

@@ -1,6 +1,6 @@
 //! The revocation barrier: a lease protocol that decides when an enforcement point may allow a request, and when a
 //! write that waits for all points may be acknowledged. Both sides are state machines without clock, disk and network,
-//! so that a simulation and a model checker run the product's own code.
+//! so that `tests/sim` and a model checker run the product's own code.
 //!
 //! An *enforcement point* (or point) is a process that answers checks from its own copy of the data, such as an edge. Example:
 //! a revocation commits at index 40. One edge confirms that index; another is cut off, so the write waits until the lease of
@@ -32,8 +32,6 @@ mod point;
 mod predecessor;
 mod read_leases;
 mod relay;
-#[cfg(test)]
-mod simulation;
 
 pub use ceiling::is_within_ceiling;
 pub use delivery::DeliveryState;
