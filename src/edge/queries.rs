@@ -178,6 +178,7 @@ impl Shared {
         self: &Arc<Self>,
         query: SubjectQuery,
         context: CaveatContext,
+        returns_exceptions: bool,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&query), freshness);
@@ -185,7 +186,8 @@ impl Shared {
         self.list(about, freshness, move |state, cancel_token| {
             let plan = state.plan_for_list(&query.resource);
             let check_context = state.check_context(context);
-            let mut lookup = SubjectLookup::new(plan, query.clone(), check_context, LookupBudget::default())?;
+            let mut lookup = SubjectLookup::new(plan, query.clone(), check_context, LookupBudget::default())?
+                .collecting_exceptions(returns_exceptions);
             gather(|| {
                 lookup.next_batch(
                     plan,

@@ -122,7 +122,8 @@ impl Decide for GatewayDecider {
         asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         let lookup = search(query.clone(), context.clone(), &page, &asking.freshness, subject_page);
-        let mut found = match handlers::lookup_subjects(&self.0, query, context, lookup).await.map_err(unanswered)? {
+        let found = handlers::lookup_subjects(&self.0, query, context, true, lookup).await;
+        let mut found = match found.map_err(unanswered)? {
             LookupResult::Local(found) => found,
             LookupResult::Forwarded(found) => return Ok(relay_page(found)),
         };
@@ -181,6 +182,31 @@ mod tests {
     use quorate_core::model::{Error, ErrorCode, limits};
 
     use super::*;
+    use crate::testing::{Node, check_item};
+    use crate::{Edge, Settings};
+
+    #[tokio::test]
+    async fn an_edge_connected_in_shadow_shadows_its_gateways_and_still_denies_checks() {
+        for (is_shadow, mode) in [(false, EnforcementMode::Enforce), (true, EnforcementMode::Shadow)] {
+            let node = Node::start().await;
+            let settings = Settings::new("test", vec!["document#view".parse().expect("valid")], node.endpoints.clone());
+            let edge = if is_shadow { Edge::connect_in_shadow(settings) } else { Edge::connect(settings) };
+            let edge = edge.expect("it begins");
+            let gateway = GatewayDecider(Arc::clone(&edge.shared));
+            let document = TypeName::new("document").expect("valid");
+            assert_eq!(gateway.mode(&document, None), mode, "while the edge loads");
+
+            let mut stream = node.stream().await;
+            let (_, registration) = stream.begin(5, &["document:a#viewer@user:tom"]).await;
+            assert_eq!(registration.shadow, is_shadow, "the cluster learns the mode");
+            stream.grant().await;
+            edge.ready().await;
+            assert_eq!(gateway.mode(&document, None), mode);
+            let decide = |text: &str| edge.check(&check_item(text)).expect("an answer").decision;
+            assert_eq!(decide("document:a#view@user:tom"), Decision::Allowed);
+            assert_eq!(decide("document:a#view@user:eve"), Decision::Denied);
+        }
+    }
 
     #[test]
     fn forwarded_errors_get_the_same_cause_as_local_ones() {

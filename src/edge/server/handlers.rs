@@ -239,12 +239,13 @@ pub(super) async fn lookup_subjects<M: Clone, A>(
     shared: &Arc<Shared>,
     query: SubjectQuery,
     context: CaveatContext,
+    returns_exceptions: bool,
     lookup: Lookup<'_, M, A>,
 ) -> Result<LookupResult<FoundSubject, A>, ForwardError> {
     let resource_type = query.resource.object_type.clone();
     keys::require(keys::SUBJECTS, [&resource_type])?;
     lookup.front.limit_context(&context)?;
-    let found = shared.subjects(query, context, &lookup.freshness()).await;
+    let found = shared.subjects(query, context, returns_exceptions, &lookup.freshness()).await;
     lookup.finish(shared, &resource_type, found).await
 }
 

@@ -217,7 +217,7 @@ impl PermissionsService for Permissions {
             message: NodeLookup::new(request, |message| &mut message.consistency, has_cursor, &required),
             send: send_subjects,
         };
-        match handlers::lookup_subjects(&self.shared, query, context, lookup).await? {
+        match handlers::lookup_subjects(&self.shared, query, context, wildcards, lookup).await? {
             LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 let wanted = all.into_iter().filter(|found| wildcards || !found.id.is_wildcard());

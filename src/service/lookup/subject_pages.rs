@@ -91,7 +91,8 @@ impl LookupService {
             let by_position = LookupCursors::new(zookie, digest, walked_at);
             let cursors = SubjectCursors { by_position, zookie, digest, query: query.clone() };
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-                let lookup = SubjectLookup::new(&ready.plan, query.clone(), check_context.clone(), bounds)?;
+                let lookup = SubjectLookup::new(&ready.plan, query.clone(), check_context.clone(), bounds)?
+                    .collecting_exceptions(wildcards);
                 Ok(match (&last_id, walked) {
                     (Some(id), _) => lookup.after_id(id.clone()),
                     (None, Some((walked_at, position))) => lookup.after_position(&ready.plan, walked_at, position),

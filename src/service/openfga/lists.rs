@@ -96,6 +96,7 @@ impl OpenfgaService {
             let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
                 SubjectLookup::new(&ready.plan, query, check_context, LookupBudget::default())
+                    .map(|lookup| lookup.collecting_exceptions(false))
             };
             let (progress, lookup) =
                 self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;

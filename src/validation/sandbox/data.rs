@@ -80,7 +80,8 @@ impl SandboxData<'_> {
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
         let check_context = CheckContext::without_suspensions(self.now, context);
         let turn = self.turn();
-        let mut lookup = SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?;
+        let mut lookup =
+            SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?.collecting_exceptions(false);
         let mut found = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn)? {
             found.extend(batch.into_iter().map(|found| (found.id, found.decision)));

@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::LookupError;
 use crate::engine::{Budget, CancelToken, CheckError};
 use crate::model::TimeBounds;
+use crate::mutant::Mutant;
 
 /// Tuples looked up or visited in a brief batch, and in each of its checks.
 pub(super) const BRIEF_READS: u64 = 128;
@@ -88,7 +89,8 @@ impl LookupMeter {
         &self.bounds
     }
 
-    pub(super) fn begin_batch(&mut self, batch: &BatchContext) {
+    /// Fails if the lookup was cancelled, so that a batch which reads nothing stops too.
+    pub(super) fn begin_batch(&mut self, batch: &BatchContext) -> Result<(), LookupError> {
         (self.batch_reads, self.dearest, self.until_seen) = (0, 0, batch.until_seen);
         self.budget = Budget::on_behalf_of(batch.cancel_token.clone());
         self.brief_until = self.bounds.brief_until.take();
@@ -97,6 +99,10 @@ impl LookupMeter {
             self.budget.max_steps = BRIEF_READS;
             self.budget.max_caveat_steps = BRIEF_CAVEAT_STEPS;
         }
+        if Mutant::BatchIgnoresCancellation.is_on() {
+            return Ok(());
+        }
+        self.read(0)
     }
 
     pub(super) fn is_brief(&self) -> bool {

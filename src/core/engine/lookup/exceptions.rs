@@ -86,7 +86,7 @@ impl<'a> ExceptionSearch<'a> {
         cancel_token: &CancelToken,
     ) -> Result<Self, LookupError> {
         let mut spent = LookupMeter::new(LookupBudget::default());
-        spent.begin_batch(&BatchContext { cancel_token: cancel_token.clone(), ..BatchContext::default() });
+        spent.begin_batch(&BatchContext { cancel_token: cancel_token.clone(), ..BatchContext::default() })?;
         Ok(Self {
             plan,
             view,

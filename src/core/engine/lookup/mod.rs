@@ -7,6 +7,8 @@
 //! and check those that the walk itself does not decide. Once those checks have become expensive, a [`circuit`] replaces them. A
 //! lookup returns its results in batches, so that the caller decides when to continue; between batches it keeps nothing but what
 //! it has seen, and it can forget that too.
+//!
+//! Invariant: every batch makes progress, and fails if the lookup was cancelled. Callers loop over batches without a bound of their own.
 
 mod attribute_scans;
 mod budget;

@@ -5,7 +5,7 @@
 //! after a position repeats the walk, but none of the checks.
 
 use super::budget::LookupMeter;
-use super::circuit::{Batch, LookupCircuit, Source};
+use super::circuit::{Batch, LookupCircuit, ResourceOutcome, Source};
 use super::resource_walk::{Candidate, ResourceWalk};
 use super::{BatchContext, LookupBudget, LookupError};
 use crate::engine::check::{SubjectChecks, member, subject_kind};
@@ -102,7 +102,7 @@ impl ResourceLookup {
         if let Some(failed) = self.failed.take() {
             return Err(failed);
         }
-        self.spent.begin_batch(turn);
+        self.spent.begin_batch(turn)?;
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let mut found = Vec::new();
         match self.fill(plan, view, limit.min(self.spent.bounds().batch_results), &mut found) {
@@ -142,7 +142,14 @@ impl ResourceLookup {
         self.spent.reads() + self.circuit.work()
     }
 
-    /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk, but none of the checks.
+    /// Differs after each batch that is not the last.
+    #[cfg(test)]
+    pub(super) fn progress(&self) -> (u64, usize, u64) {
+        (self.work(), self.seen_objects(), self.position)
+    }
+
+    /// Frees what the lookup remembers. The results stay the same: as for a new page, the next batches repeat the walk, but
+    /// none of the checks.
     pub fn forget(&mut self, plan: &Plan) {
         self.walk = ResourceWalk::new(plan, self.wanted, &self.subject, self.kind, self.walk.walked_at());
         self.skip = self.skip.max(std::mem::take(&mut self.position));
@@ -183,11 +190,14 @@ impl ResourceLookup {
             let mut known = certain.at(check_context.now.latest).then_some(Decision::Allowed);
             if known.is_none() && uses_circuit {
                 let batch = Batch { spent, seen_objects: walk.seen_objects() };
-                known = circuit.decide_resource(&source, (*wanted, &object), batch);
-                if known.is_none() && circuit.was_interrupted() {
-                    *position -= 1;
-                    walk.put_back(Candidate { object, certain });
-                    return Ok(true);
+                match circuit.decide_resource(&source, (*wanted, &object), batch) {
+                    ResourceOutcome::Decided(decision) => known = Some(decision),
+                    ResourceOutcome::NeedsCheck => {}
+                    ResourceOutcome::Interrupted => {
+                        *position -= 1;
+                        walk.put_back(Candidate { object, certain });
+                        return Ok(true);
+                    }
                 }
             }
             let decision = match known {

@@ -75,6 +75,7 @@ pub struct SubjectLookup {
     last: Option<ObjectId>,
     /// The most results of this batch.
     limit: usize,
+    collects_exceptions: bool,
     circuit: LookupCircuit,
     spent: LookupMeter,
     met: HashMap<ObjectId, SubjectEvidence>,
@@ -146,12 +147,19 @@ impl SubjectLookup {
             after: None,
             last: None,
             limit: 0,
+            collects_exceptions: true,
             circuit: LookupCircuit::new(&bounds),
             spent,
             met,
             stage: Stage::New,
             holds_until: None,
         })
+    }
+
+    /// A caller that never reads [`FoundSubject::excluded`] passes false. That field is then incomplete, and the lookup neither
+    /// checks the wildcard's exceptions nor fails for their number.
+    pub fn collecting_exceptions(self, collects_exceptions: bool) -> Self {
+        Self { collects_exceptions, ..self }
     }
 
     /// Continues after the result with this position, of a lookup that began at `walked_at`.
@@ -192,7 +200,7 @@ impl SubjectLookup {
         limit: usize,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         self.limit = limit.min(self.spent.bounds().batch_results);
-        self.spent.begin_batch(turn);
+        self.spent.begin_batch(turn)?;
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let check_context = self.check_context.clone();
         let everyone = self.query.subject(ObjectId::wildcard());
@@ -232,7 +240,13 @@ impl SubjectLookup {
         self.spent.reads() + self.circuit.work()
     }
 
-    /// Frees that memory. The results stay the same: as for a new page, the next batches repeat the walk.
+    /// Differs after each batch that is empty and not the last.
+    #[cfg(test)]
+    pub(super) fn progress(&self) -> (u64, usize, impl PartialEq + std::fmt::Debug + use<>) {
+        (self.work(), self.seen_objects(), mem::discriminant(&self.stage))
+    }
+
+    /// Frees what the lookup remembers. The results stay the same: as for a new page, the next batches repeat the walk.
     pub fn forget(&mut self, plan: &Plan) {
         match self.stage {
             Stage::ByName => self.skip = self.skip.max(self.met.len() as u64),
@@ -365,7 +379,9 @@ impl SubjectLookup {
     }
 
     fn deciding_stage(&self, everyone: Decision) -> Stage {
-        let mut left: Vec<ObjectId> = self.met.keys().cloned().collect();
+        let relevant =
+            self.met.iter().filter(|(id, met)| self.collects_exceptions || (met.given && !self.was_returned(id)));
+        let mut left: Vec<ObjectId> = relevant.map(|(id, _)| id.clone()).collect();
         // Those of earlier pages matter only to the wildcard's exceptions, so only the last page checks them again.
         left.sort_unstable_by(|a, b| (self.was_returned(b), b).cmp(&(self.was_returned(a), a)));
         Stage::Deciding { everyone, left, excluded: Vec::new() }
@@ -404,7 +420,9 @@ impl SubjectLookup {
             };
             let SubjectEvidence { given, taken_away, sure, rest, .. } = self.met.get(&id).cloned().unwrap_or_default();
             let decision = if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref())? };
-            if let Some(missing) = exclusion(&everyone, &decision, taken_away) {
+            if self.collects_exceptions
+                && let Some(missing) = exclusion(&everyone, &decision, taken_away)
+            {
                 let max_excluded = self.spent.bounds().max_excluded;
                 if excluded.len() >= max_excluded {
                     return Err(LookupError::ExcludedExceeded { max_excluded });

@@ -4,6 +4,8 @@ pub(super) mod agreement;
 mod circuit;
 mod company;
 mod growth_property;
+mod mutants;
+mod progress_property;
 mod scale;
 
 use std::time::{Duration, Instant};
@@ -12,9 +14,10 @@ use super::*;
 use crate::engine::testbed::{
     Fixture, SchemaText, and, computed, groups, guarded_folders, minus, object, or, relation_name, subject, type_name,
 };
-use crate::engine::{CancelToken, CheckContext, CheckError};
+use crate::engine::{CancelToken, CheckContext, CheckError, Plan};
 use crate::model::{Decision, TimestampMs};
 use crate::schema::Rewrite;
+use crate::store::TupleReader;
 
 pub(super) fn decision(decision: &Decision) -> String {
     match decision {
@@ -55,6 +58,33 @@ pub(super) fn all_resources(
         all.extend(batch);
     }
     Ok(all)
+}
+
+/// The next batch of resources. Panics if the batch made no progress.
+fn advance_resources(
+    lookup: &mut ResourceLookup,
+    (plan, view): (&Plan, &dyn TupleReader),
+    turn: &BatchContext,
+    limit: usize,
+) -> Result<Option<Vec<FoundResource>>, LookupError> {
+    let before = lookup.progress();
+    let batch = lookup.next_batch(plan, view, turn, limit)?;
+    assert!(batch.is_none() || lookup.progress() != before, "a batch made no progress, at {before:?}");
+    Ok(batch)
+}
+
+/// The next batch of subjects. Panics if the batch made no progress.
+fn advance_subjects(
+    lookup: &mut SubjectLookup,
+    (plan, view): (&Plan, &dyn TupleReader),
+    turn: &BatchContext,
+    limit: usize,
+) -> Result<Option<Vec<FoundSubject>>, LookupError> {
+    let before = lookup.progress();
+    let batch = lookup.next_batch_up_to(plan, view, turn, limit)?;
+    let is_empty = batch.as_ref().is_some_and(Vec::is_empty);
+    assert!(!is_empty || lookup.progress() != before, "a batch made no progress, at {before:?}");
+    Ok(batch)
 }
 
 fn resources(bench: &Fixture, query: &str) -> String {

@@ -1,5 +1,10 @@
 //! Reads the gates of a circuit from a view, a bounded step at a time. A *node* is a relation or permission of one object. Each
 //! node has one gate, and each operator of a permission has another.
+//!
+//! Example: with `view = viewer - banned`, a draft begins with the gate of `doc:plan#view`. The first step adds an `All` gate below
+//! that gate, with `doc:plan#viewer` as one operand and the negated `doc:plan#banned` as the other. Later steps scan those two
+//! relations: the tuple `doc:plan#viewer@team:eng#member` adds the node `team:eng#member`, which is read in turn. The draft is
+//! complete when no node and no scan is left.
 
 use std::sync::Arc;
 
@@ -19,10 +24,11 @@ use crate::engine::lookup::{LookupBudget, LookupError};
 use crate::engine::plan::{Arrow, Body, CallPlan, Edge, Expr, MemberId, Plan, ReachSet, RelationPlan, SubjectKind};
 use crate::engine::{Budget, CheckContext};
 use crate::model::{ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey};
+use crate::mutant::Mutant;
 use crate::schema::AttributeHolder;
 use crate::store::TupleReader;
 
-/// A check decides the subject of a tuple that expires within this time. Otherwise each such tuple would end the whole circuit.
+/// A check decides the subject of a tuple that expires within this time. Otherwise each expiration would discard the circuit.
 const EXPIRES_SOON_MS: u64 = 60_000;
 /// The most calls that are evaluated for each subject. The value of further ones is unknown.
 const MAX_SUBJECT_CALLS: usize = 8;
@@ -66,7 +72,7 @@ pub(super) struct Findings {
     /// The values of nodes for the subject of a lookup of resources.
     pub(super) known: HashMap<(MemberId, ObjectId), Value>,
     pub(super) missing: MissingParameters,
-    /// The earliest expiration among the tuples that were taken to count.
+    /// The earliest expiration among the tuples that the values rest on.
     pub(super) holds_until: Option<TimestampMs>,
 }
 
@@ -251,12 +257,17 @@ impl Step<'_, '_> {
             Expr::Edge(edge) => self.edge(gate, edge, at.1),
             Expr::All(arrow) => {
                 let all = self.draft.gate_below(gate, Operator::All, false);
+                // False until the scan finds the first object.
                 self.draft.add_constant(all, Value::False);
+                if Mutant::CircuitAllowsEmptyAll.is_on() {
+                    self.draft.gates[all as usize].constant = Value::True;
+                }
                 let rows = Rows::AllHops { arrow: arrow.clone(), is_empty: true };
                 self.draft.scans.push((all, Scan::held(plan, arrow.tupleset, at.1, None), rows));
             }
             Expr::Union(operands) => operands.iter().for_each(|operand| self.expr(gate, operand, at)),
             Expr::Intersection(operands) => self.all_of(gate, operands.iter().map(|operand| (operand, false)), at),
+            Expr::Exclusion(sides) if Mutant::CircuitIgnoresExclusion.is_on() => self.expr(gate, &sides.0, at),
             Expr::Exclusion(sides) => self.all_of(gate, [(&sides.0, false), (&sides.1, true)].into_iter(), at),
         }
     }
@@ -317,7 +328,7 @@ impl Step<'_, '_> {
     fn scan(&mut self, gate: GateIx, mut scan: Scan, mut rows: Rows) -> Result<(), LookupError> {
         let Source { plan, view, .. } = *self.source;
         let Body::Relation(relation) = &plan.member(scan.relation()).body else { return Ok(()) };
-        // The limit on a lookup's reads leaves the circuit out.
+        // A meter of its own: the circuit's reads do not count towards the lookup's limit.
         let has_more = scan.piece(view, &mut LookupMeter::new(LookupBudget::default()), &mut |row| {
             self.work += 1;
             match &mut rows {
@@ -355,7 +366,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// `is_empty` belongs to an arrow that needs all of its objects.
+    /// Adds the object that a tuple of an arrow leads to. Only `all` passes `is_empty`: whether the arrow has had no object yet.
     fn hop(
         &mut self,
         gate: GateIx,
@@ -372,7 +383,7 @@ impl Step<'_, '_> {
             if std::mem::take(is_empty) {
                 self.draft.gates[gate as usize].constant = Value::True;
             }
-            // A tuple that may have expired may also demand nothing any more.
+            // If the tuple has expired, `all` no longer needs its object. So the operand is unknown even if that object denies.
             if value == Value::UNKNOWN {
                 self.draft.add_constant(gate, value);
                 return Ok(());
@@ -392,6 +403,7 @@ impl Step<'_, '_> {
         Ok(self.conditions.evaluate(qualifiers, &mut self.meter)?.map(|verdict| match verdict {
             Verdict::True => Value::True,
             Verdict::False => Value::False,
+            Verdict::Open if Mutant::CircuitIgnoresMissingContext.is_on() => Value::True,
             Verdict::Open => {
                 self.findings.missing.open(self.conditions.missing(qualifiers, &mut self.meter).unwrap_or_default())
             }

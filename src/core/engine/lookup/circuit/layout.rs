@@ -2,12 +2,17 @@
 //!
 //! Unions are merged where possible, so that nested groups cost one gate however deep they are, and also if they contain each
 //! other.
+//!
+//! Example: `org#member` contains the teams `a` and `b`, which contain each other. Both teams have the same members, so they become
+//! one gate. If only `org#member` reads that gate, a lookup of subjects merges all three. If `a` *excluded* the members of `b`, their
+//! gates would stay apart, as a cycle.
 
 use std::ops::Range;
 
 use smallvec::{SmallVec, smallvec};
 
 use super::value::{Operator, Value};
+use crate::mutant::Mutant;
 
 /// A cycle whose values still change after so many passes is left to a check.
 const MAX_PASSES: usize = 32;
@@ -86,6 +91,9 @@ impl Circuit {
             for input in component.iter().flat_map(|gate| &gates[*gate as usize].inputs) {
                 let read = &mut readers[component_of[input.gate as usize]];
                 *read = if *read == Readers::None || *read == reader { reader } else { Readers::Others };
+                if Mutant::CircuitMergesSharedUnion.is_on() && component_of[input.gate as usize] != at {
+                    *read = reader;
+                }
             }
         }
         let (mut circuit, mut positions) = (Self::default(), vec![0; gates.len()]);
@@ -149,6 +157,7 @@ impl Circuit {
                 for (at, gate) in cycle.clone().enumerate() {
                     let (operator, inputs) = (self.gates[gate as usize].operator, self.inputs(gate).1);
                     let of = |input: &Input| match input.is_negated {
+                        true if Mutant::CircuitIgnoresExclusionCycle.is_on() => Value::True,
                         true => Value::UNKNOWN,
                         false => values[(input.gate - cycle.start) as usize],
                     };

@@ -28,8 +28,9 @@ use super::budget::{LookupBudget, LookupMeter};
 use crate::engine::check::QualifierEvaluator;
 use crate::engine::plan::MemberId;
 use crate::model::{Decision, ObjectId, SubjectRef, TimestampMs};
+use crate::mutant::Mutant;
 
-/// The work of a check, in tuples, that a circuit could not save.
+/// A check that reads at most this many tuples earns no credit: a circuit would not be cheaper.
 const CHEAP_CHECK: u64 = 16;
 /// Steps from gate to gate that cost about as much as one tuple.
 const STEPS_PER_READ: u64 = 8;
@@ -63,50 +64,62 @@ pub(super) struct Batch<'b> {
     pub(super) seen_objects: usize,
 }
 
+/// What a circuit says about a candidate of a lookup of resources.
+pub(super) enum ResourceOutcome {
+    Decided(Decision),
+    /// More work on the circuit would not decide this candidate.
+    NeedsCheck,
+    /// The circuit has worked in this batch, and had to stop. The next batch takes the candidate again.
+    Interrupted,
+}
+
 impl LookupCircuit {
     pub(super) fn new(bounds: &LookupBudget) -> Self {
         Self { credit: bounds.circuit_credit, work: 0, checks: 0, paid: 0, is_abandoned: false, state: None }
     }
 
-    /// Notes the work of a check that the circuit did not save.
+    /// Earns credit for a candidate that a check has decided with this much work.
     pub(super) fn checked(&mut self, work: u64) {
         let payment = work.saturating_sub(CHEAP_CHECK) / 2;
         self.credit = self.credit.saturating_add_unsigned(payment);
         (self.checks, self.paid) = (self.checks + 1, self.paid + payment);
     }
 
-    /// Whether the checks have paid for more work. If not, there is no decision.
+    /// Whether the circuit may do more work. If not, checks decide the candidates.
     pub(super) fn has_credit(&self) -> bool {
         self.credit >= 0 && !self.is_abandoned
     }
 
-    /// Whether there was no decision for lack of credit, or because the batch was spent.
-    pub(super) fn was_interrupted(&self) -> bool {
-        !self.has_credit() || self.state.as_ref().is_some_and(|state| state.draft.is_some())
-    }
-
-    /// Whether the subject of `source` has `member` of `object`; `None` if a check must decide.
+    /// Whether the subject of `source` has `member` of `object`.
     pub(super) fn decide_resource(
         &mut self,
         source: &Source<'_>,
         (member, object): (MemberId, &ObjectId),
         mut batch: Batch<'_>,
-    ) -> Option<Decision> {
+    ) -> ResourceOutcome {
         let root = (member, object.clone());
-        loop {
-            let findings = &self.current(source, &batch)?.findings;
+        while let Some(State { findings, draft, .. }) = self.current(source, &batch) {
             if let Some(value) = findings.known.get(&root) {
-                return findings.missing.decision(*value);
+                return match findings.missing.decision(*value) {
+                    Some(decision) => ResourceOutcome::Decided(decision),
+                    None if draft.is_some() && Mutant::CircuitWaitsForOtherDraft.is_on() => {
+                        ResourceOutcome::Interrupted
+                    }
+                    None => ResourceOutcome::NeedsCheck,
+                };
             }
             // This may be the draft of an earlier candidate, whose values help this one.
-            let Draft { gates, nodes, .. } = self.finish_draft(source, &root, &mut batch)?;
+            let Some(Draft { gates, nodes, .. }) = self.finish_draft(source, &root, &mut batch) else {
+                return ResourceOutcome::Interrupted;
+            };
             let (circuit, positions) = Circuit::lay_out(gates, false);
             let mut values = Vec::new();
             let steps = circuit.evaluate(&mut values);
             self.charge(steps / STEPS_PER_READ, &mut batch);
             let known = nodes.into_iter().map(|(node, gate)| (node, values[positions[gate as usize] as usize]));
-            self.state.as_mut()?.findings.known.extend(known);
+            self.state.get_or_insert_default().findings.known.extend(known);
         }
+        ResourceOutcome::NeedsCheck
     }
 
     /// Whether `subject` has `member` of `object`, which are the same in every call; `None` if a check must decide. The subject
@@ -126,7 +139,7 @@ impl LookupCircuit {
         let (value, steps) = subjects.as_mut()?.value(&Source { subject, ..*source }, &mut findings.missing);
         let decision = findings.missing.decision(value);
         if decision.is_some() {
-            // The check that was saved pays as the others did.
+            // An avoided check earns as much credit as the average check did.
             self.credit = self.credit.saturating_add_unsigned(self.paid / self.checks.max(1));
         }
         self.charge(steps / STEPS_PER_READ, &mut batch);
@@ -154,10 +167,13 @@ impl LookupCircuit {
         self.work
     }
 
-    /// The state, which begins anew if something in it has expired. `None` if the circuit may not work now.
+    /// The state, which is emptied if one of its tuples has expired. `None` if the circuit may not work now.
     fn current(&mut self, source: &Source<'_>, batch: &Batch<'_>) -> Option<&State> {
         if self.is_abandoned || batch.spent.is_brief() {
             return None;
+        }
+        if Mutant::CircuitOutlivesExpiration.is_on() {
+            return Some(self.state.get_or_insert_default());
         }
         if self.holds_until().is_some_and(|expires_at| expires_at <= source.check_context.now.latest) {
             self.state = None;
@@ -165,7 +181,8 @@ impl LookupCircuit {
         Some(self.state.get_or_insert_default())
     }
 
-    /// Reads on, as far as the credit and the batch allow. Begins a draft at `root` if none is under way.
+    /// Continues the unfinished draft, or begins one at `root`. `None` if the credit or the batch ends before the draft is complete,
+    /// or if the draft had to be dropped.
     fn finish_draft(
         &mut self,
         source: &Source<'_>,
@@ -177,13 +194,15 @@ impl LookupCircuit {
             let State { findings, draft, .. } = &mut **self.state.as_mut()?;
             let under_way = draft.get_or_insert_with(|| Draft::new(root));
             let Ok(work) = under_way.step(source, findings, &mut conditions) else {
-                // If the cause concerns the lookup too, a check meets it.
+                // If the error matters to the answer, a check reports the same error.
                 (self.is_abandoned, self.state) = (true, None);
+                self.charge(1, batch);
                 return None;
             };
             if under_way.seen_objects() + findings.known.len() > batch.spent.bounds().max_seen {
-                // Without the values of earlier drafts, there may be room.
+                // Start again without the values of earlier drafts. Give up if this draft alone is too large.
                 (self.is_abandoned, self.state) = (findings.known.is_empty(), None);
+                self.charge(work, batch);
                 return None;
             }
             let complete = draft.take_if(|draft| draft.is_complete());

@@ -19,9 +19,11 @@ use super::value::{MissingParameters, Value};
 use crate::engine::lookup::memory::table_bytes;
 use crate::engine::plan::{CallPlan, MemberId};
 use crate::model::ObjectId;
+use crate::mutant::Mutant;
 
 /// A gate with more inputs keeps their [`Tally`]. A change that spreads over fewer gates gets no baseline.
 const FEW_GATES: usize = 8;
+/// Each combination of large groups needs a baseline: 12 departments at 12 sites would need 144.
 const MAX_BASELINES: usize = 64;
 
 /// The gates at which tuples name each subject.
@@ -140,7 +142,7 @@ pub(super) struct SubjectCircuit {
     calls: Vec<SubjectCall>,
     baselines: Vec<Baseline>,
     costly: HashMap<Change, CostlyChange>,
-    /// Of the current subject; kept for their memory.
+    /// Buffers for the current subject, which are reused to save allocations.
     pending: BinaryHeap<Reverse<ChangedOperand>>,
     spreads: Vec<Spread>,
 }
@@ -229,6 +231,9 @@ impl SubjectCircuit {
                     continue;
                 }
                 if let Some(with_change) = costly.get(&change).and_then(|costly| costly.baseline) {
+                    if Mutant::CircuitKeepsBaseline.is_on() {
+                        continue;
+                    }
                     baseline = with_change;
                     continue;
                 }

@@ -1,5 +1,8 @@
 //! The values of a circuit's gates, in the three-valued logic of a check. An open value carries the missing parameters that it
 //! depends on; operands that are true or false contribute none.
+//!
+//! Example: one operand is open for lack of `ip`, and another for lack of `time`. Their union is open for lack of both. With a third
+//! operand that is true, the union is true.
 
 use crate::model::Decision;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use super::{advance_resources, advance_subjects};
 use crate::engine::lookup::*;
 use crate::engine::{Budget, CheckContext, CheckError, Plan, check};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TupleFilter, TypeName};
@@ -155,9 +156,9 @@ impl World<'_> {
         let mut lookup =
             ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.subject.object, &query.permission));
-        while let Some(batch) =
-            lookup.next_batch(self.plan, self.view, &method.batch(lookup.seen_objects()), usize::MAX)?
-        {
+        loop {
+            let turn = method.batch(lookup.seen_objects());
+            let Some(batch) = advance_resources(&mut lookup, (self.plan, self.view), &turn, usize::MAX)? else { break };
             all.extend(batch);
             if forgets() {
                 lookup.forget(self.plan);
@@ -225,7 +226,9 @@ impl World<'_> {
         let bounds = method.bounds();
         let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.resource, &query.permission));
-        while let Some(batch) = lookup.next_batch(self.plan, self.view, &method.batch(lookup.seen_objects()))? {
+        loop {
+            let turn = method.batch(lookup.seen_objects());
+            let Some(batch) = advance_subjects(&mut lookup, (self.plan, self.view), &turn, usize::MAX)? else { break };
             all.extend(batch);
             if forgets() {
                 lookup.forget(self.plan);

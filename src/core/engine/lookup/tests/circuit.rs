@@ -117,7 +117,7 @@ fn a_circuit_that_is_too_large_fails_no_lookup() {
 
 /// The last team leaves the organization, or its person loses a membership of the organization, while the list is read.
 #[test]
-fn what_expires_after_the_circuit_was_read_is_not_listed() {
+pub(super) fn what_expires_after_the_circuit_was_read_is_not_listed() {
     for ending in ["group:org#member@group:g99#member", "group:org#member@user:a99"] {
         for ends_at in [1_000, HOUR] {
             let fixture = company(|n| match n {

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::company::{ADMINISTRATOR, Company};
-use super::{resource_lookup, subject_lookup};
+use super::{advance_resources, advance_subjects, resource_lookup, subject_lookup};
 use crate::engine::lookup::*;
 use crate::engine::testbed::Fixture;
 use crate::model::{Decision, ObjectId};
@@ -47,7 +47,7 @@ fn list(fixture: &Fixture, query: &str, (limit, keeps_walk): (usize, bool), boun
             }
             let before = lookup.work();
             while answer.len() < end
-                && let Some(batch) = lookup.next_batch_up_to(plan, &**view, &turn, end - answer.len()).unwrap()
+                && let Some(batch) = advance_subjects(&mut lookup, (plan, &**view), &turn, end - answer.len()).unwrap()
             {
                 position = batch.last().map_or(position, |last| last.position);
                 answer.extend(batch.into_iter().map(|found| (found.id, found.decision, found.excluded)));
@@ -62,7 +62,7 @@ fn list(fixture: &Fixture, query: &str, (limit, keeps_walk): (usize, bool), boun
             }
             let before = lookup.work();
             while answer.len() < end
-                && let Some(batch) = lookup.next_batch(plan, &**view, &turn, end - answer.len()).unwrap()
+                && let Some(batch) = advance_resources(&mut lookup, (plan, &**view), &turn, end - answer.len()).unwrap()
             {
                 position = batch.last().map(|last| last.position).or(position);
                 answer.extend(batch.into_iter().map(|found| (found.id, found.decision, Vec::new())));
@@ -88,6 +88,28 @@ fn measure((fixture, relationships): &(Fixture, usize), query: &str, bounds: Loo
     ((relationships + whole.len()) as f64, [work as f64, in_pages((PAGE, true)), repeated])
 }
 
+fn queries(company: &Company) -> [String; 6] {
+    let employee = format!("user:u{}-1", company.number("employee", 0, TEAMS));
+    [
+        "doc:all#view@user".to_owned(),
+        ["org:acme#enter@user", "team:t0#access@user", "doc:d9#view@user"][company.number("subjects", 0, 3)].to_owned(),
+        "doc:all#view@team#member".to_owned(),
+        format!("doc#view@{ADMINISTRATOR}"),
+        format!("{}@{employee}", ["doc#view", "folder#open", "team#access"][company.number("resources", 0, 3)]),
+        "doc#view@team:t5#member".to_owned(),
+    ]
+}
+
+pub(super) fn assert_circuits_agree_with_checks(seed: u64) {
+    let company = Company { seed };
+    let (fixture, _) = company.fixture(TEAMS);
+    for query in queries(&company) {
+        let [by_checks, by_circuit] =
+            [i64::MIN, i64::MAX].map(|credit| list(&fixture, &query, WHOLE, bounds(credit)).0);
+        assert_eq!(by_circuit, by_checks, "seed {seed}: {query} with {:?}", company.permissions());
+    }
+}
+
 /// Returns the first list whose work grows too fast. Panics on a wrong answer.
 ///
 /// Work grows faster while checks pay for a circuit, but that happens once. So a list fails only if it also grows too fast towards
@@ -95,20 +117,9 @@ fn measure((fixture, relationships): &(Fixture, usize), query: &str, bounds: Loo
 fn too_expensive(seed: u64, circuit_credit: i64) -> Option<String> {
     let company = Company { seed };
     let sizes = [TEAMS, GROWTH * TEAMS].map(|teams| company.fixture(teams));
-    let employee = format!("user:u{}-1", company.number("employee", 0, TEAMS));
-    let queries = [
-        "doc:all#view@user".to_owned(),
-        ["org:acme#enter@user", "team:t0#access@user", "doc:d9#view@user"][company.number("subjects", 0, 3)].to_owned(),
-        "doc:all#view@team#member".to_owned(),
-        format!("doc#view@{ADMINISTRATOR}"),
-        format!("{}@{employee}", ["doc#view", "folder#open", "team#access"][company.number("resources", 0, 3)]),
-        "doc#view@team:t5#member".to_owned(),
-    ];
-    queries.into_iter().find_map(|query| {
+    assert_circuits_agree_with_checks(seed);
+    queries(&company).into_iter().find_map(|query| {
         let shown = format!("seed {seed}: {query} with {:?}", company.permissions());
-        let small = &sizes[0].0;
-        let [by_checks, by_circuit] = [i64::MIN, i64::MAX].map(|credit| list(small, &query, WHOLE, bounds(credit)).0);
-        assert_eq!(by_circuit, by_checks, "{shown}");
         let measured = |size| measure(size, &query, bounds(circuit_credit));
         let is_too_fast = |(size, work): (f64, [f64; 3]), (larger_size, larger_work): (f64, [f64; 3])| {
             (0..3).any(|how| larger_work[how] > 2.0 * larger_size / size * work[how].max(LINEAR_WORK * size))
