@@ -360,7 +360,7 @@ impl StateSender {
                 if tokio::time::timeout(AdditionWindow::TIMEOUT, room).await.is_err() {
                     return Err(refused(ErrorCode::Unavailable, UNACKNOWLEDGED));
                 }
-                window.send_modify(|window| window.send(&batch));
+                window.send_modify(|window| window.send(&batch, Instant::now()));
                 self.send(from_rows(&batch)).await?;
             }
         }

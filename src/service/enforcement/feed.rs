@@ -538,7 +538,7 @@ async fn send_added(
         if tokio::time::timeout(AdditionWindow::TIMEOUT, room).await.is_err() {
             return Err(Some(Error::new(ErrorCode::Unavailable, UNACKNOWLEDGED)));
         }
-        window.send_modify(|window| window.send(&batch));
+        window.send_modify(|window| window.send(&batch, monotonic()));
         events.reserve().await?.send(PointEvent::Relationships(batch));
     }
     Ok(())
