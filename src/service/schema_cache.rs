@@ -26,8 +26,8 @@ const VERSION_BYTES: usize = 512;
 /// The least memory of a member, of an operand, and of a type that a relation allows. Partials make many of these from little text.
 const PART_BYTES: usize = 200;
 
-/// The language of a schema, and the hash of its text.
-type PlanKey = (Language, blake3::Hash);
+/// The language of a schema, the hash of its text, and for a kept version the hash of the active schema's text.
+type PlanKey = (Language, blake3::Hash, Option<blake3::Hash>);
 
 /// One version of a schema, ready for use. If no schema was ever written, an empty one without a revision.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct ReadySchema {
     pub(crate) plan: Arc<Plan>,
     /// The memory of the plan.
     plan_bytes: usize,
-    /// `None` if the plan depends on more than the text, and so cannot be shared.
+    /// `None` for a plan that is not shared.
     plan_key: Option<PlanKey>,
     /// Whether the data of recent checks was in memory.
     pub(crate) inline_tries: InlineTries,
@@ -279,16 +279,18 @@ impl SchemaCache {
         if stored.language == Language::Openfga {
             return self.make_model(view, stored.revision);
         }
-        self.compile(stored)
+        self.compile(stored, None)
     }
 
-    /// Compiles `stored`, unless a cached version has the same text.
-    fn compile(&self, stored: StoredSchema) -> Result<ReadySchema, Error> {
-        let plan_key = (stored.language, blake3::hash(stored.text.as_bytes()));
+    /// Compiles `stored`, unless a cached version has the same plan. The plan of a kept version depends on the `active` schema too.
+    fn compile(&self, stored: StoredSchema, active: Option<&ReadySchema>) -> Result<ReadySchema, Error> {
+        let hash = |text: &str| blake3::hash(text.as_bytes());
+        let plan_key = (stored.language, hash(&stored.text), active.map(|active| hash(&active.text)));
         let shared = self.entries.lock().plans.get(&plan_key).map(|shared| Arc::clone(&shared.plan));
-        let plan = match shared {
-            Some(plan) => plan,
-            None => Arc::new(Plan::new(Arc::new(read(&stored)?))),
+        let plan = match (shared, active) {
+            (Some(plan), _) => plan,
+            (None, Some(active)) => Arc::new(Plan::beside(Arc::new(read(&stored)?), active.schema())),
+            (None, None) => Arc::new(Plan::new(Arc::new(read(&stored)?))),
         };
         Ok(ReadySchema { plan_key: Some(plan_key), ..ReadySchema::with_plan(Some(stored.revision), stored.text, plan) })
     }
@@ -297,7 +299,7 @@ impl SchemaCache {
         let newest = view.metadata().models().list(Revision::new(at.index().saturating_add(1)), 1)?.pop();
         let missing = || Error::new(ErrorCode::Internal, format!("the model written at {at} is missing"));
         let StoredModel { id, schema } = newest.filter(|it| it.schema.revision == at).ok_or_else(missing)?;
-        Ok(ReadySchema { model: Some(id), ..self.compile(schema)? })
+        Ok(ReadySchema { model: Some(id), ..self.compile(schema, None)? })
     }
 
     fn make_kept(&self, store: StoreId, view: &dyn ReadView, kept_at: Revision) -> Result<ReadySchema, Error> {
@@ -306,9 +308,7 @@ impl SchemaCache {
         let current = self.active(store, view)?;
         // A kept schema does not record its language, which is that of its store.
         let language = if current.model.is_some() { Language::Openfga } else { stored.language };
-        let stored = StoredSchema { language, ..stored };
-        let plan = Plan::beside(Arc::new(read(&stored)?), current.schema());
-        Ok(ReadySchema::with_plan(Some(kept_at), stored.text, plan))
+        self.compile(StoredSchema { revision: kept_at, language, ..stored }, Some(&current))
     }
 
     /// The active schema, if it is ready already. Neither parses nor waits for a thread that does.
@@ -420,6 +420,27 @@ mod tests {
         assert_eq!(entries.bytes, 1_000 * VERSION_BYTES + PLAN_BYTES_PER_TEXT_BYTE * texts.concat().len());
         assert!(ready.iter().all(|(key, _)| entries.remove(*key).is_some()));
         assert!(entries.bytes == 0 && entries.plans.is_empty() && entries.by_store.is_empty());
+    }
+
+    #[test]
+    fn kept_versions_share_a_plan_only_beside_equal_active_schemas() {
+        let (state, cache) = (MemoryStore::new(), SchemaCache::default());
+        let [user, team] = ["definition user {}", "definition team {}"];
+        let stores = [(1_u32, user, team), (2, user, team), (3, team, team), (4, user, user)];
+        let [first, equal, other_active, other_kept] = stores.map(|(number, active, kept)| {
+            let store = StoreId::new(number);
+            let [at, kept_at] = [0, 1].map(|offset| Revision::new(2 * u64::from(number) + offset));
+            let mut batch = state.batch();
+            batch.put_schema(store, at, active).expect("writes");
+            batch.keep_schema(store, kept_at, kept_at, kept).expect("writes");
+            batch.commit(kept_at).expect("commits");
+            let view = state.view(store, kept_at).expect("there");
+            let version = cache.kept(store, &*view, kept_at).expect("valid");
+            assert_eq!((version.revision, &*version.text), (Some(kept_at), kept));
+            assert!(!Arc::ptr_eq(&version.plan, &cache.active(store, &*view).expect("valid").plan));
+            Arc::clone(&version.plan)
+        });
+        assert_eq!([equal, other_active, other_kept].map(|plan| Arc::ptr_eq(&first, &plan)), [true, false, false]);
     }
 
     #[test]
