@@ -10,7 +10,7 @@ use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, StoreUlid, SubjectRef,
     TimestampMs, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
-use quorate_state_machine::{CommandBody, FeatureLevel};
+use quorate_state_machine::{CommandBody, FeatureLevel, OpenfgaChange, OpenfgaWrite};
 
 use super::*;
 use crate::testing::{TestNode, call};
@@ -116,6 +116,36 @@ fn with(contextual: &[&str], context: &str) -> QueryOptions {
 fn told(page: &Page<Change>) -> Vec<String> {
     let sign = |change: &Change| if change.deleted { "-" } else { "+" };
     page.items.iter().map(|change| format!("{}{}", sign(change), change.tuple.key)).collect()
+}
+
+#[tokio::test]
+async fn a_duplicate_is_ignored_if_its_long_integer_is_stored_as_a_string() {
+    const LEAVER: &str = "doc:1#viewer@user:leaver";
+    let world = World::new(&MODEL.replace("net: string", "net: string, account: int")).await;
+    let grant = |account: &str| tuple(&format!(r#"doc:1#viewer@user:anne with near {{"account":"{account}."}}"#));
+    world.node.apply(CommandBody::Modelled(OpenfgaChange::WriteTuples(OpenfgaWrite {
+        store: world.call.store,
+        latest: None,
+        deletes: Vec::new(),
+        ignores_missing: false,
+        writes: vec![grant("1790000000000000001"), tuple(LEAVER)],
+        ignores_existing: false,
+        request: None,
+    })));
+    let revoke_beside = |account: &str| Write {
+        deletes: vec![key(LEAVER)],
+        writes: vec![grant(account)],
+        ignore_existing: true,
+        key: Some(IdempotencyKey::new(account).unwrap()),
+        ..Write::default()
+    };
+    let other = world.fga().write(world.call, revoke_beside("1790000000000000002")).await.map(drop);
+    assert!(matches!(other, Err(OpenfgaError::Conflict(_))), "{other:?}");
+    assert_eq!(world.check(LEAVER).await, Ok(true));
+    for is_repeated in [false, true] {
+        let (receipt, _) = world.fga().write(world.call, revoke_beside("1790000000000000001")).await.unwrap();
+        assert_eq!((receipt.replayed, world.check(LEAVER).await), (is_repeated, Ok(false)));
+    }
 }
 
 #[tokio::test]

@@ -98,12 +98,37 @@ impl OpenfgaService {
                     Err(OpenfgaRefusal::Outdated { current }) => {
                         requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
                     }
+                    Err(refusal @ OpenfgaRefusal::Differs(_)) => {
+                        // If the stored contexts cannot be read, the refusal stands.
+                        let respelled = self.with_stored_contexts(call, write.writes.clone()).await.ok();
+                        let respelled = respelled.filter(|tuples| *tuples != write.writes);
+                        write.writes = respelled.ok_or_else(|| refused(&refusal))?;
+                    }
                     Err(refusal) => return Err(refused(&refusal)),
                 }
             }
             const MESSAGE: &str = "nothing was written: the model kept changing; try again";
             Err(OpenfgaError::Conflict(MESSAGE.to_owned()))
         })
+    }
+
+    /// Gives each tuple the stored text of its context, if both mean the same. The state machine compares texts, and 1.3.0 stored
+    /// the number 1790000000000000001 as the string `"1790000000000000001."`.
+    async fn with_stored_contexts(&self, call: Call, mut tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Error> {
+        let view = self.backend.read_context(call, Requirement::FullyConsistent).await?.view;
+        let respell = move || {
+            for tuple in &mut tuples {
+                in_one_form(tuple);
+                let Some(qualifiers) = view.tuples().lookup(&tuple.key)? else { continue };
+                let mut stored = Tuple { key: tuple.key.clone(), qualifiers: qualifiers.clone() };
+                in_one_form(&mut stored);
+                if stored == *tuple {
+                    tuple.qualifiers = qualifiers;
+                }
+            }
+            Ok(tuples)
+        };
+        self.backend.pool.run(call.deadline, respell).await
     }
 
     /// The model that validates, and the revision of the latest one if the result depends on that. Faults are reported
