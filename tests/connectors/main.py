@@ -14,8 +14,10 @@ from pathlib import Path
 
 import kafka_cluster
 import kafka_faults
+import pooler_faults
 import postgres_conditions
 import postgres_faults
+import postgres_hosts
 import providers
 from harness.processes import end_on_signals
 from rule import Site
@@ -27,9 +29,11 @@ ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": provid
 FAULTS = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
 FAULTS["move-to-a-full-server"] = postgres_faults.move_to_a_full_server_is_reported
 FAULTS["late-cluster"] = postgres_faults.array_keeps_its_text_if_the_cluster_starts_later
+FAULTS |= pooler_faults.FAULTS | postgres_hosts.FAULTS
 HEALTHY: Cases = {f"healthy-{name}": partial(postgres_conditions.run, it) for name, it in postgres_conditions.CONDITIONS.items()}
 HEALTHY["stand-in"] = postgres_conditions.a_stand_in_keeps_no_slot
 HEALTHY["lock-and-lease"] = postgres_conditions.a_lock_and_a_lease_exclude_each_other
+HEALTHY |= postgres_hosts.HEALTHY
 CASES = FAULTS | HEALTHY | kafka_cluster.CASES
 
 

@@ -10,18 +10,25 @@ from postgres_faults import Database
 POOLS = {"session": "", "single": "pool_size=1", "shared": "pool_mode=transaction pool_size=4"}
 
 
-def pgbouncer(database: Database) -> str:
+def pgbouncer(database: Database, settings: str = "") -> str:
     """The URL lacks the name of one of POOLS."""
     folder, [port] = database.old.folder, free_ports(1)
     pools = "".join(f"{name}=host=127.0.0.1 port={database.old.port} dbname=postgres {more}\n" for name, more in POOLS.items())
     (folder / "users").write_text('"quorate" "first"\n')
     (folder / "pooler.ini").write_text(
         f"[databases]\n{pools}[pgbouncer]\nlisten_addr=127.0.0.1\n"
-        f"listen_port={port}\nunix_socket_dir=\nauth_type=scram-sha-256\nauth_file={folder}/users\n"
+        f"listen_port={port}\nunix_socket_dir=\nauth_type=scram-sha-256\nauth_file={folder}/users\n{settings}\n"
     )
     database.site.cluster.spawn("pooler", ["pgbouncer", "-u", "nobody", str(folder / "pooler.ini")])
     wait_for("the pooler listens", lambda: accepts(port))
     return f"postgresql://quorate@127.0.0.1:{port}"
+
+
+def reload_pgbouncer(database: Database, file: str, old: str, new: str) -> None:
+    """Replaces a text in one of PgBouncer's files."""
+    path = database.old.folder / file
+    path.write_text(path.read_text().replace(old, new))
+    database.site.cluster.processes["pooler"].send_signal(signal.SIGHUP)
 
 
 def pgpool(database: Database) -> str:

@@ -51,9 +51,7 @@ class Deployment:
         return f"postgresql://quorate@{','.join(hosts)}/postgres?port={self.primary.port}&sslmode=disable{options}"
 
     def await_healthy(self, allows: bool) -> None:
-        # A new slot on a standby waits for this record.
-        command = [*self.primary.psql(), "-f", self.site.write("watch.sql", "SELECT pg_log_standby_snapshot() \\watch 1")]
-        with running(command):
+        with standby_snapshots(self.site, self.primary):
             await_healthy(self.subjects, allows)
 
     def revoke(self) -> None:
@@ -99,6 +97,11 @@ def running(command: Sequence[str]) -> Iterator["subprocess.Popen[bytes]"]:
             yield process
         finally:
             process.kill()
+
+
+def standby_snapshots(site: Site, primary: Postgres) -> AbstractContextManager[object]:
+    """Keeps writing the record for which a new slot on a standby waits."""
+    return running([*primary.psql(), "-f", site.write("watch.sql", "SELECT pg_log_standby_snapshot() \\watch 1")])
 
 
 def transaction(statement: str) -> During:
@@ -158,6 +161,7 @@ def busy_pool_with_a_second_process(deployment: Deployment) -> Iterator[None]:
         yield
         assert all(client.poll() is None for client in clients), "the application has inherited a setting"
         assert database.metric("second", "snapshots_total") == 0
+        assert "has not succeeded" not in deployment.site.cluster.log("second").read_text(), "the standby reports trouble"
         deployment.site.cluster.kill("pages")
         database.share("touch")
         await_healthy([database.output_subject("pages", "second")], True)
@@ -190,8 +194,20 @@ def stopped(server: Postgres) -> Iterator[None]:
     wait_for("PostgreSQL answers", lambda: server.try_sql("SELECT").returncode == 0, PATIENCE, 0.5)
 
 
-def behind_pgbouncer(pool: str) -> Callable[[Database], str]:
-    return lambda database: f"{poolers.pgbouncer(database)}/{pool}"
+def behind_pgbouncer(pool: str, settings: str = "") -> Callable[[Database], str]:
+    return lambda database: f"{poolers.pgbouncer(database, settings)}/{pool}"
+
+
+def two_sessions_in_turn(database: Database) -> str:
+    """Two clients that alternate each keep getting the same session, as if sessions were not shared."""
+    url = behind_pgbouncer("shared", "server_round_robin=1")(database)
+    client = [*database.old.psql()[:-1], url, "-c", "SELECT FROM shares"]
+    with ExitStack() as stack:
+        with lock(database, ["shares"]):
+            clients = [stack.enter_context(running(client)) for _ in range(2)]
+            wait_for("both have a session", lambda: database.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "2", PATIENCE, 1)
+        assert not any(client.wait(PATIENCE) for client in clients)
+    return url
 
 
 LOCKED = dict.fromkeys(SOURCES, "the comparison of") | dict.fromkeys(OUTPUTS, "troubled")
@@ -205,6 +221,9 @@ CONDITIONS = {
     "one-connection": Condition(sources=(), outputs=["pages"], target=one_connection),
     "session-pooler": Condition(sources=(), target=behind_pgbouncer("session")),
     "pool-of-one-session": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("single")),
+    "pooler-with-a-short-wait": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("single", "query_wait_timeout=1")),
+    "pooler-for-one-client": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("session", "max_client_conn=1")),
+    "round-robin-pooler": Condition(sources=(), outputs=["pages"], target=two_sessions_in_turn),
     "transaction-pooler": Condition(busy_pool_with_a_second_process, sources=(), target=behind_pgbouncer("shared")),
     "pgpool": Condition(sources=(), target=poolers.pgpool),
     "full-pgpool": Condition(full_pgpool, sources=(), outputs=["pages"], target=poolers.pgpool),

@@ -21,9 +21,9 @@ SETTINGS = ("unix_socket_directories=", "track_commit_timestamp=on", "shared_buf
 class Postgres(Processes):
     """A new server that answers queries. `settings` are words such as `wal_level=logical`.
 
-    The standby of a `primary` has the same port, at 127.0.0.2."""
+    The standby of a `primary` has the same port, at `standby_host`."""
 
-    def __init__(self, *settings: str, primary: "Postgres | None" = None) -> None:
+    def __init__(self, *settings: str, primary: "Postgres | None" = None, standby_host: str = "127.0.0.2") -> None:
         # Debian has the programs in a directory of their own for each version.
         initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)
         if initdb is None:
@@ -32,7 +32,7 @@ class Postgres(Processes):
         super().__init__(Path(tempfile.mkdtemp(prefix="quorate-postgres-", dir="/var/tmp")), "postgres")
         self.programs, self.data = Path(initdb).resolve().parent, self.folder / "data"
         self.port: int = primary.port if primary else free_ports(1)[0]
-        host = "127.0.0.2" if primary else "127.0.0.1"
+        host = standby_host if primary else "127.0.0.1"
         self.url: str = f"postgresql://postgres@{host}:{self.port}/postgres?sslmode=disable"
         options: dict[str, Any] = {"cwd": "/"}
         if os.geteuid() == 0:

@@ -63,14 +63,12 @@ impl Metrics {
         self.role.standby.set(0);
     }
 
-    /// Notes that an attempt has ended. A standby has not failed, and is behind only from its last look at the lock on.
+    /// Notes that an attempt has ended. A standby has not failed.
     pub(super) fn attempt_ended(&self, is_standby: bool) {
         self.role.active.set(0);
         self.role.standby.set(i64::from(is_standby));
         self.health.finish(&Duty::Address);
-        if is_standby {
-            self.is_current(Instant::now());
-        } else {
+        if !is_standby {
             self.failures.inc();
         }
     }

@@ -68,6 +68,8 @@ pub enum OutputTarget {
 }
 
 const STANDBY: &str = "another process writes there; this one takes over when it stops";
+const STALLED: &str = "another session has held the lock meanwhile: check the active process; if that process hangs or is \
+    gone, end the process and its session";
 
 #[derive(Debug)]
 pub struct OutputConnector {
@@ -113,7 +115,15 @@ impl OutputConnector {
             }
             let is_standby = matches!(trouble, ConnectorError::Held { .. });
             metrics.attempt_ended(is_standby);
-            metrics.health().begin(Duty::Write, (!is_standby).then(|| trouble.to_string()));
+            let message = if is_standby {
+                let Some(status) = stop.run_until_cancelled(self.check_as_standby(metrics)).await else {
+                    return Ok(());
+                };
+                status
+            } else {
+                metrics.health().begin(Duty::Write, Some(trouble.to_string()));
+                trouble.to_string()
+            };
             has_worked |= is_standby && !self.once;
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
@@ -128,12 +138,29 @@ impl OutputConnector {
                 | ConnectorError::Stuck(_)
                 | ConnectorError::Later(_) => backoff.next_pause(),
             };
-            listener(ConnectorEvent::Trouble(if is_standby { STANDBY.to_owned() } else { trouble.to_string() }));
+            listener(ConnectorEvent::Trouble(message));
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 () = tokio::time::sleep(wait) => {}
             }
         }
+    }
+
+    /// Renews a standby's health from the target's position, since a lock does not show that anybody writes. Returns the line
+    /// for the log.
+    async fn check_as_standby(&self, metrics: &Metrics) -> String {
+        let cause = match reached(self.outline.name(), &self.to).await {
+            Ok(position) => {
+                if let Some(current_at) = position.and_then(|position| Instant::now().checked_sub(position.age?)) {
+                    metrics.is_current(current_at);
+                }
+                STALLED.to_owned()
+            }
+            Err(error) => format!("the position cannot be read: {error}"),
+        };
+        metrics.health().begin(Duty::Write, Some(cause));
+        let trouble = metrics.health().assess().trouble;
+        if trouble.is_empty() { STANDBY.to_owned() } else { format!("{STANDBY}; {trouble}") }
     }
 
     async fn attempt<S: StoreApi>(

@@ -54,6 +54,8 @@ pub(super) struct TargetSession {
 pub(super) const IS_READ_ONLY: &str = "current_setting('transaction_read_only')::bool";
 const IS_WRITABLE: &str = "NOT current_setting('transaction_read_only')::bool";
 pub(super) const IS_STANDBY: &str = "pg_is_in_recovery()";
+/// A standby without an upstream server.
+pub(super) const IS_CUT_OFF: &str = "pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver)";
 const IS_PRIMARY: &str = "NOT pg_is_in_recovery()";
 
 const BINDINGS: [(&str, ChannelBinding); 3] =

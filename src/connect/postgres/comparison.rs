@@ -22,6 +22,7 @@ use super::connection::{Connection, Purpose};
 use super::error::PostgresError;
 use super::session::Session;
 use super::stream_journal::{ComparisonSummary, PageState, Repairs, StreamJournal, SuspectRows};
+use super::stream_server;
 use super::tables::{Table, Tables};
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::{ClusterError, ConnectorApi};
@@ -228,11 +229,8 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
         is_first: &mut bool,
     ) -> Result<&'o mut Connection, PostgresError> {
         if connection.is_none() {
-            let mut open = Connection::open_bounded(self.address, false).await?;
             // The rows of another server must not repair those of the stream.
-            if !self.stream.is_seen_by(&mut open).await? {
-                return Err(PostgresError::Moved(self.address.to_string()));
-            }
+            let mut open = stream_server::connect(self.address, self.stream).await?;
             // Values of keys stand in statements.
             open.query("SET standard_conforming_strings = on").await?;
             if *is_first {

@@ -111,6 +111,8 @@ impl Connector for Follower {
         };
 
         let mut connection = Connection::open_bounded(&host.address, true).await?;
+        // Further connections look for the stream's host in the configured address.
+        connection.endpoint = host.endpoint;
         let session = &Session::of(&mut connection).await?;
         let reached = replication_slot::identify(&mut connection).await?;
         if (&reached.system, &reached.timeline) != (&server.system, &server.timeline) {
@@ -129,7 +131,7 @@ impl Connector for Follower {
         let comparison = RowComparison {
             stream: session,
             health,
-            address: &host.address,
+            address: &job.address,
             tables,
             cluster,
             journal: journal.clone(),
@@ -215,13 +217,16 @@ pub(super) enum StartPosition {
     Snapshot(String),
 }
 
+/// The timeline from which the cluster has its rows; `None` if the cluster has no rows of the system of `server`.
+fn stored_timeline(known: &wire::Source, server: &ServerIdentity) -> Option<u32> {
+    known.lineage.strip_prefix(&format!("postgresql {}/", server.system))?.split_once('/')?.0.parse().ok()
+}
+
 /// Whether the cluster has a later state of the database than `server`.
 fn is_ahead(known: &wire::Source, server: &ServerIdentity) -> bool {
-    let stored = || {
-        let (timeline, _) = known.lineage.strip_prefix(&format!("postgresql {}/", server.system))?.split_once('/')?;
-        Some((timeline.parse::<u32>().ok()?, DatabasePosition::read(&known.position).unwrap_or_default().lsn))
-    };
-    stored() > Some((server.timeline.parse().unwrap_or_default(), server.end))
+    let lsn = DatabasePosition::read(&known.position).unwrap_or_default().lsn;
+    stored_timeline(known, server).map(|timeline| (timeline, lsn))
+        > Some((server.timeline.parse().unwrap_or_default(), server.end))
 }
 
 impl From<MappingMismatch> for ConnectorError {
@@ -249,7 +254,11 @@ impl PreparedDatabase {
             publication: job.publication.clone().unwrap_or(name),
             is_ours: job.publication.is_none(),
         };
-        let host = slots.accept(&mut connection, &job.address, &names.slot).await?;
+        let known = sources.into_iter().find(|known| known.name == source);
+        // `is_registered` stays false for a key that may not list the sources, and so cannot tell.
+        let timeline = known.as_ref().and_then(|known| stored_timeline(known, &server));
+        let must_reload = *is_registered && timeline < server.timeline.parse::<u32>().ok();
+        let host = slots.accept(&mut connection, &job.address, &names.slot, must_reload).await?;
         for note in notes {
             if logged.lock().unwrap_or_else(PoisonError::into_inner).insert(note.clone()) {
                 listener(ConnectorEvent::Note(note));
@@ -263,7 +272,6 @@ impl PreparedDatabase {
         let tables = Tables::read(&mut connection, &job.mapping).await?;
         let is_read_only = connection.is_true(IS_READ_ONLY).await?;
         connection.close().await;
-        let known = sources.into_iter().find(|known| known.name == source);
         // A stale DNS record may lead back to a former primary, whose rows would bring back revoked access.
         if is_read_only && !job.reconcile && known.as_ref().is_some_and(|known| is_ahead(known, &server)) {
             return Err(ConnectorError::Later(format!(

@@ -10,6 +10,17 @@ pub(super) const TOO_MANY_CONNECTIONS: &str = "53300";
 pub(super) const CANNOT_CONNECT_NOW: &str = "57P03";
 /// The SQLSTATE of all errors of PgBouncer.
 pub(super) const PROTOCOL_VIOLATION: &str = "08P01";
+/// Only the message tells a full PgBouncer from a refused login. These are parts of its messages about its own limits, about a
+/// client that has waited too long, and about the server's limits.
+const POOLER_CONGESTION: [&str; 7] = [
+    "no more connections allowed",
+    "client connections exceeded",
+    "query_wait_timeout",
+    "query_timeout",
+    "too many clients",
+    "too many connections",
+    "remaining connection slots",
+];
 
 /// Why a request to a server failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +60,9 @@ impl PostgresError {
     /// Whether the server or a pooler may only lack a free connection. Poolers let such a client wait.
     pub(super) fn may_be_congestion(&self) -> bool {
         let is_late = matches!(self, Self::Connection { error, .. } if error.kind() == io::ErrorKind::TimedOut);
-        is_late || self.is(TOO_MANY_CONNECTIONS) || self.is(PROTOCOL_VIOLATION)
+        let is_pool_full = matches!(self, Self::Refused { code, message, .. }
+            if code == PROTOCOL_VIOLATION && POOLER_CONGESTION.iter().any(|part| message.contains(part)));
+        is_late || is_pool_full || self.is(TOO_MANY_CONNECTIONS)
     }
 
     /// Whether a retry may succeed.
@@ -62,6 +75,28 @@ impl PostgresError {
             Self::Refused { code, .. } => {
                 ["08", "40", "53", "57", "58", "55006", LOCK_NOT_AVAILABLE].iter().any(|class| code.starts_with(class))
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_limits_of_a_pooler_are_congestion() {
+        for (message, expected) in [
+            ("no more connections allowed (max_client_conn)", true),
+            ("client connections exceeded (max_user_client_connections)", true),
+            ("query_wait_timeout", true),
+            ("server login has been failing, cached error: sorry, too many clients already (server_login_retry)", true),
+            ("server login has been failing, cached error: connect failed (server_login_retry)", false),
+            ("SASL authentication failed", false),
+            ("no such database: app", false),
+        ] {
+            let (code, hint) = (PROTOCOL_VIOLATION.to_owned(), String::new());
+            let error = PostgresError::Refused { code, message: message.to_owned(), hint };
+            assert_eq!(error.may_be_congestion(), expected, "{message}");
         }
     }
 }

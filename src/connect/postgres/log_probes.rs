@@ -20,6 +20,7 @@ use super::ddl_detection::DdlDetector;
 use super::error::PostgresError;
 use super::pgoutput::{Lsn, parse_lsn};
 use super::session::Session;
+use super::stream_server;
 use super::tables::Tables;
 use crate::events::EventListener;
 use crate::health::{CHECK_INTERVAL, Duty, Health};
@@ -108,7 +109,7 @@ impl Prober<'_> {
             let next = Instant::now() + MIN_INTERVAL;
             let time_ms = clock.borrow().as_ref().map(ClusterTime::now_ms);
             let probing = async {
-                let mut connection = Connection::open_bounded(self.address, false).await?;
+                let mut connection = stream_server::connect(self.address, self.stream).await?;
                 let probed = self.probe(&mut connection, time_ms, &mut lag).await;
                 connection.close().await;
                 probed
@@ -128,9 +129,6 @@ impl Prober<'_> {
         time_ms: Option<u64>,
         lag: &mut ReplayLag,
     ) -> Result<(), PostgresError> {
-        if !self.stream.is_seen_by(connection).await? {
-            return Err(PostgresError::Moved(self.address.to_string()));
-        }
         self.catalog.poll_catalog(connection, self.tables, self.names).await?;
         if let Some(standby) = connection.query(STANDBY_POSITIONS).await?.first() {
             let position = |at: usize| parse_lsn(standby.get(at)?.as_deref()?);

@@ -34,6 +34,7 @@ mod session;
 mod slot_placement;
 mod statement;
 mod stream_journal;
+mod stream_server;
 mod tables;
 mod transport;
 mod verify;

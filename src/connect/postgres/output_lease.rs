@@ -6,7 +6,8 @@
 //! Liveness: the active process commits every few seconds, and the others wait until `written_at` is older than the lease.
 //!
 //! A process with a session of its own needs no lease, and has priority: while it holds the [`writer_key`], no transaction
-//! under a lease begins. It gets that lock only between two such transactions.
+//! under a lease begins. It gets that lock only between two such transactions. If a pooler begins to share that session, the
+//! lock is *abandoned* in the pool. The next process that gets the session releases the lock.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -26,6 +27,11 @@ impl LastCommit {
     }
 }
 
+/// The lock that keeps processes with sessions of their own apart.
+pub(super) fn session_key(schema: &str) -> String {
+    format!("hashtextextended({}, 0)", literal(schema))
+}
+
 /// The lock that a process holds for its whole session, and that transactions under a lease share. Version 1.2 never took it.
 pub(super) fn writer_key(schema: &str) -> String {
     format!("hashtextextended({}, 2)", literal(schema))
@@ -33,6 +39,7 @@ pub(super) fn writer_key(schema: &str) -> String {
 
 pub(super) struct OutputLease {
     key: String,
+    session_key: String,
     writer_key: String,
     table: String,
     /// The transaction that wrote the position; `None` while there is no position.
@@ -45,13 +52,33 @@ impl OutputLease {
         // Not the key of the session's lock, which version 1.2 may have left in a session of the pool.
         let key = format!("hashtextextended({}, 1)", literal(schema));
         let table = format!("{}.position", identifier(schema));
-        Self { key, writer_key: writer_key(schema), table, version: None, last_commit }
+        Self {
+            key,
+            session_key: session_key(schema),
+            writer_key: writer_key(schema),
+            table,
+            version: None,
+            last_commit,
+        }
     }
 
     /// Takes the lock for this transaction, unless another process writes.
     pub(super) async fn try_lock(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
-        Ok(self.try_exclude_sessions(connection).await?
+        Ok(!self.release_abandoned_locks(connection).await?
+            && self.try_exclude_sessions(connection).await?
             && connection.is_true(&format!("pg_try_advisory_xact_lock({})", self.key)).await?)
+    }
+
+    /// Returns whether this session had any. Such locks would admit this transaction, but none in another session: the process
+    /// would open its tables, and then become a standby. A lock that was taken twice takes two attempts to release.
+    async fn release_abandoned_locks(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
+        let Self { session_key, writer_key, .. } = self;
+        let sql = format!(
+            "SELECT pg_advisory_unlock({writer_key}), pg_advisory_unlock({session_key}) FROM pg_locks \
+             WHERE pid = pg_backend_pid() AND locktype = 'advisory' AND objsubid = 1 \
+             AND ((classid::bigint << 32) | objid::bigint) = {writer_key}"
+        );
+        Ok(!connection.query(&sql).await?.is_empty())
     }
 
     async fn try_exclude_sessions(&self, connection: &mut Connection) -> Result<bool, PostgresError> {

@@ -9,7 +9,7 @@ use super::address::Address;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
 use super::output_functions::closing_statements;
-use super::output_lease::{LastCommit, OutputLease, writer_key};
+use super::output_lease::{LastCommit, OutputLease, session_key, writer_key};
 use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
 use super::session::{FreeConnections, Session};
@@ -21,6 +21,8 @@ const LOCAL_SETTINGS: &str = "SELECT set_config('IntervalStyle', 'postgres', tru
     unnest(ARRAY['statement_timeout', 'transaction_timeout', 'idle_in_transaction_session_timeout']) name \
     WHERE current_setting(name, true) IS NOT NULL";
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_IS_LOST: &str = "the address leads to a pooler that shares sessions, and the output has lost the session with its \
+    lock: end that session, for example with RECONNECT in PgBouncer";
 
 /// Each table and command to which row-level security applies for the user, and whether the policies hide no row from it.
 const POLICIES: &str = "(SELECT c.oid, coalesce((SELECT bool_or(polpermissive AND is_true) AND \
@@ -63,6 +65,8 @@ pub(crate) struct PositionTable {
     relies_on_policies: bool,
     schema: String,
     reached: Option<OutputPosition>,
+    /// The transaction of the last commit on this connection.
+    version: Option<String>,
     /// Whether the table has a column for the hash of the history.
     has_history_hash: bool,
     is_open: bool,
@@ -132,6 +136,7 @@ impl PositionTable {
             relies_on_policies,
             schema,
             reached,
+            version: None,
             has_history_hash,
             is_open: false,
         })
@@ -237,7 +242,13 @@ impl PositionTable {
             Some(self.reached.as_ref().map(|reached| reached.zookie.clone()).unwrap_or_default()),
         ];
         let kept = self.connection.run(&sql, &[values]).await?;
-        let version = field(&kept, 0).ok_or(PostgresError::Superseded)?.to_owned();
+        let Some(version) = field(&kept, 0).map(str::to_owned) else {
+            return Err(if self.is_superseded().await? {
+                ConnectorError::target_locked()
+            } else {
+                ConnectorError::Later(LOCK_IS_LOST.to_owned())
+            });
+        };
         let stored = self.reached.as_ref().map_or("", |stored| stored.history_hash.as_str());
         if self.has_history_hash && stored != reached.history_hash {
             let sql = format!("UPDATE {} SET history_hash = $1", self.name("position"));
@@ -246,12 +257,20 @@ impl PositionTable {
         self.connection.query("COMMIT").await?;
         self.is_open = false;
         self.reached = Some(reached);
+        self.version = Some(version.clone());
         if let Some(lease) = &mut self.lease {
             lease.note_commit(version);
         } else if self.connection.announced_process == self.session.process {
             self.free_connections.answer(&mut self.connection).await;
         }
         Ok(())
+    }
+
+    /// After a refused commit: whether another process has taken over. That process would not notice closed tables.
+    async fn is_superseded(&mut self) -> Result<bool, PostgresError> {
+        let (None, Some(version)) = (&self.lease, &self.version) else { return Ok(self.lease.is_some()) };
+        let condition = format!("(SELECT xmin::text <> {} FROM {})", literal(version), self.name("position"));
+        self.connection.is_true(&condition).await
     }
 
     /// Rolls back what is not committed, and makes the functions of permission tables fail with `reason`. Returns whether
@@ -305,7 +324,7 @@ async fn try_lock_session(connection: &mut Connection, schema: &str) -> Result<b
         Ok(_) | Err(PostgresError::Refused { .. }) => {}
         Err(error) => return Err(error),
     }
-    Ok(connection.is_true(&format!("pg_try_advisory_lock(hashtextextended({}, 0))", literal(schema))).await?
+    Ok(connection.is_true(&format!("pg_try_advisory_lock({})", session_key(schema))).await?
         && connection.is_true(&format!("pg_try_advisory_lock({})", writer_key(schema))).await?)
 }
 

@@ -2,12 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_io::Resolver;
 
-use super::address::{Address, IS_STANDBY};
+use super::address::{Address, IS_READ_ONLY, IS_STANDBY, TargetSession};
 use super::connection::{Connection, Purpose};
 use super::error::{CANNOT_CONNECT_NOW, PostgresError, TOO_MANY_CONNECTIONS};
 
@@ -31,6 +31,17 @@ impl Address {
     pub(super) fn pinned_to(&self, endpoint: Endpoint) -> Self {
         let hosts = vec![self.hosts[endpoint.host].clone()];
         Self { hosts, pinned: endpoint.socket, last_used: Arc::default(), ..self.clone() }
+    }
+
+    /// The address of the host of `endpoint`, whatever role its server has by now. The host's name is resolved again.
+    pub(super) fn host_of(&self, endpoint: Endpoint) -> Self {
+        let target = TargetSession { required: None, preferred: &[] };
+        Self { target, pinned: None, last_used: Arc::new(Mutex::new(endpoint.socket)), ..self.pinned_to(endpoint) }
+    }
+
+    /// Whether `target_session_attrs` requires or prefers a server that accepts no writes.
+    pub(super) fn asks_for_standby(&self) -> bool {
+        matches!(self.target.required, Some(IS_STANDBY | IS_READ_ONLY)) || self.target.preferred.contains(&IS_STANDBY)
     }
 
     /// Whether the name of a host still resolves to `endpoint`.

@@ -64,7 +64,7 @@ impl FreeConnections {
 /// Identifies the server process behind a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Session {
-    endpoint: Endpoint,
+    pub(super) endpoint: Endpoint,
     server: String,
     /// `None` if a pooler may give each transaction another process.
     pub(super) process: Option<u32>,
@@ -89,10 +89,11 @@ impl Session {
         }
         let shared = Self { process: None, ..session.clone() };
         let Ok(mut other) = second_connection(address).await else { return Ok(shared) };
-        // A pooler hands an idle session to the next client, or else takes turns among its sessions.
+        // A pooler hands an idle session to the next client, or else takes turns among its sessions. Two connections that
+        // alternate would each keep one of two such sessions, so the first connection asks twice in a row.
         for _ in 0..SHARING_TURNS {
             let is_apart = Self::of(&mut other).await.is_ok_and(|other| other.process != session.process);
-            if !is_apart || Self::of(connection).await? != session {
+            if !is_apart || Self::of(connection).await? != session || Self::of(connection).await? != session {
                 other.close().await;
                 return Ok(shared);
             }
@@ -101,15 +102,11 @@ impl Session {
         Ok(session)
     }
 
-    /// Whether the server of the `other` connection has this session. A stand-in for a host that is down proves no move, so that
-    /// host's error is returned.
+    /// Whether the server of the `other` connection has this session.
     pub(super) async fn is_seen_by(&self, other: &mut Connection) -> Result<bool, PostgresError> {
         let exists = |process| format!(" AND EXISTS (SELECT FROM pg_stat_get_activity({process}))");
         let condition = format!("{SERVER} = {}{}", literal(&self.server), self.process.map(exists).unwrap_or_default());
-        if other.is_true(&condition).await? {
-            return Ok(true);
-        }
-        other.stands_in_for.take().map_or(Ok(false), Err)
+        other.is_true(&condition).await
     }
 
     /// Returns when `address` no longer leads to this session of an output.
@@ -124,8 +121,10 @@ impl Session {
             let asking = async {
                 let mut other = second_connection(address).await?;
                 let is_seen = self.is_seen_by(&mut other).await;
+                let down = other.stands_in_for.take();
                 other.close().await;
-                is_seen
+                // A stand-in for a host that is down proves no move.
+                if is_seen? { Ok(true) } else { down.map_or(Ok(false), Err) }
             };
             let is_seen: Result<bool, PostgresError> = asking.await;
             if free.ask(is_seen.as_ref().is_err_and(|error| error.is(TOO_MANY_CONNECTIONS))) {

@@ -8,20 +8,25 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::address::{Address, IS_STANDBY};
+use super::address::{Address, IS_CUT_OFF, IS_STANDBY};
 use super::connection::Connection;
 use super::error::PostgresError;
 use super::replication_slot::{self, ExportedSnapshot, Slot};
+use super::server_choice::Endpoint;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 
 /// How long a host may be down before a stand-in gets a slot.
 const RESTART_GRACE: Duration = Duration::from_secs(60);
+/// Such a standby may still have a slot from its time as the primary, but cannot send changes from that slot.
+const CANNOT_DECODE: &str = "pg_is_in_recovery() AND current_setting('server_version_num')::int < 160000";
 
 /// The server of one attempt, and the slot that it had at the start.
 pub(super) struct SlotHost {
     /// Leads to that server alone.
     pub(super) address: Address,
+    /// That server among the hosts of the configured address.
+    pub(super) endpoint: Endpoint,
     pub(super) slot: Option<Slot>,
     is_stand_in: bool,
 }
@@ -46,27 +51,31 @@ impl SlotPlacement {
     }
 
     /// Accepts the server that `connection` has reached, unless the connector should wait for another host of `address`.
+    /// `must_reload` says that all rows are read on any host: the source is new, or there was a failover.
     pub(super) async fn accept(
         &self,
         connection: &mut Connection,
         address: &Address,
         name: &str,
+        must_reload: bool,
     ) -> Result<SlotHost, ConnectorError> {
         let slot = replication_slot::find(connection, name).await?;
-        let address = address.pinned_to(connection.endpoint);
-        let Some(down) = connection.stands_in_for.take().filter(|_| !slot.as_ref().is_some_and(|slot| slot.is_usable))
-        else {
+        let endpoint = connection.endpoint;
+        let address = address.pinned_to(endpoint);
+        let can_decode = !connection.is_true(CANNOT_DECODE).await?;
+        let can_continue = can_decode && slot.as_ref().is_some_and(|slot| slot.is_usable);
+        let Some(down) = connection.stands_in_for.take().filter(|_| !can_continue) else {
             self.state().waits_since = None;
-            return Ok(SlotHost { address, slot, is_stand_in: false });
+            return Ok(SlotHost { address, endpoint, slot, is_stand_in: false });
         };
         let waited = self.state().waits_since.get_or_insert_with(Instant::now).elapsed();
-        let is_cut_off = format!("{IS_STANDBY} AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver)");
-        if waited < RESTART_GRACE || connection.is_true(&is_cut_off).await? {
+        let is_equally_good = must_reload && address.asks_for_standby() && connection.is_true(IS_STANDBY).await?;
+        if !can_decode || (waited < RESTART_GRACE && !is_equally_good) || connection.is_true(IS_CUT_OFF).await? {
             return Err(ConnectorError::Later(format!(
                 "{down}; waiting for that host, since the replication slot is not on {address}"
             )));
         }
-        Ok(SlotHost { address, is_stand_in: slot.is_none(), slot })
+        Ok(SlotHost { address, endpoint, is_stand_in: slot.is_none(), slot })
     }
 
     /// Creates the slot `name` anew on `host`, with a snapshot of the state at its start.

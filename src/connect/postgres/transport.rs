@@ -20,6 +20,11 @@ use crate::tls::{CA_HINT, TlsMode, certificate_remedy};
 const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection ends after three unanswered keepalives, or when sent data stays unacknowledged for as long.
 const KEEPALIVE: Duration = Duration::from_secs(4);
+/// The message `SSLRequest`: its length, and a code in the place of the protocol's version.
+const SSL_REQUEST: [[u8; 4]; 2] = [8_u32.to_be_bytes(), SSL_REQUEST_CODE.to_be_bytes()];
+const SSL_REQUEST_CODE: u32 = (1234 << 16) | 5679;
+/// The answer of a server that is willing to use TLS.
+const SSL_ACCEPTED: u8 = b'S';
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -36,8 +41,8 @@ pub(super) async fn connect(
     };
     let mut tcp = connect_tcp(socket).await.map_err(broken)?;
     let Some(config) = tls_config(address).map_err(PostgresError::Setup)? else { return Ok((Box::new(tcp), None)) };
-    tcp.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await.map_err(broken)?;
-    if tcp.read_u8().await.map_err(broken)? != b'S' {
+    tcp.write_all(SSL_REQUEST.as_flattened()).await.map_err(broken)?;
+    if tcp.read_u8().await.map_err(broken)? != SSL_ACCEPTED {
         let text = format!("{host} has no TLS; on a trusted network, write sslmode=disable in the address");
         return Err(PostgresError::Setup(text));
     }

@@ -3,6 +3,7 @@
 //! each destination must match the cluster.
 
 mod closed_tables;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
