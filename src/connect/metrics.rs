@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster_api::{ClusterResult, ConnectorApi};
 use crate::events::ConnectorEvent;
-use crate::scim::RevocationApi;
+use crate::scim::{AdoptionApi, RevocationApi};
 
 const FORMAT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -208,6 +208,12 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
 
     async fn wait(&self, request: wire::WaitForSourceRequest) -> ClusterResult<wire::WaitForSourceResponse> {
         self.cluster.wait(request).await
+    }
+}
+
+impl<C: AdoptionApi> AdoptionApi for Metered<C> {
+    async fn has_relationships(&self, object_type: &str, relation: &str) -> ClusterResult<bool> {
+        self.cluster.has_relationships(object_type, relation).await
     }
 }
 

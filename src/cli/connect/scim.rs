@@ -6,13 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::{KeyUse, WriteKey};
 use quorate_connect::cluster_api::{ClusterError, ClusterResult};
 use quorate_connect::mapping::ScimSettings;
-use quorate_connect::scim::{BearerTokens, RevocationApi, ScimEndpoint};
+use quorate_connect::scim::{AdoptionApi, BearerTokens, RevocationApi, ScimEndpoint};
 use quorate_core::model::ObjectRef;
 use quorate_io::{Certificate, TlsFiles};
 use quorate_validation::text_format::relationship_syntax::object_to_wire;
+use quorate_wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
 use quorate_wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, WaitEnforcedRequest};
 
 use super::source_args::host_name;
@@ -58,7 +62,32 @@ impl ScimArgs {
     }
 }
 
-// Each of these calls can be repeated, whatever its outcome was.
+impl AdoptionApi for ConnectorClient {
+    async fn has_relationships(&self, object_type: &str, relation: &str) -> ClusterResult<bool> {
+        let filter = RelationshipFilter {
+            resource_type: object_type.to_owned(),
+            optional_relation: relation.to_owned(),
+            ..RelationshipFilter::default()
+        };
+        let request = ReadRelationshipsRequest {
+            consistency: Some(fully_consistent()),
+            relationship_filter: Some(filter),
+            optional_limit: 1,
+            ..ReadRelationshipsRequest::default()
+        };
+        let stream = self.0.read(async |node| node.permissions().read_relationships(request.clone()).await).await;
+        let first = match stream {
+            Ok(mut stream) => stream.message().await.map_err(CallError::in_stream),
+            Err(error) => Err(error),
+        };
+        first.map(|first| first.is_some()).or_else(|error| match error.reason().as_deref() {
+            // A mapping may be ahead of the schema.
+            Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION") => Ok(false),
+            _ => Err(explain(error)),
+        })
+    }
+}
+
 impl RevocationApi for ConnectorClient {
     async fn suspended(&self, source: &str) -> ClusterResult<Vec<ObjectRef>> {
         let mut request = ListSuspensionsRequest::default();
@@ -83,14 +112,24 @@ impl RevocationApi for ConnectorClient {
             origin: source.to_owned(),
             ..SuspendRequest::default()
         };
-        let answer = self.0.read(async |node| node.suspensions().suspend(request.clone()).await).await;
+        let answer = self
+            .0
+            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
+                node.suspensions().suspend(request.clone()).await
+            })
+            .await;
         Ok(answer.map_err(explain)?.zookie)
     }
 
     async fn resume(&self, source: &str, subjects: &[ObjectRef]) -> ClusterResult<String> {
         let subjects = subjects.iter().map(object_to_wire).collect();
         let request = ResumeRequest { subjects, all_stores: false, origin: source.to_owned() };
-        let answer = self.0.read(async |node| node.suspensions().resume(request.clone()).await).await;
+        let answer = self
+            .0
+            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
+                node.suspensions().resume(request.clone()).await
+            })
+            .await;
         Ok(answer.map_err(explain)?.zookie)
     }
 

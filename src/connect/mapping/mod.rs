@@ -90,6 +90,11 @@ enum ContextValue {
 }
 
 impl TableMapping {
+    /// The relations that the table's rows may write to.
+    pub(crate) fn relations(&self) -> impl Iterator<Item = (TypeName, RelationName)> {
+        self.entries.iter().map(|entry| (entry.relationship.resource_type.clone(), entry.relationship.relation.clone()))
+    }
+
     /// Whether rows of other tables look up values here.
     pub fn is_looked_up(&self) -> bool {
         !self.looked_up.is_empty()
@@ -171,10 +176,7 @@ impl Mapping {
 
     /// The relations that rows may write to. Nobody else should write to them.
     pub fn relations(&self) -> BTreeSet<(TypeName, RelationName)> {
-        let entries = self.tables.iter().flat_map(|table| &table.entries);
-        let given =
-            entries.map(|entry| (entry.relationship.resource_type.clone(), entry.relationship.relation.clone()));
-        given.chain(self.relations.iter().cloned()).collect()
+        self.tables.iter().flat_map(TableMapping::relations).chain(self.relations.iter().cloned()).collect()
     }
 
     /// The meaning of the file in a canonical form: equal for two files that differ only in whitespace, comments and

@@ -1,7 +1,8 @@
 //! The main loop of the SCIM connector, which holds the lease on a source (the cluster's record of one identity
 //! provider). Applies queued requests, one after the other, to the *directory* (the users and groups in memory), and
 //! answers each request once the cluster has stored its changes. If storing fails, the directory is dropped and read
-//! again from the cluster. After a change of the mapping, all rows are derived again between requests.
+//! again from the cluster. After a change of the mapping, all rows are derived again between requests; if the new
+//! mapping [adopts](super::adoption) relationships, before the first request.
 //!
 //! At the first connection and after a restore, the stored rows may differ from the provider's. The source is
 //! then *incomplete*, and a new *round* (a full resync) begins: every row that the provider writes or asks for by name
@@ -18,6 +19,7 @@ use quorate_wire::quorate::v1 as wire;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use super::adoption::{AdoptionApi, StoredRelationships};
 use super::attributes::ResourceKind;
 use super::batch::Batch;
 use super::directory::{Directory, RowId, SubjectState};
@@ -26,7 +28,7 @@ use super::message::{ScimError, ScimRequest, ScimResponse, shown};
 use super::operations::{Operations, check_version, is_write, split};
 use super::position::{LINEAGE, ScimPosition, incomplete};
 use super::server::{Job, ScimEndpoint, Server, StoredState};
-use super::tables::{ScimTables, restore, row_of};
+use super::tables::{ScimTables, restore, row_of, table_and_key};
 use crate::cluster_api::{ClusterError, ConnectorApi};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
@@ -64,7 +66,7 @@ enum Suspensions {
 
 impl ScimConnector {
     /// Serves the provider until `stop`: by itself while it holds the source, and otherwise by the connector that does.
-    pub async fn follow<C: ConnectorApi + RevocationApi>(
+    pub async fn follow<C: ConnectorApi + RevocationApi + AdoptionApi>(
         self,
         cluster: Arc<C>,
         listener: EventListener<'_>,
@@ -94,7 +96,7 @@ struct Holder<R> {
     queue: Mutex<mpsc::Receiver<Job>>,
 }
 
-impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
+impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
     fn claim(&mut self) -> &mut SourceClaim {
         &mut self.claim
     }
@@ -132,6 +134,12 @@ impl<R: ConnectorApi + RevocationApi> Connector for Holder<R> {
             session.begin(&opened, reload_reason.is_some()).await?;
             progress.has_all = true;
             progress.follows = true;
+            while session.position.adopts && session.position.is_deriving {
+                if stop.is_cancelled() {
+                    return Ok(());
+                }
+                session.maintain().await?;
+            }
             self.server.holds(true);
             session.serve(&mut queue, stop).await
         };
@@ -172,13 +180,14 @@ struct Performed {
     subjects: Vec<String>,
 }
 
-impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
+impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_, C, R> {
     fn source(&self) -> &str {
         self.holder.mapping.source()
     }
 
     /// Reads the directory, and does what an earlier connector may have left undone.
     async fn begin(&mut self, opened: &wire::SourceOpened, is_asked: bool) -> Result<(), ConnectorError> {
+        self.position.adopts &= !self.is_settled;
         if is_asked || opened.phase() == wire::ReconcilePhase::Due {
             let begins_round = |reason| match reason {
                 wire::ReconcileReason::MappingChanged => false,
@@ -194,7 +203,11 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             self.is_settled = false;
             self.lease.begin_reconcile(self.lease.findings.within(self.position.to_bytes())).await?;
         }
-        let unfinished = self.load().await?;
+        let mut stored = (self.position.is_deriving && !self.position.adopts).then(StoredRelationships::default);
+        let unfinished = self.load(&mut stored).await?;
+        if let Some(stored) = stored {
+            self.position.adopts = self.adopts_from_clients(&stored).await? || self.adopts_from_tables(&stored).await?;
+        }
         self.finish(unfinished).await?;
         if self.position.is_deriving {
             self.underived = self.directory.rows_before(u64::MAX).collect();
@@ -207,8 +220,45 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         self.store(Batch::default()).await
     }
 
-    /// Reads the directory. Returns the ids of the users and groups of a change that was stored only in part.
-    async fn load(&mut self) -> Result<Vec<String>, ConnectorError> {
+    /// Whether a relation of the mapping has relationships, although no row gives any. Without an answer, it may have some.
+    async fn adopts_from_clients(&mut self, stored: &StoredRelationships) -> Result<bool, ConnectorError> {
+        let mut gained = self.holder.mapping.relations();
+        gained.retain(|relation| !stored.has_relation(relation));
+        for (object_type, relation) in gained {
+            let asking = self.holder.server.cluster.has_relationships(object_type.as_str(), relation.as_str());
+            if !matches!(tokio::time::timeout(self.lease.heartbeat(), asking).await, Ok(Ok(false))) {
+                return Ok(true);
+            }
+            self.keep().await?;
+        }
+        Ok(false)
+    }
+
+    /// Whether a row gives a relationship that so far only the rows of another table give.
+    async fn adopts_from_tables(&mut self, stored: &StoredRelationships) -> Result<bool, ConnectorError> {
+        let holder = self.holder;
+        for table in holder.mapping.tables() {
+            let moved = stored.relations_moved_to(table);
+            if moved.is_empty() {
+                continue;
+            }
+            let rows: Vec<RowId> =
+                self.directory.rows_before(u64::MAX).filter(|row| table.name.name == table_and_key(row).0).collect();
+            for row in rows {
+                let tuples = holder.tables.relationships(&self.directory, &row).and_then(Result::ok);
+                if tuples.iter().flatten().any(|tuple| stored.contains(&tuple.key, &moved)) {
+                    return Ok(true);
+                }
+                self.keep().await?;
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads the directory, and fills `stored`, if that is wanted. Returns the ids of the users and groups of a change that was
+    /// stored only in part.
+    async fn load(&mut self, stored: &mut Option<StoredRelationships>) -> Result<Vec<String>, ConnectorError> {
         let mut unfinished = Vec::new();
         let mut request = wire::ReadSourceRowsRequest { limit: MAX_ROWS_PER_READ, ..Default::default() };
         loop {
@@ -227,6 +277,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                         unfinished.push(id);
                     }
                 }
+            }
+            if let Some(stored) = stored.as_mut() {
+                page.rows.into_iter().for_each(|row| stored.add(row));
             }
             self.directory.take_changed();
             self.keep().await?;
@@ -454,6 +507,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             // Each call with changes needs a position of its own.
             self.position.version += u64::from(at > 0);
             self.position.peer = Some(self.holder.server.peer());
+            self.position.peer_epoch = Some(self.lease.epoch());
             let progress = wire::SourceProgress { position: format!("change {version}"), ..Default::default() };
             let mark =
                 PositionUpdate { position: self.position.to_bytes(), settled_below: version, progress, complete_to: 0 };
@@ -517,6 +571,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             match self.lease.sweep(self.position.version, false, &mut cursor).await? {
                 SweepResult::Done => {
                     self.is_settled = true;
+                    if std::mem::take(&mut self.position.adopts) {
+                        self.store(Batch::default()).await?;
+                    }
                     return Ok(());
                 }
                 SweepResult::More => {}

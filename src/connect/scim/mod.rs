@@ -11,6 +11,7 @@
 //! suspended. The cluster stores each row with all its attributes, so a connector has no storage of its own. Unlike a
 //! database, a provider cannot be read again: `connector` describes the resync that takes the place of that.
 
+mod adoption;
 mod attributes;
 mod batch;
 mod connector;
@@ -32,6 +33,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub use adoption::AdoptionApi;
 pub use connector::ScimConnector;
 pub use leavers::RevocationApi;
 pub use position::describe;

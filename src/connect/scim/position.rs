@@ -19,11 +19,17 @@ pub(super) struct ScimPosition {
     pub(super) round: u64,
     /// Whether the rows have yet to be derived by the present mapping.
     pub(super) is_deriving: bool,
+    /// Whether the running reconcile [adopts](super::adoption) relationships. The stored rows show that only before the first
+    /// of them is derived.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) adopts: bool,
     /// Set while only some parts of a change are stored: rows from this version on may disagree with those that depend on them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unfinished_since: Option<u64>,
     /// Where the connector that holds the source listens.
     pub(super) peer: Option<Peer>,
+    /// The epoch of the lease under which `peer` was stored. A connector that has just taken over has not stored its own yet.
+    pub(super) peer_epoch: Option<u64>,
     pub(super) last_call: Option<String>,
     pub(super) last_failure: Option<String>,
     /// When the connector that holds the source last got a wrong token.

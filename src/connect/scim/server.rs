@@ -19,7 +19,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use jiff::Timestamp;
 use quorate_core::text_encoding;
 use quorate_io::{Certificate, HttpListener, ReloadStatus, fingerprint};
-use quorate_wire::quorate::v1::ListSourcesRequest;
+use quorate_wire::quorate::v1::{ListSourcesRequest, Source};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -152,7 +152,7 @@ pub(super) struct Server<C> {
     awaits: bool,
     /// Whether this connector holds the source, and has read it.
     is_holder: watch::Sender<bool>,
-    /// Whether some connector held the source at the last probe, and when that was.
+    /// Whether requests could reach a holder of the source at the last probe, and when that was.
     knows_holder: tokio::sync::Mutex<Option<(Instant, bool)>>,
     jobs: mpsc::Sender<Job>,
     permits: Semaphore,
@@ -274,25 +274,32 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         }
     }
 
-    /// Whether some connector holds the source. One that is still loading counts, since a load balancer would otherwise answer
-    /// with an error that no provider repeats soon. A probe needs no token, so probes share one answer.
+    /// Whether requests can reach a connector that holds the source. One that is still loading counts, since a load balancer
+    /// would otherwise answer with an error that no provider repeats soon. A probe needs no token, so probes share one answer.
     async fn is_ready(&self) -> bool {
         if *self.is_holder.borrow() {
             return true;
         }
         let mut known = self.knows_holder.lock().await;
         if known.is_none_or(|(at, _)| at.elapsed() >= PROBE_INTERVAL) {
-            let is_held = self.is_held(PROBE_INTERVAL).await;
-            *known = Some((Instant::now(), is_held));
+            let source = self.held_source(PROBE_INTERVAL).await;
+            *known = Some((Instant::now(), source.is_some_and(|source| !self.shares_address_with_holder(&source))));
         }
         known.is_some_and(|(_, knows)| knows)
     }
 
-    /// Whether the cluster says within `timeout` that a connector has the lease, be it this one.
-    async fn is_held(&self, timeout: Duration) -> bool {
+    /// Whether another connector holds `source`, and advertises this connector's address, so that nothing can be forwarded.
+    fn shares_address_with_holder(&self, source: &Source) -> bool {
+        let ScimPosition { peer, peer_epoch, .. } = ScimPosition::read(&source.position);
+        source.holder != self.claim.holder
+            && peer_epoch.is_none_or(|epoch| epoch == source.epoch)
+            && peer.is_some_and(|peer| peer.address == self.address)
+    }
+
+    /// The source, if the cluster says within `timeout` that a connector has the lease, be it this one.
+    async fn held_source(&self, timeout: Duration) -> Option<Source> {
         let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() });
-        let listed = tokio::time::timeout(timeout, listed).await;
-        listed.is_ok_and(|listed| listed.is_ok_and(|listed| listed.sources.iter().any(|source| source.held)))
+        tokio::time::timeout(timeout, listed).await.ok()?.ok()?.sources.into_iter().find(|source| source.held)
     }
 
     /// The other connector that holds the source.
@@ -321,7 +328,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 Ok(Err(NoResponse::Unknown)) | Err(_) => request.is_repeated = true,
             }
             if is_passed_on || Instant::now() >= deadline {
-                let is_held = !is_passed_on && self.is_held(DIAGNOSIS_TIMEOUT).await;
+                let is_held = !is_passed_on && self.held_source(DIAGNOSIS_TIMEOUT).await.is_some();
                 // Only this repetition has the id of what the first attempt has created, so it waits longer.
                 if !(is_held && request.is_repeated && Instant::now() < deadline + LAST_ATTEMPT_TIMEOUT) {
                     return unserved(&request, is_held);
