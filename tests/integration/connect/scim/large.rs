@@ -109,6 +109,72 @@ async fn a_leaver_stays_out_while_a_directory_is_mapped_again_in_steps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledged_removal_ends_the_relationships_that_a_new_mapping_adopts() {
+    // More memberships than three steps derive.
+    const COUNT: usize = 115;
+    let cluster = Cluster::form(1).await;
+    let provider = Provider::new();
+    let head = MAPPING.split_once("[tables.members]").expect("it has that table").0;
+    let start = async |table: &str, relationship: &str| {
+        let mapping = format!("{head}[tables.{table}]\nrelationships = [{relationship:?}]");
+        std::fs::write(provider.path("idp.toml"), mapping).expect("writable");
+        provider.connector_at(&cluster.nodes[0].client_address, "one", "60s", None).await
+    };
+    let change = async |idp: &Connector, id: &str, values: Value| {
+        let (line, body) = (format!("PATCH /Users/{id}"), replace(values));
+        let is_served = async || match provider.call_with(TOKEN, idp, &line, &body).await {
+            (429, answer) => Err(answer),
+            (status, _) => Ok(status),
+        };
+        assert_eq!(eventually("the change is served", 6 * SETTLE_LIMIT, is_served).await, 200);
+    };
+    let mut idp = start("groups", "document:{id}#viewer@user:*").await;
+    let names: Vec<String> = (0..COUNT).map(|number| format!("n{number}")).collect();
+    let ids = join_all(names.iter().map(|name| provider.user(&idp, name))).await;
+    let everybody: Vec<&String> = ids.iter().collect();
+    join_all(names.iter().map(|name| provider.group(&idp, name, &everybody))).await;
+    change(&idp, &ids[1], json!({ "title": "n0" })).await;
+    stop(&mut idp.process).await;
+    let groups_of = async |user: &str| members(&cluster).await.iter().filter(|member| member.ends_with(user)).count();
+
+    // From a client.
+    let written: Vec<_> = names.iter().map(|name| touch(&format!("group:{name}#member@user:n0"))).collect();
+    cluster.client(0).write(written).await.expect("valid");
+    let mut idp = start("members", "group:{id -> groups.displayName}#member@user:{externalId}").await;
+    change(&idp, &ids[0], json!({ "active": false })).await;
+    assert_eq!(groups_of(":n0").await, 0);
+    command(&cluster, "connect sources confirm idp").await;
+    listed(&cluster, "following").await;
+    stop(&mut idp.process).await;
+
+    // From another table.
+    let idp = start("users", "group:{title}#member@user:{externalId}").await;
+    change(&idp, &ids[1], json!({ "title": "n1" })).await;
+    assert_eq!(groups_of(":n1").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_with_the_address_of_the_active_connector_is_not_ready() {
+    let mut cluster = Cluster::form(1).await;
+    let mut provider = Provider::new();
+    let mut first = provider.connector_at(&cluster.nodes[0].client_address, "first", "10s", None).await;
+    provider.user(&first, "ada").await;
+    let mut apart = provider.connector(&cluster, "apart").await;
+    let (address, _) = cluster.spare_addresses();
+    provider.flags = vec![format!("--listen={address}"), format!("--advertise={}", first.address)];
+    let same = Connector { address, ..provider.connector(&cluster, "same").await };
+    let readiness = async |of: &Connector| {
+        let response = exchange_over_tls(&of.address, &provider.authority, b"GET /readyz HTTP/1.0\r\n\r\n").await;
+        if response.contains(" 200 ") { Ok(()) } else { Err(response) }
+    };
+    eventually("a standby that can forward is ready", SETTLE_LIMIT, async || readiness(&apart).await).await;
+    assert!(readiness(&same).await.is_err());
+    stop(&mut apart.process).await;
+    stop(&mut first.process).await;
+    eventually("the standby is ready once it is active", SETTLE_LIMIT, async || readiness(&same).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_outlasts_its_wait_for_the_holder_of_the_lease_gets_429() {
     let cluster = Cluster::form(1).await;
     let provider = Provider::new();
