@@ -73,6 +73,14 @@ impl Bench {
         .await;
     }
 
+    async fn await_log(&self, text: &str) {
+        eventually(text, 2 * SETTLE_LIMIT, async || {
+            let log = self.log();
+            if log.contains(text) { Ok(()) } else { Err(log) }
+        })
+        .await;
+    }
+
     /// Checks that `who` is still banned, unless this machine was so slow that the wait for late rows may have ended.
     async fn assert_ban_waits(&self, who: &str, since: Instant) {
         let is_banned = self.users("banned").await.iter().any(|banned| banned == who);
@@ -297,11 +305,7 @@ async fn a_reload_right_after_a_snapshot_waits_for_late_bans() {
     bench.send(Record::new("crm.public.vetoes", value).key(r#"{"who":"eve"}"#).timestamp(4_000_000_000_000)).await;
     let since = Instant::now();
     let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], "crm"));
-    eventually("the reload", 2 * SETTLE_LIMIT, async || {
-        let log = bench.log();
-        if log.contains("following changes") { Ok(()) } else { Err(log) }
-    })
-    .await;
+    bench.await_log("following changes").await;
     bench.send(row("crm.public.grants", "ann")).await;
     bench.await_viewer("ann", true).await;
     stop(&mut connector).await;
@@ -345,4 +349,82 @@ async fn no_grant_overtakes_its_ban_in_the_first_load_or_from_a_slower_broker() 
         assert_eq!(early, None, "this grant is ahead of its ban");
     }
     stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_holds_no_grant_of_a_table_that_also_has_bans() {
+    const TOPIC: &str = "crm.public.acl";
+    let mapping = r#"
+        source = "crm"
+        [tables.acl]
+        relationships = [
+            { relationship = "doc:plan#viewer@user:{who}", when = "kind == 'grant'" },
+            { relationship = "doc:plan#banned@user:{who}", when = "kind == 'ban'" },
+        ]"#;
+    let bench = Bench::with(SCHEMA, mapping, 1, &[]).await;
+    // With one partition, the connector does not wait for late rows.
+    assert!(bench.broker.create_topic(TOPIC, 1));
+    let snapshot = async |position: i64, first_user: u32| {
+        for at in first_user..=30 {
+            let (kind, marker) = if at == 30 { ("ban", "last") } else { ("grant", "true") };
+            let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[null,\"{position}\"]"}}"#);
+            let value = format!(r#"{{"op":"r","after":{{"who":"u{at}","kind":"{kind}"}},"source":{source}}}"#);
+            let record = Record::new(TOPIC, value).key(format!(r#"{{"who":"u{at}"}}"#));
+            bench.send(record.timestamp(1_700_000_000_000 + position * 1_000)).await;
+        }
+    };
+    snapshot(100, 0).await;
+    assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
+    bench.send(Record::tombstone(TOPIC, r#"{"who":"u0"}"#)).await;
+    bench.expire(TOPIC);
+    let mut connector = bench.spawn(bench.command(&["run", "--full"], "crm"));
+    assert_eq!(bench.bans_at(&["has lost its beginning: 1 rows"]).await, ["u30"]);
+    stop(&mut connector).await;
+    assert_eq!(bench.users("viewer").await.len(), 30, "too many grants are unseen to remove them at once");
+
+    connector = bench.spawn(bench.command(&["run"], "crm"));
+    snapshot(200, 1).await;
+    bench.await_viewer("u0", false).await;
+    assert_eq!(bench.bans_at(&["following"]).await, ["u30"]);
+    assert_eq!(bench.users("viewer").await.len(), 29);
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_that_stops_at_an_oversized_row_stores_a_new_ban() {
+    let schema = format!("use attributes\n{SCHEMA}definition photo {{ attribute labels: set<string> }}");
+    let templates: Vec<String> = (0..11).map(|at| format!("photo:{{id}}_{at}#labels@string:{{labels}}")).collect();
+    let mapping = format!("{MAPPING}[tables.photos]\nrelationships = {templates:?}");
+    let bench = Bench::with(&schema, &mapping, 1, &["grants", "vetoes", "photos"]).await;
+    bench.send(row("grants", "eve")).await;
+    assert_eq!(bench.run(&["run", "--once"], "").await.code, Some(0));
+
+    let labels: Vec<String> = (0..100).map(|at| format!("l{at}")).collect();
+    bench.send(Record::new("photos", format!(r#"{{"id":1,"labels":{labels:?}}}"#)).key("1")).await;
+    bench.send(row("vetoes", "eve")).await;
+    let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], ""));
+    bench.await_log("gives more than").await;
+    assert_eq!(bench.users("banned").await, ["eve"], "{}", bench.log());
+    connector.kill().await.expect("a child");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_that_stops_at_a_missing_column_stores_a_change_that_revokes_and_grants() {
+    let mapping = format!("{MAPPING}[tables.notes]\nrelationships = [\"doc:note#viewer@user:{{who}}\"]");
+    let bench = Bench::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "notes"]).await;
+    let update = async |topic: &str, id: u32, column: &str, who: &str| {
+        let value = format!(r#"{{"op":"u","after":{{"id":{id},"{column}":"{who}"}},"source":{{}}}}"#);
+        bench.send(Record::new(topic, value).key(format!(r#"{{"id":{id}}}"#)).partition(0)).await;
+    };
+    update("grants", 1, "who", "ann").await;
+    update("notes", 1, "who", "tom").await;
+    assert_eq!(bench.run(&["run", "--once"], "").await.code, Some(0));
+    assert_eq!(bench.users("viewer").await, ["ann"]);
+
+    update("grants", 1, "who", "bob").await;
+    update("notes", 2, "renamed", "joe").await;
+    let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], ""));
+    bench.await_log("Correct the mapping or the table").await;
+    assert_eq!(bench.users("viewer").await, ["bob"], "{}", bench.log());
+    connector.kill().await.expect("a child");
 }
