@@ -71,7 +71,10 @@ impl WriteCall {
         match stated {
             _ if info.reason == "INTERNAL" => UNKNOWN,
             Some(effect @ (Effect::Partial | Effect::Unknown)) => (effect, ""),
-            _ if self.is_proxy_retry && AT_ANY_STEP.contains(&info.reason.as_str()) => UNKNOWN,
+            _ if self.is_proxy_retry && AT_ANY_STEP.contains(&info.reason.as_str()) => (
+                Effect::Unknown,
+                "the outcome of the write is unknown, since a proxy repeated it; at the last attempt: ",
+            ),
             // It may be the earlier attempt itself that the holders of read leases lack.
             None if self.may_be_repeated && info.metadata.contains_key(UNSTABLE_REVISION) => UNKNOWN,
             None if AT_ANY_STEP.contains(&info.reason.as_str()) => match (has_changed_state, self.may_be_repeated) {

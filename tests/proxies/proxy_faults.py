@@ -83,6 +83,18 @@ def a_watch_resumes_after_resets_and_error_pages(stores: list[Store]) -> None:
         assert refused.returncode == OUTCOME_UNKNOWN and "client address" not in refused.stderr, refused
 
 
+def a_write_without_a_key_passes_the_proxy_of_a_dead_node(stores: list[Store]) -> None:
+    cluster = cluster_of(stores[0])
+    follower = (wait_for("a leader", cluster.leader)[0] + 1) % 3
+    with Proxy(cluster.folder, cluster.proxy.name) as sidecar:
+        sidecar.start([cluster.direct[follower]] * 3, cluster.gateways)
+        cluster.kill(follower)
+        endpoints = f"--endpoint=127.0.0.1:{sidecar.grpc},127.0.0.1:{cluster.proxy.grpc}"
+        delete = [cluster.binary, "store", "delete", stores[0].name, endpoints, f"--key={KEY}"]
+        subprocess.run(delete, env=cluster.environment, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+    restart(cluster, follower)
+
+
 def a_long_error_passes(stores: list[Store]) -> None:
     store = stores[0]
     create = ("relationship", "create", f"note:{'|' * 1024}#viewer@user:{'Z' * 1024}")
@@ -133,6 +145,7 @@ def a_broken_list_does_not_look_complete(stores: list[Store]) -> None:
 
 SCENARIOS = [
     a_long_error_passes,
+    a_write_without_a_key_passes_the_proxy_of_a_dead_node,
     a_repeated_command_brings_no_access_back,
     a_command_whose_answers_are_lost_reports_an_unknown_outcome,
     a_watch_resumes_after_resets_and_error_pages,

@@ -277,6 +277,11 @@ impl CallError {
         }
     }
 
+    /// Whether a proxy has answered that it cannot reach its node.
+    pub(super) fn is_bad_gateway(&self) -> bool {
+        self.is_answer() && self.code() == Code::Unavailable && self.reason().is_none()
+    }
+
     /// Whether the answer is INTERNAL or UNKNOWN without a reason. Some proxies report a broken stream so.
     pub fn is_unexplained(&self) -> bool {
         self.is_answer()

@@ -13,6 +13,8 @@ use tonic::{Response, Status};
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use super::proxy_errors::with_proxy_errors;
+
 /// After a probe has had no answer for this long, the next use opens a new connection. Calls under way go on.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// The largest flow-control window of HTTP/2. With hyper's default, three streams that nobody reads fill the window of their
@@ -44,7 +46,7 @@ impl Connection {
 
     /// Asks the node for its health, without a time limit.
     pub(super) async fn probe(&self) -> Result<Response<HealthCheckResponse>, Status> {
-        let mut health = HealthClient::new(self.channel());
+        let mut health = HealthClient::new(with_proxy_errors(self.channel()));
         self.current.lock().1.get_or_insert_with(Instant::now);
         let answer = health.check(HealthCheckRequest::default()).await;
         self.note_answer();

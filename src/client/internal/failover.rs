@@ -116,6 +116,8 @@ enum ProbeError {
     Unreachable(CallError),
     /// The node accepts connections, and answers nothing.
     Silent,
+    /// A proxy cannot reach the node. The same answer to a write would leave its outcome unknown.
+    BadGateway,
 }
 
 // The futures are boxed: otherwise each kind of call would have a copy of their code.
@@ -139,6 +141,9 @@ impl Node {
                 let error = CallError::new(kind, &self.endpoint, status);
                 if error.is_unsent() && !may_reconnect {
                     return Err(ProbeError::Unreachable(error));
+                }
+                if error.is_bad_gateway() {
+                    return if kind == CallKind::Read { Ok(()) } else { Err(ProbeError::BadGateway) };
                 }
                 // Any other error is an answer, too: the call will get the same error, and report it.
             }
@@ -187,6 +192,8 @@ struct CallState {
     unprobed: Range<usize>,
     /// The nodes that have not answered their probe in this round.
     silent: Vec<usize>,
+    /// The nodes whose probe a proxy has failed in this round. They come last: a load balancer may have other nodes.
+    bad_gateways: Vec<usize>,
     /// The endpoints that certainly received nothing.
     unsent: Vec<(String, CallError)>,
     /// The last answer with an error.
@@ -378,6 +385,7 @@ impl Failover {
             deadline: Instant::now() + timeout.retry_window(),
             unprobed: self.round(),
             silent: Vec::new(),
+            bad_gateways: Vec::new(),
             unsent: Vec::new(),
             answered: None,
             unknown: None,
@@ -404,6 +412,7 @@ impl Failover {
                             call.unsent.push((self.nodes[at].endpoint.clone(), error))
                         }
                         Err(ProbeError::Silent) => call.silent.push(at),
+                        Err(ProbeError::BadGateway) => call.bad_gateways.push(at),
                     }
                 }
                 // The silent nodes may be far away, or busy.
@@ -413,8 +422,15 @@ impl Failover {
                         break;
                     }
                     call.silent.retain(|other| *other != at);
+                    if matches!(probed, Err(ProbeError::BadGateway)) {
+                        call.bad_gateways.push(at);
+                        continue;
+                    }
                     let Err(ProbeError::Unreachable(error)) = probed else { return Ok(at) };
                     call.unsent.push((self.nodes[at].endpoint.clone(), error));
+                }
+                if let Some(at) = call.bad_gateways.pop() {
+                    return Ok(at);
                 }
                 let silent = std::mem::take(&mut call.silent);
                 // With its key, the write takes effect once. So a leader that fell silent is no reason to give up.
@@ -455,7 +471,7 @@ impl Failover {
     /// Records a failed attempt. Returns the error of the call, unless another node may serve the call.
     fn record_failure(&self, at: usize, error: CallError, call: &mut CallState) -> Option<CallError> {
         let node = &self.nodes[at];
-        if !error.is_answer() {
+        if !error.is_answer() || error.is_bad_gateway() {
             node.is_responsive.store(false, Ordering::Relaxed);
         }
         // This settles what earlier attempts left open.
