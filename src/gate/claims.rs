@@ -189,9 +189,10 @@ fn check_cookie_spelling(name: &str, token: &str, headers: &HeaderMap) -> Result
     let lines: Vec<_> = headers.get_all(COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
     let cookies = lines.join(";");
     // Some gateways ignore the case of a name, or also end a cookie at a comma. They could verify a namesake instead.
-    let names = cookies.split([';', ',']).filter_map(|cookie| cookie.split('=').next());
+    let after_commas = cookies.split(';').flat_map(|cookie| cookie.split(',').skip(1)).filter(|it| it.contains('='));
+    let names = cookies.split(';').chain(after_commas).filter_map(|cookie| cookie.split('=').next());
     let namesakes = names.filter(|found| found.trim().eq_ignore_ascii_case(name)).count();
-    // Others do not end a cookie within quotes.
+    // HAProxy does not end a cookie within quotes, wherever in a value they begin.
     let (mut is_quoted, mut is_escaped) = (false, false);
     let ends_cookie = |c: char| {
         is_quoted ^= c == '"' && !is_escaped;

@@ -560,6 +560,7 @@ async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
         ("x-token", ",$", [false, false]),
         ("cookie", "a=b;token=$; csrf_token=c", [true, true]),
         ("cookie", r#"a={"b":"\"","token":2}; token="$""#, [true, true]),
+        ("cookie", "columns=name,token; token=$", [true, true]),
         ("cookie", "token =$", [true, false]),
         ("cookie", "token= $", [true, false]),
         ("cookie", "a=b;\ttoken=$", [true, false]),
