@@ -27,6 +27,8 @@ mutants! {
         AckBeforeFsync,
         /// A leader gives out read indexes without asking whether it still leads.
         NoQuorum,
+        /// A leader proposes a write whose deadline has passed.
+        ProposesExpiredWrite,
         /// A fence is not recorded, so a restart lifts it.
         FenceInMemory,
         /// An answer from a member's old address is ignored.
@@ -129,6 +131,30 @@ mutants! {
         ReplaceAnySchema,
         /// The graph in memory misses some entries of the log.
         GraphMissesEntry,
+    }
+
+    /// The waiting rules of an overloaded node. The simulation in `service/line/` must catch each.
+    OVERLOAD {
+        /// A write begins however long it has waited for its turn.
+        WritesNeverExpire,
+        /// A write without a client's deadline expires while it waits for its turn.
+        AllWritesExpire,
+        /// All stores share their turns.
+        StoresShareTurns,
+        /// A store's changes share their turns with its reads.
+        ChangesShareTurns,
+        /// One connection's changes take a whole turn.
+        ChangesTakeWholeTurns,
+        /// A call waits for only half of its timeout.
+        WaitEndsAtHalf,
+        /// The oldest read always goes first.
+        OldestAlwaysFirst,
+        /// The newest change can go first, as a read does.
+        ChangesOvertake,
+        /// A line that stands admits every call.
+        StandingLineAdmits,
+        /// Long lists wait in the same line as their client's new calls.
+        ListsShareLine,
     }
 
     /// Connectors and their sources.
