@@ -65,6 +65,8 @@ mutants! {
         RestartEndsLeaderLease,
         /// The probes that failed while a voter was down count against the voter after its return.
         DowntimeCounts,
+        /// A member counts as caught up if it lacks at most 1,000 log entries, however large they are.
+        LagCountsEntries,
         /// A node follows every jump of its wall clock at once.
         FollowClockJump,
         /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
@@ -284,6 +286,10 @@ mutants! {
         MoveSkipsSeal,
         /// The target of a move takes the delayed writes of an earlier run.
         MoveUnfenced,
+        /// The target of a move does not store the rows of sources.
+        MoveForgetsRows,
+        /// The target of a move does not remember the idempotency keys.
+        MoveForgetsKeys,
         /// A read-only store lets everybody delete objects.
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.
