@@ -10,6 +10,7 @@ import grpc
 import messages
 from authzed.api.v1.permission_service_pb2_grpc import PermissionsServiceStub
 from harness import Cluster, free_ports
+from harness.http2 import short_field
 
 MEMORY_MIB = 512
 # The store of the disturber, and another one.
@@ -33,7 +34,7 @@ class Client:
 
     def watch(self, after: str) -> grpc.Call:
         """The encoded messages of a watch. Decoding them would take longer than the node needs to send them."""
-        request = messages.short_field(2, messages.short_field(1, after.encode()))
+        request = short_field(2, short_field(1, after.encode()))
         return self.channel.unary_stream("/authzed.api.v1.WatchService/Watch")(request, metadata=self.metadata)
 
     def zookie(self) -> str:

@@ -5,6 +5,7 @@ from functools import cache
 
 from authzed.api import v1
 from authzed.api.v1.permission_service_pb2 import ImportBulkRelationshipsRequest
+from harness.http2 import short_field
 
 PERMISSIONS = "/authzed.api.v1.PermissionsService/"
 CHECK, WRITE = f"{PERMISSIONS}CheckPermission", f"{PERMISSIONS}WriteRelationships"
@@ -68,12 +69,6 @@ def documents_of(user: str, consistency: v1.Consistency = FAST, **paging: object
     return v1.LookupResourcesRequest(
         consistency=consistency, resource_object_type="doc", permission="view", subject=subject(user), **paging
     )
-
-
-def short_field(number: int, value: bytes) -> bytes:
-    """A field of a `quorate.v1` message, for which SpiceDB's client has no classes."""
-    assert len(value) < 128
-    return bytes([number << 3 | 2, len(value)]) + value
 
 
 def suspension(user: str) -> bytes:

@@ -1,93 +1,68 @@
-"""Unary gRPC calls with hand-made HTTP/2 frames. A gRPC library is too slow to overload a node."""
+"""gRPC calls with the headers of grpcio, in hand-made HTTP/2 frames. A gRPC library is too slow to overload a node."""
 
-import socket
-import struct
+import math
 from collections.abc import Iterator
-from contextlib import suppress
 from urllib.parse import unquote
 
+import grpc
 import hpack
+from harness import http2
+from json_gateway import CODES
 
-DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
-END_STREAM, ACK, END_HEADERS = 1, 1, 4
-MAX_CONCURRENT_STREAMS = 3
-# In HPACK: `:method: POST` and `:scheme: http`; the name `:path`, with a value that is not indexed; the first dynamic index.
-POST_HTTP, PATH, FIRST_DYNAMIC = b"\x83\x86", b"\x04", 62
-
-
-def frame(kind: int, flags: int, stream: int, body: bytes = b"") -> bytes:
-    return struct.pack(">IBI", len(body) << 8 | kind, flags, stream) + body
-
-
-def literal(text: str) -> bytes:
-    assert len(text) < 127
-    return bytes([len(text)]) + text.encode()
+GRPCIO_FIELDS = {
+    "grpc-accept-encoding": "identity, deflate, gzip",
+    "user-agent": f"grpc-python/{grpc.__version__} grpc-c (linux; chttp2)",
+}
+# In HPACK: the name `:path`, with a value that is not indexed; the first dynamic index.
+PATH, FIRST_DYNAMIC = b"\x04", 62
 
 
-def describe(trailers: dict[str, str]) -> str:
-    return f"code {trailers.get('grpc-status')}: {unquote(trailers.get('grpc-message', ''))}"
+def error_of(trailers: dict[str, str]) -> str | None:
+    code = int(trailers.get("grpc-status", grpc.StatusCode.UNKNOWN.value[0]))
+    return f"{CODES[code].name}: {unquote(trailers.get('grpc-message', ''))}" if code else None
 
 
-class RawConnection:
-    """It ignores the node's flow control, so all open requests together must be small."""
+class RawConnection(http2.Connection):
+    """Decoding headers takes longer than all else. Without `reads_errors`, a call has succeeded if it got a message."""
 
     def __init__(self, port: int, metadata: list[tuple[str, str]], reads_errors: bool) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.socket.setblocking(False)
-        fields = [(":authority", "node"), ("content-type", "application/grpc"), ("te", "trailers"), *metadata]
-        self.fields = b"".join(b"\x40" + literal(name) + literal(value) for name, value in fields)
+        super().__init__(port)
+        fields = (http2.GRPC_FIELDS | GRPCIO_FIELDS | dict(metadata)).items()
+        self.fields = http2.header_block(fields, adds_to_table=True)
         self.indexed_fields = bytes(0x80 + FIRST_DYNAMIC + index for index in reversed(range(len(fields))))
-        # Decoding headers takes longer than all else.
         self.decoder = hpack.Decoder() if reads_errors else None
-        self.next_stream, self.max_streams = 1, 1
-        # For each open stream, whether it has had its answer.
-        self.open: dict[int, bool] = {}
-        self.received = b""
-        self.unsent = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-        self.unsent += frame(SETTINGS, 0, 0) + frame(WINDOW_UPDATE, 0, 0, b"\x7f\0\0\0")
+        # For each open stream, when its call began.
+        self.open: dict[int, float] = {}
+        self.answered: set[int] = set()
 
-    def fileno(self) -> int:
-        return self.socket.fileno()
-
-    def call(self, path: str, message: bytes) -> int:
+    def call(self, path: str, message: bytes, begun: float, timeout: float = math.inf) -> int:
         """Queues a call, and returns its stream."""
-        stream, self.next_stream = self.next_stream, self.next_stream + 2
-        self.unsent += frame(HEADERS, END_HEADERS, stream, POST_HTTP + PATH + literal(path) + self.fields)
-        self.unsent += frame(DATA, END_STREAM, stream, struct.pack(">BI", 0, len(message)) + message)
-        self.fields, self.open[stream] = self.indexed_fields, False
+        headers = PATH + http2.literal(path) + self.fields
+        if timeout < math.inf:
+            headers += http2.header_block([("grpc-timeout", f"{math.ceil(1000 * timeout)}m")])
+        stream = self.post(headers, http2.length_prefixed(message))
+        self.fields, self.open[stream] = self.indexed_fields, begun
         return stream
 
-    def flush(self) -> None:
-        if self.unsent:
-            with suppress(BlockingIOError):
-                del self.unsent[: self.socket.send(self.unsent)]
+    def cancel(self, stream: int) -> None:
+        super().cancel(stream)
+        self.forget(stream)
 
-    def receive(self) -> Iterator[tuple[int, str | None]]:
-        """Reads once. Yields each stream that has ended, and its error."""
-        if not (more := self.socket.recv(1 << 18)):
-            raise ConnectionError("the node closed the connection")
-        data, at = self.received + more, 0
-        while at + 9 <= len(data):
-            head, flags, stream = struct.unpack_from(">IBI", data, at)
-            kind, end = head & 255, at + 9 + (head >> 8)
-            if end > len(data):
-                break
-            body, at = data[at + 9 : end], end
-            if kind == DATA and stream in self.open:
-                self.open[stream] = True
-            elif kind == HEADERS:
-                fields = dict(self.decoder.decode(body)) if self.decoder else {}
-                if flags & END_STREAM and stream in self.open:
-                    yield stream, None if self.open.pop(stream) else describe(fields)
-            elif kind == RST_STREAM and stream in self.open:
-                del self.open[stream]
-                yield stream, f"reset with code {int.from_bytes(body)}"
-            elif kind == PING and not flags:
-                self.unsent += frame(PING, ACK, 0, body)
-            elif kind == SETTINGS and not flags:
-                self.unsent += frame(SETTINGS, ACK, 0)
-                self.max_streams = dict(struct.iter_unpack(">HI", body)).get(MAX_CONCURRENT_STREAMS, self.max_streams)
-            elif kind == GOAWAY:
-                raise ConnectionError(f"the node ended the connection: {body[4:]!r}")
-        self.received = data[at:]
+    def forget(self, stream: int) -> float:
+        self.answered.discard(stream)
+        return self.open.pop(stream)
+
+    def receive(self) -> Iterator[tuple[int, float, str | None]]:
+        """Reads once. Yields each stream that has ended, when its call began, and its error."""
+        for kind, flags, stream, body in self.frames():
+            # The headers of a cancelled stream change the decoder's table too.
+            fields = dict(self.decoder.decode(body)) if self.decoder and kind == http2.HEADERS else None
+            if stream not in self.open:
+                continue
+            if kind == http2.DATA:
+                self.answered.add(stream)
+            elif kind == http2.HEADERS and flags & http2.END_STREAM:
+                error = error_of(fields) if fields else None if stream in self.answered else "no message"
+                yield stream, self.forget(stream), error
+            elif kind == http2.RST_STREAM:
+                yield stream, self.forget(stream), f"reset with code {int.from_bytes(body)}"

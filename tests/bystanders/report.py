@@ -4,13 +4,14 @@ import statistics
 from collections.abc import Callable, Iterator
 
 from deployment import MEMORY_MIB, OTHER, OWN
-from tally import Tally
+from tally import Tally, median_and_max
 from trial import DISTURBER, Result
 
 COLUMNS = {OWN: "with the disturber's key", OTHER: "in another store", DISTURBER: "of the disturber"}
 # A latency is worse if it exceeds that of the release by both this factor and these seconds. Less is noise on a busy machine.
 WORSE_FACTOR = 3
 WORSE_SECONDS: dict[Callable[[list[float]], float], float] = {statistics.median: 0.5, max: 3}
+WORSE_SUCCESS_RATE = 0.1
 
 
 def faults(result: Result) -> Iterator[str]:
@@ -27,8 +28,12 @@ def slowdowns(result: Result, released: Result) -> Iterator[str]:
     """Whatever else can become worse is a fault anyway."""
     for (name, store), tally in result.tallies.items():
         earlier = released.tallies.get((name, store), Tally())
+        ours, theirs = tally.success_rate(), earlier.success_rate()
+        if tally.must_match_release and ours < theirs - WORSE_SUCCESS_RATE:
+            yield f"{name}, {COLUMNS[store]}: {ours:.0%} succeeded, but {theirs:.0%} with the release"
         # The disturber's calls differ in size, and so do calls that the row lets wait or fail.
-        if store != DISTURBER and not tally.excused_codes and tally.latencies and earlier.latencies and not earlier.failures:
+        is_comparable = tally.must_match_release or (store != DISTURBER and not tally.excused_codes)
+        if is_comparable and tally.latencies and earlier.latencies and not earlier.failures:
             for measure, seconds in WORSE_SECONDS.items():
                 ours, theirs = measure(tally.latencies), measure(earlier.latencies)
                 if ours > max(WORSE_FACTOR * theirs, theirs + seconds):
@@ -41,10 +46,7 @@ def cell(tally: Tally | None) -> str:
         return ""
     parts = [f"{tally.failures.total()} FAILED"] if tally.failures else []
     parts += [f"{tally.excused} excused"] if tally.excused else []
-    if tally.latencies:
-        parts += [
-            f"{len(tally.latencies)} ok {1000 * statistics.median(tally.latencies):.0f}/{1000 * max(tally.latencies):.0f} ms"
-        ]
+    parts += [f"{len(tally.latencies)} ok {median_and_max(tally.latencies)}"] if tally.latencies else []
     return ", ".join(parts)
 
 

@@ -59,6 +59,7 @@ ROWS = {
     "writes-that-await-an-edge": Row(writers.writes_that_await_an_edge),
     "flood-of-checks": Row(floods.flood_of_checks, own_reads_may_be_refused),
     "flood-of-writes": Row(floods.flood_of_writes, own_calls_may_be_refused),
+    "flood-of-expiring-writes": Row(floods.flood_of_expiring_writes, own_calls_may_be_refused),
     "full-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS, needs_busy_bystanders=True),
     "full-mtls-listener": Row(listeners.full_listener, flags=FEW_CONNECTIONS, has_mtls=True, needs_busy_bystanders=True),
     "costly-schemas": Row(tenants.costly_schemas),

@@ -1,5 +1,6 @@
 """Counts how the calls of one innocent client ended, and decides which of these ends are failures."""
 
+import statistics
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -33,14 +34,23 @@ def describe(error: grpc.RpcError) -> str:
     return f"{error.code().name}: {error.details()}"
 
 
+def median_and_max(latencies: list[float]) -> str:
+    return f"{1000 * statistics.median(latencies):.0f}/{1000 * max(latencies):.0f} ms"
+
+
 @dataclass
 class Tally:
     # The codes that the row allows for this client.
     excused_codes: frozenset[str] = frozenset()
+    # Whether the calls must succeed as often and as quickly as with an earlier release, although the row excuses some.
+    must_match_release: bool = False
     # The seconds that each successful call took.
     latencies: list[float] = field(default_factory=list)
     excused: int = 0
     failures: Counter[str] = field(default_factory=Counter)
+
+    def success_rate(self) -> float:
+        return len(self.latencies) / max(1, len(self.latencies) + self.excused + self.failures.total())
 
     def attempt(self, call: Callable[[], object], demands: Demands) -> None:
         begun = time.monotonic()

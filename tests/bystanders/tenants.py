@@ -10,6 +10,7 @@ from bystanders import expect
 from deployment import OWN
 from disturbance import Disturbance
 from harness import KEY
+from harness.http2 import short_field
 
 TENANTS, THREADS = 200, 2
 SCHEMA = r"""caveat staff(email string) { email.matches("^[\\p{L}0-9._-]{1,64}@TENANT[.]example$") }
@@ -42,7 +43,7 @@ def costly_schemas(disturbance: Disturbance) -> None:
 
     create_store = client.channel.unary_unary("/quorate.v1.StoreService/CreateStore")
     for store in stores:
-        create_store(messages.short_field(1, store.encode()), metadata=[("authorization", f"Bearer {KEY}")], timeout=60)
+        create_store(short_field(1, store.encode()), metadata=[("authorization", f"Bearer {KEY}")], timeout=60)
         options = {"metadata": deployment.metadata(store), "timeout": 60}
         SchemaServiceStub(client.channel).WriteSchema(v1.WriteSchemaRequest(schema=SCHEMA.replace("TENANT", store)), **options)
         client.permissions.WriteRelationships(messages.write(grant), **options)

@@ -101,4 +101,6 @@ def run(row: Row, binary: str, demands: Demands) -> Result:
         result.tallies = {(each.name, each.store): tally for each, tally in tallies.items()}
         result.tallies |= {(name, DISTURBER): tally for name, tally in disturbance.tallies.items()}
         result.notes = disturbance.notes
+        if evicted := deployment.figures(0).get("quorate_answers_evicted_total"):
+            result.notes.append(f"the node evicted {evicted:.0f} unread answers")
     return result
