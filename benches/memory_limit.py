@@ -6,34 +6,23 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-ROOT = Path("/sys/fs/cgroup")
+from cgroups import Cgroup
+
 EVICTION_PAUSE_S = 0.1
 
 
-class MemoryLimit:
+class MemoryLimit(Cgroup):
     """Counts the memory of its processes, and the files that the system caches for them."""
 
     def __init__(self, name: str, mib: int) -> None:
-        groups = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-        if "memory" in groups:
-            parent, self.events = ROOT / "memory" / groups["memory"].lstrip("/"), "memory.oom_control"
-            limit, swap = "memory.limit_in_bytes", "memory.swappiness"
+        super().__init__("memory", name)
+        if self.is_v1:
+            limit, swap, self.events = "memory.limit_in_bytes", "memory.swappiness", "memory.oom_control"
         else:
-            # In version 2, a group with processes cannot have children with limits.
-            parent, self.events = ROOT / Path(groups[""].lstrip("/")).parent, "memory.events"
-            limit, swap = "memory.max", "memory.swap.max"
-        self.folder = parent / f"quorate-{os.getpid()}-{name}"
-        try:
-            self.folder.mkdir()
-            (self.folder / limit).write_text(str(mib << 20))
-            if (self.folder / swap).exists():
-                (self.folder / swap).write_text("0")
-        except OSError as error:
-            raise SystemExit(f"cannot limit memory: {error}; run this as root, outside a container") from error
-
-    def around(self, command: list[str]) -> list[str]:
-        """The command that runs `command` in the group, under its own process id."""
-        return ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(self.folder / "cgroup.procs"), *command]
+            limit, swap, self.events = "memory.max", "memory.swap.max", "memory.events"
+        self.write(limit, mib << 20)
+        if (self.folder / swap).exists():
+            self.write(swap, 0)
 
     def remove(self) -> int:
         """Returns how many of its processes were killed for memory. All must have ended."""

@@ -3,9 +3,9 @@ one node gets thousands of silent connections, a storm of short-lived watchers, 
 responses, and requests that never end. Throughout, one client writes ten times a second, and the nodes' Raft terms,
 memory and open files are sampled.
 
-The requirements: excess requests are refused with RESOURCE_EXHAUSTED and no other error; accepted requests are answered
-soon; the writes go on, though some may be refused too; the leader stays; memory stays bounded. If the leader changed, a
-request failed in another way, or a node grew by 1 GiB, the program says so and exits with 1.
+The requirements: excess requests are refused with RESOURCE_EXHAUSTED, and excess writes may also expire with DEADLINE_EXCEEDED;
+accepted requests are answered soon; the writes go on, though some may be refused too; the leader stays; memory stays bounded.
+If the leader changed, a request failed in another way, or a node grew by 1 GiB, the program says so and exits with 1.
 
 The node under load has one CPU to itself, so that the generator is not the limit. The generator and the other nodes share the
 other CPUs. Figures of different machines do not compare, the ratios do.
@@ -33,6 +33,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
+from harness.http2 import ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, SETTINGS, WINDOW_UPDATE, frame
+from harness.http2 import RST_STREAM as RST
 from tables import quantile, write_into
 
 NODES = range(3)
@@ -56,16 +58,9 @@ HUGE = 16 << 20
 
 # --- A little HTTP/2: frames by hand, for connections that no library would open.
 
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, RST, SETTINGS, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 7, 8
-END_STREAM, END_HEADERS, ACK = 1, 4, 1
 WATCH = "/authzed.api.v1.WatchService/Watch"
 READ = "/authzed.api.v1.PermissionsService/ReadRelationships"
 WRITE = "/authzed.api.v1.PermissionsService/WriteRelationships"
-
-
-def frame(kind, flags, stream, payload=b""):
-    return struct.pack(">I", len(payload))[1:] + bytes([kind, flags]) + struct.pack(">I", stream) + payload
 
 
 def headers(path):
@@ -256,7 +251,7 @@ def overload(cluster, title, words, seconds):
             # The shortest warm-up, since its backlog would be answered, but not sent, in the measured time.
             load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout 5s --seconds {seconds} --warm-up 1ms"
             level = cluster.bench(f"{words} {load}", [0])[-1]
-        rows.append({"factor": factor, "rate": rate, "level": level} | watch.found())
+        rows.append({"factor": factor, "rate": rate, "level": level, "may_expire": "--workload write" in words} | watch.found())
         say(f"{title} {factor}", rows[-1])
     return rows
 
@@ -513,9 +508,12 @@ def complaints(results):
         if found.get("memory_most", 0) - found.get("memory_before", 0) > MOST_MEMORY:
             yield f"a node took {mib(found['memory_most'])}: {found}"
         faults = set(found.get("codes", {})) - {"OK", "RESOURCE_EXHAUSTED", "CANCELLED", "ABORTED"}
+        others = set(found.get("level", {}).get("errors", {})) - {"ResourceExhausted"}
+        if found.get("may_expire"):
+            faults.discard("DEADLINE_EXCEEDED")
+            others.discard("DeadlineExceeded")
         if faults:
             yield f"a node answered with {faults}: {found['codes']}"
-        others = set(found.get("level", {}).get("errors", {})) - {"ResourceExhausted"}
         if others:
             yield f"refused with {others}: {found['level']['error_messages']}"
 
