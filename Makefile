@@ -419,6 +419,11 @@ test-bystanders: packages-test
 	$(RELEASE)
 	tests/bystanders/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" --only "$(ONLY)" $(if $(RELEASED),--released "$(RELEASED)")
 
+## test-leaks: calls on every route, ended in every way, leave nothing behind; in the release binary. Not in CI
+test-leaks: packages-test
+	$(RELEASE)
+	tests/leaks/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
 ## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test
 	$(BINARIES)
@@ -511,7 +516,7 @@ soak: packages-chaos
 		--seconds 1800 --clients 2 --faults restart --apart 120 --expect soak $(CHAOS)
 
 ## bench: a benchmark on the release binary; benches/README.md describes them, and says which write the performance page.
-## NAME is one of: etcd side_by_side availability failover distance cost edges overload growth backup beyond_memory size
+## NAME is one of: etcd side_by_side availability failover distance cost edges overload goodput growth backup beyond_memory size
 ## expiring connector scim filter tenants tokens trail. Without NAME, the first two run. BENCH="--help" lists the options of one
 bench: packages-bench
 	$(RELEASE)
