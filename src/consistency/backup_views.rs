@@ -12,10 +12,11 @@ use quorate_core::model::{
     SuspensionHistory, SuspensionScope, TimestampMs,
 };
 use quorate_raft::{AppliedMark, BackupState, RestorePoint};
-use quorate_state_machine::{DeletedStore, FeatureLevel, Shadow, StoreState, StoreStatus};
+use quorate_state_machine::{DeletedStore, FeatureLevel, Shadow};
 use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog, StoreError};
 
-use crate::{Requirement, ViewSource, require_complete, revision_at};
+use crate::timeline::require_past;
+use crate::{Requirement, ViewSource, is_incomplete_copy, require_complete, revision_at};
 
 /// Provides the views of a backup.
 pub struct BackupViews {
@@ -41,8 +42,8 @@ impl BackupViews {
     ) -> Result<(StoreRecord, Arc<dyn ReadView>), Error> {
         let found = if called.is_default() { Some(StoreRecord::of_default()) } else { self.find_store(called)? };
         let unknown = || Error::new(ErrorCode::UnknownStore, format!("it has no store {called} at that time"));
-        let store = found.filter(|store| !store.is_incomplete()).ok_or_else(unknown)?;
-        if StoreStatus::read(&*self.state.store, store.id)?.state == StoreState::Receiving {
+        let store = found.ok_or_else(unknown)?;
+        if is_incomplete_copy(&*self, &*self.state.store, store.id)? {
             return Err(unknown());
         }
         let at = match point {
@@ -124,7 +125,8 @@ impl ViewSource for BackupViews {
                 let message = format!("the zookie names revision {asked}, but the backup ends at {last}");
                 Err(Error::new(ErrorCode::ZookieFromFuture, message))
             }
-            Requirement::AtExactSnapshot(asked) => Ok(asked),
+            // Every query names an exact state. Other views of the default store also serve calls about other stores.
+            Requirement::AtExactSnapshot(asked) => require_past(self, &*self.state.store, store).map(|()| asked),
             Requirement::FullyConsistent
             | Requirement::AtLeastAsFresh(_)
             | Requirement::MaxStaleness { .. }

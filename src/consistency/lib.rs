@@ -21,6 +21,6 @@ pub use floors::{AnswerTypes, BelowFloor, RaisedFloor, ViewRequirements};
 pub use quorate_convert::{ZedToken, Zookie, ZookieError, is_of_spicedb};
 pub use requirement::Requirement;
 pub use stability::{UNSTABLE_REVISION, await_stable};
-pub use timeline::{require_complete, revision_at};
+pub use timeline::{is_incomplete_copy, require_complete, revision_at};
 pub use view_source::{LocalView, ViewSource, ZookieOrigin};
 pub use views::{ReplicaViews, StalenessOptions};

@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
 use quorate_core::mutant::Mutant;
 use quorate_raft::TimeGap;
-use quorate_state_machine::{RestoredStore, last_noted, log_time, timed_since};
-use quorate_storage::store::{ExpiredChanges, KeyValues, StateStore, StoreError};
+use quorate_state_machine::{RestoredStore, StoreState, StoreStatus, last_noted, log_time, timed_since};
+use quorate_storage::store::{ExpiredChanges, KeyValues, StateStore, StoreCatalog, StoreError};
 
 /// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later
 /// one.
@@ -28,9 +28,7 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
         let advice = "name a later time: nothing is known from before the upgrade, or a repair of the log's time";
         return Err(too_early("the cluster has kept the times of writes only since", began, advice));
     }
-    if store.store(id)?.is_some_and(|record| record.is_incomplete()) {
-        return Err(Error::new(ErrorCode::WrongState, "the store is still being restored, and has no past yet"));
-    }
+    require_past(store, store, id)?;
     // A restore from before a repair may have any time, and precedes every time that can be asked for.
     let restored = restored(store, id)?.filter(|restored| restored.completed_at > since);
     if let Some(restored) = restored.filter(|restored| time < restored.time) {
@@ -63,6 +61,19 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
         }
     }
     Ok(low)
+}
+
+/// Whether a move or `store restore` is still filling the store.
+pub fn is_incomplete_copy(catalog: &dyn StoreCatalog, state: &dyn KeyValues, id: StoreId) -> Result<bool, StoreError> {
+    Ok(StoreStatus::read(state, id)?.state == StoreState::Receiving
+        || catalog.store(id)?.is_some_and(|record| record.is_incomplete()))
+}
+
+/// Refuses an incomplete copy: the original never had any of the copy's states.
+pub(crate) fn require_past(catalog: &dyn StoreCatalog, state: &dyn KeyValues, id: StoreId) -> Result<(), Error> {
+    const MESSAGE: &str = "the store is still being restored or moved here at that time, and this incomplete copy has no \
+                           past; query the original store, or a backup of the original";
+    if is_incomplete_copy(catalog, state, id)? { Err(Error::new(ErrorCode::WrongState, MESSAGE)) } else { Ok(()) }
 }
 
 /// Refuses a state of a restored store from before the store was complete.

@@ -3,16 +3,21 @@
 //!
 //! A version exists as long as a snapshot can be read in which it was active or kept. Each version is looked up in such
 //! a snapshot, so it makes no difference if one node has removed it and another has not.
+//!
+//! The number in a version's id is only a name. A moved or restored store has versions whose numbers are indexes of another
+//! log, so the entry with that index here may be any write, or may not exist yet.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
+use quorate_consistency::{Requirement, Zookie, is_incomplete_copy};
 use quorate_core::model::{
     Error, ErrorCode, KeptSchema, Language, ModelUlid, Revision, Rollout, SchemaVersionId, WriteRecord, limits,
 };
 use quorate_core::schema::{self, Schema, SchemaChange, diff};
+use quorate_state_machine::RestoredStore;
 use quorate_storage::store::StoredSchema;
 
 use crate::Call;
@@ -22,7 +27,7 @@ use crate::schema_text::shown;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaVersion {
     pub id: SchemaVersionId,
-    /// The entry of the log that wrote it.
+    /// The entry that wrote it, perhaps in the log of another cluster.
     pub written_at: Revision,
     pub bytes: u64,
     /// Whether clients may name it.
@@ -94,25 +99,40 @@ impl VersionService {
             let zookie = latest.zookie;
             let rollout = latest.rollout().map(|(rollout, _)| rollout);
             let mut kept: Vec<_> = latest.releases().iter().flat_map(|it| &it.kept).map(kept_version).collect();
-            kept.sort_by_key(|version| Reverse(version.id));
+            let is_copy = self.is_copy(call).await?;
+            let mut own = BTreeSet::new();
+            let entries: Vec<_> =
+                latest.releases().iter().flat_map(|it| &it.kept).map(|it| (it.id, it.kept_at)).collect();
+            for (id, kept_at) in entries {
+                if !is_copy || kept_at == id.written_at() || self.is_own(call, &latest, id).await? {
+                    own.insert(id);
+                }
+            }
             let view = Arc::clone(&latest.view);
             let mut next = match before {
-                None => Some(latest),
-                Some(id) => {
-                    // It may have come into force after it was written.
-                    let index = self.active(call, &latest, id).await?.map(|found| found.stored.revision);
-                    match index.unwrap_or(id.written_at()) {
-                        index if index <= zookie.revision => self.before(call, &latest, index).await?,
-                        _ => Some(latest),
-                    }
-                }
+                None => Some(latest.clone()),
+                Some(id) => match self.first_activation(call, &latest, id).await? {
+                    Some(index) => self.before(call, &latest, index).await?,
+                    // The original's versions precede all versions of its copy.
+                    None if is_copy && !own.contains(&id) => None,
+                    None if id.written_at() <= zookie.revision => self.before(call, &latest, id.written_at()).await?,
+                    None => Some(latest.clone()),
+                },
             };
-            let mut versions = Vec::new();
+            let mut versions = Vec::<SchemaVersion>::new();
             while versions.len() < max_versions
                 && let Some(read_context) = next
                 && let Some(stored) = self.stored_schema(call, &read_context).await?
             {
                 let id = stored.id();
+                next = self.before(call, &read_context, stored.revision).await?;
+                // A move or a restore that repeats a call activates its version again.
+                if is_copy && versions.last().is_some_and(|last| last.id == id) {
+                    continue;
+                }
+                if !is_copy || stored.revision == stored.written_at || self.is_own(call, &latest, id).await? {
+                    own.insert(id);
+                }
                 let known = kept.iter().find(|kept| kept.id == id).cloned();
                 let model = self.model_of(call, &read_context, &stored).await?;
                 versions.push(known.unwrap_or(SchemaVersion {
@@ -124,10 +144,10 @@ impl VersionService {
                     model,
                     record: None,
                 }));
-                next = self.before(call, &read_context, stored.revision).await?;
             }
+            kept.sort_by_key(|version| Reverse((own.contains(&version.id), version.id)));
             let date = move || {
-                for version in versions.iter_mut().chain(&mut kept) {
+                for version in versions.iter_mut().chain(&mut kept).filter(|version| own.contains(&version.id)) {
                     version.record = view.metadata().write_record(version.written_at)?;
                 }
                 Ok(SchemaVersions { versions, kept, rollout, zookie })
@@ -161,6 +181,51 @@ impl VersionService {
             };
             self.backend.pool.run(call.deadline, diff).await
         })
+    }
+
+    /// Whether the store may have versions of another store, from a move or a restore.
+    async fn is_copy(&self, call: Call) -> Result<bool, Error> {
+        let views = Arc::clone(self.backend.views()?);
+        let read = move || {
+            Ok(is_incomplete_copy(views.directory(), views.key_values(), call.store)?
+                || RestoredStore::read(views.key_values(), call.store)?.is_some())
+        };
+        self.backend.pool.run(call.deadline, read).await
+    }
+
+    /// Whether a copy's version is known to be written in the copy, so that its number is an index of this cluster's log.
+    async fn is_own(&self, call: Call, latest: &ReadContext, id: SchemaVersionId) -> Result<bool, Error> {
+        let (views, at) = (Arc::clone(self.backend.views()?), id.written_at());
+        if at > latest.zookie.revision {
+            return Ok(false);
+        }
+        let is_recorded = move || Ok(RestoredStore::has_own_version(views.key_values(), call.store, id)?);
+        if self.backend.pool.run(call.deadline, is_recorded).await? {
+            return Ok(true);
+        }
+        // Earlier feature levels record nothing, so only history can tell.
+        let Some(then) = self.backend.earlier_read_context(call, latest, at).await? else { return Ok(false) };
+        let active = self.stored_schema(call, &then).await?;
+        Ok(active.is_some_and(|stored| stored.revision == at && stored.id() == id)
+            || matches!(then.kept(id), Some(SchemaChoice::Kept(kept_at)) if kept_at == at))
+    }
+
+    /// The first entry that activated a version, as far as history shows. A page that began at a later one would repeat.
+    async fn first_activation(
+        &self,
+        call: Call,
+        latest: &ReadContext,
+        id: SchemaVersionId,
+    ) -> Result<Option<Revision>, Error> {
+        let (mut first, mut next) = (None, Some(latest.clone()));
+        while let Some(read_context) = next
+            && let Some(found) = self.active(call, &read_context, id).await?
+        {
+            let at = found.stored.revision;
+            first = Some(at);
+            next = if at == id.written_at() { None } else { self.before(call, &read_context, at).await? };
+        }
+        Ok(first)
     }
 
     /// Finds a version that is kept, or that is in force now or in a state that can be read.
@@ -214,7 +279,7 @@ impl VersionService {
         {
             return Ok(Some(ResolvedVersion { read_context, version, stored }));
         }
-        // It may be older than history, or have come into force later.
+        // It may be older than history, have come into force later, or have its number from another log.
         let mut next = Some(latest.clone());
         while let Some(read_context) = next
             && let Some(stored) = self.stored_schema(call, &read_context).await?
@@ -222,8 +287,7 @@ impl VersionService {
             if stored.id() == id {
                 return Ok(Some(ResolvedVersion { read_context, version, stored }));
             }
-            next =
-                if stored.revision > brought { self.before(call, &read_context, stored.revision).await? } else { None };
+            next = self.before(call, &read_context, stored.revision).await?;
         }
         Ok(None)
     }

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from deployment import Deployment, Store, move
+from deployment import SCHEMAS, Deployment, Store, move
 from harness import KEY, Cluster, call, end_on_signals, wait_for
 from sources import a_postgres_connector_continues, a_scim_connector_keeps_its_ids
 from workload import Workload
@@ -146,6 +146,45 @@ def any_key_with_the_scopes_finishes_a_move(deployment: Deployment, keys: dict[s
     assert status == 200 and counted["readCounterValue"]["relationshipCount"] == "5", counted
 
 
+def a_move_survives_a_removed_relation(deployment: Deployment, language: str, step: str, is_copied: bool) -> None:
+    """The relation is removed when `step` begins. Unless it `is_copied`, it is also added only then."""
+    store = Store(deployment, f"removed-{language}-{step.split()[0]}", language, SIZE // 4)
+    run = partial(store.run, store.one)
+    suffix = "fga" if language == "openfga" else "zed"
+    wider = re.sub(r".*viewer.*\n", lambda line: line[0] + line[0].replace("viewer", "reader"), SCHEMAS[language])
+    (deployment.folder / f"wider.{suffix}").write_text(wider)
+    changes = [f"schema write wider.{suffix}", "relationship touch doc:0#reader@user:ann"]
+
+    def change() -> None:
+        while changes:
+            run(changes.pop(0))
+
+    if is_copied:
+        change()
+    changes += ["relationship delete doc:0#reader@user:ann doc:0#viewer@user:ann", f"schema write schema.{suffix}"]
+    assert move(store, hooks={step: change}) == 0 and not changes
+    assert [store.check(store.two.gateways[0], document) for document in ["0", "shared"]] == [False, True]
+    assert "reader" not in store.run(store.two, "relationship read --all") + store.run(store.two, "schema read")
+
+
+def an_incomplete_copy_answers_no_audit(deployment: Deployment) -> None:
+    store = Store(deployment, "partial", "spicedb", SIZE // 4)
+
+    def audit() -> None:
+        now = datetime.now(UTC).isoformat()
+        port = store.two.gateways[0]
+        exact = {"consistency": {"atExactSnapshot": store.post(port, "/v1/schema/read", {})[1]["readAt"]}}
+        query = {"resource": {"objectType": "doc", "objectId": "0"}, "permission": "viewer", "subjectObjectType": "user"}
+        status, answer = store.post(port, "/v1/permissions/subjects", query | exact, {"quorate-past": "true"})
+        assert status == 503 and "incomplete" in str(answer), answer
+        store.two.command(0, "backup", "create", f"--to={deployment.folder}/partial")
+        for line in "permission check doc:0 viewer user:ann", "relationship read --all":
+            for backup in "", "--backup partial":
+                store.refuses(store.two, f"{line} --at {now} {backup}", "incomplete")
+
+    assert move(store, hooks={"comparing": audit}) == 0
+
+
 def a_long_pause_is_a_problem(deployment: Deployment) -> None:
     store = Store(deployment, "forgotten", "spicedb", 1)
 
@@ -268,6 +307,10 @@ def main() -> None:
         "fence-openfga": partial(a_later_run_fences_an_earlier_one, language="openfga"),
         "progress": progress_counts_until_a_run_elsewhere_takes_over,
         "keys": partial(any_key_with_the_scopes_finishes_a_move, keys=keys),
+        "removed-copied": partial(a_move_survives_a_removed_relation, language="spicedb", step="comparing", is_copied=True),
+        "removed-pending": partial(a_move_survives_a_removed_relation, language="spicedb", step="copied", is_copied=False),
+        "removed-openfga": partial(a_move_survives_a_removed_relation, language="openfga", step="copying the store", is_copied=True),
+        "incomplete": an_incomplete_copy_answers_no_audit,
         "again": a_migration_from_an_idle_source_can_start_again,
         "seal": a_sealed_store_refuses_until_it_is_unsealed,
         "mutant": a_move_without_the_seal_is_caught,

@@ -130,9 +130,16 @@ impl Method {
         self.properties.contains(&property)
     }
 
+    /// Whether a small request waits for its turn at an overloaded node: those that applications make in large numbers.
+    pub(crate) fn takes_turns(&self) -> bool {
+        self.has(Property::Short) || self.has(Property::Page) || self.kind == CallKind::Evaluated
+    }
+
     /// Whether the call evaluates permissions, or gives others what they need for that.
     pub(crate) fn decides(&self) -> bool {
-        self.checks.is_some() || matches!(self.kind, CallKind::Evaluated | CallKind::Watch | CallKind::Follow)
+        self.checks.is_some()
+            || self.has(Property::Evaluates)
+            || matches!(self.kind, CallKind::Evaluated | CallKind::Watch | CallKind::Follow)
     }
 
     pub(crate) fn store_use(&self) -> StoreUse {

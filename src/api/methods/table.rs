@@ -10,9 +10,9 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, Lookup,
-    ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, TupleWrite,
-    Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Evaluates, Idempotency, Kind,
+    Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past, ReadOnly, Repeatable, Short,
+    TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -52,6 +52,8 @@ pub(crate) enum Property {
     TupleWrite,
     /// Most such calls need little work, so they take the short path: see `shortcut.rs`.
     Short,
+    /// The call reads a page of relationships.
+    Page,
     /// A request may have contextual relationships.
     Contextual,
     /// A request may name a schema version to use.
@@ -88,6 +90,8 @@ pub(crate) enum Property {
     AnyWriter,
     /// The call is about settings or history, so it may read a sealed store.
     AnyState,
+    /// The call evaluates permissions, although its kind and its limits are not those of a check.
+    Evaluates,
     /// The audit log counts the call as a change, but the call writes nothing to the Raft log.
     Unlogged,
     /// The call shows all relationships, their changes or their past, so the audit log has a line for each one.
@@ -121,7 +125,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ExpandPermissionTree", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
         ("LookupResources", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
         ("LookupSubjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
-        ("ReadRelationships", Read, Store, Obeys, &[Past]),
+        ("ReadRelationships", Read, Store, Obeys, &[Page, Past]),
         ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
         ("WriteRelationships", Write, Store, Obeys, &[TupleWrite, Version, Await, Idempotency, Short]),
         ("DeleteRelationships", Write, Store, Obeys, &[TupleWrite, Await, Idempotency]),
@@ -151,7 +155,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ExperimentalUnregisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
     ]),
     ("openfga.v1.OpenFGAService", &[
-        ("Read", Read, Store, Obeys, &[]),
+        ("Read", Read, Store, Obeys, &[Page]),
         ("Check", Read, Store, Obeys, &[OneCheck, Short]),
         ("BatchCheck", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated)]),
         ("Expand", Read, Store, Obeys, &[Kind(Evaluated)]),
@@ -212,7 +216,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("StopShadow", Schema, Store, AllTypes, &[DecidesNothing]),
         ("ListShadowDifferences", Schema, Store, AllTypes, &[ReadOnly]),
         ("GetShadow", Read, Store, AllTypes, &[]),
-        ("CheckUnderSchema", Read, Store, Obeys, &[Past]),
+        ("CheckUnderSchema", Read, Store, Obeys, &[Evaluates, Past]),
     ]),
     ("quorate.v1.EdgeService", &[
         // These two by the limits of enforcement points, which have the types of the binding.

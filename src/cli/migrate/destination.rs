@@ -29,6 +29,27 @@ pub(super) struct Destination {
     cluster: Arc<Connection>,
     reader: Source,
     retry_timeout: Duration,
+    is_of_move: bool,
+}
+
+/// The reason with which a node refuses a schema that would orphan relationships.
+const SCHEMA_IN_USE: &str = "SCHEMA_TYPE_ERROR";
+
+/// Whether a move has failed because a schema and relationships do not fit each other.
+pub(super) fn is_schema_conflict(failure: &Failure) -> bool {
+    const REASONS: [&str; 9] = [
+        SCHEMA_IN_USE,
+        "UNKNOWN_DEFINITION",
+        "UNKNOWN_RELATION_OR_PERMISSION",
+        "CANNOT_UPDATE_PERMISSION",
+        "INVALID_SUBJECT_TYPE",
+        "UNKNOWN_CAVEAT",
+        "CAVEAT_PARAMETER_TYPE_ERROR",
+        // These two are about the values of an attribute whose type has changed.
+        "INVALID_ARGUMENT",
+        "UPDATES_ON_SAME_RELATIONSHIP",
+    ];
+    failure.reason().is_some_and(|reason| REASONS.contains(&reason))
 }
 
 /// The object types of a schema.
@@ -52,7 +73,12 @@ impl Destination {
     pub(super) fn open(connection: &ConnectionArgs, retry_timeout: Duration) -> Result<Self, Failure> {
         let cluster = Arc::new(marked_as_move(connection).open(CALL_TIMEOUT)?);
         let reader = Source::from_connections(Arc::clone(&cluster), Arc::new(connection.open(STREAM_TIMEOUT)?));
-        Ok(Self { cluster, reader, retry_timeout })
+        Ok(Self { cluster, reader, retry_timeout, is_of_move: false })
+    }
+
+    /// The same as the target of a move, whose conflicts with a schema [`is_schema_conflict`] recognizes.
+    pub(super) fn of_move(self) -> Self {
+        Self { is_of_move: true, ..self }
     }
 
     /// The same cluster as a source, for reading.
@@ -77,8 +103,10 @@ impl Destination {
         };
         let Some(obstacle) = plan.obstacles.first() else { return Ok(plan) };
         let examples = obstacle.examples.first().map(|example| format!(", for example {example}")).unwrap_or_default();
-        Err(Failure::new(format!("existing relationships conflict with the schema: {}{examples}", obstacle.reason))
-            .hint("nothing was written; use an empty cluster, or --replace to delete existing relationships first"))
+        let conflict =
+            Failure::new(format!("existing relationships conflict with the schema: {}{examples}", obstacle.reason))
+                .hint("nothing was written; use an empty cluster, or --replace to delete existing relationships first");
+        Err(if self.is_of_move { conflict.because(SCHEMA_IN_USE) } else { conflict })
     }
 
     /// The cluster's lineage, from a plan.

@@ -272,9 +272,10 @@ impl SourceReplication<'_> {
         self.file.save(self.saved)
     }
 
-    /// Explains why a write was refused. Often, the schema of the source has changed.
+    /// Explains why a write was refused. Often, the schema of the source has changed. A move needs the refusal itself.
     async fn explain_refusal(&self, error: CallError) -> Failure {
-        if let Ok(Some(head)) = self.source.head().await
+        if self.goal.is_none()
+            && let Ok(Some(head)) = self.source.head().await
             && *head.schema != *self.saved.schema
         {
             return schema_changed();

@@ -28,7 +28,7 @@ use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
 use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
 
-use crate::destination::Destination;
+use crate::destination::{Destination, is_schema_conflict};
 use crate::from_spicedb::{ReplicationArgs, replicate};
 use crate::moved_state::MovedStateCopy;
 use crate::restrictions::RestrictionCopy;
@@ -49,6 +49,8 @@ run more than once. docs/operate/scaling-out.md describes a whole move.";
 const REPEAT: &str = "repeat the command to continue, or add --abandon";
 /// The code of the failure of a run that another command has overtaken.
 const SUPERSEDED: &str = "MOVE_SUPERSEDED";
+/// The code of the failure of a run whose copy cannot follow a change of the schema.
+const COPY_OUTDATED: &str = "MOVE_COPY_OUTDATED";
 /// The source takes writes again if its last changes are not copied in this time.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -81,6 +83,17 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub async fn run(self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
+        match Box::pin(self.run_once(connection)).await {
+            Err(failure) if failure.reason() == Some(COPY_OUTDATED) => {
+                note(format_args!("{}; copying again", failure.message()));
+                // As a new run, so that the target refuses the delayed writes of the first one.
+                Box::pin(self.run_once(connection)).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn run_once(&self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
         let run = format!("{}{}", Author::MOVE_RUN_PREFIX, random_idempotency_key());
         let connection = &connection.with_metadata("quorate-reason", &run);
         let mut source = StoreHandle::open(connection, &self.which.to_string()).await?;
@@ -90,7 +103,7 @@ impl MoveArgs {
         }
         let target = self.target(&cluster, &mut source).await?;
         let (mut moving, mut interrupt) = (StoreMove { source, target }, Interrupt::listen()?);
-        let outcome = interrupt.unless_interrupted(moving.run(&self)).await;
+        let outcome = interrupt.unless_interrupted(moving.run(self)).await;
         match outcome.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "the move was stopped").hint(REPEAT)))
         {
             Ok(outcome) => moving.source.print(outcome),
@@ -282,13 +295,24 @@ impl StoreMove {
             reader.size = self.source.store.relationships;
             Ok::<_, Failure>(reader)
         };
-        let (source, target) = (reader(&self.source.flags)?, Destination::open(&self.target.flags, PATIENCE)?);
+        let (source, target) =
+            (reader(&self.source.flags)?, Destination::open(&self.target.flags, PATIENCE)?.of_move());
         let (from, state) = (self.source.flags.endpoint_names().join(","), self.state_file());
         let mut interrupt = Interrupt::listen()?;
         let mut catch_up = async move || {
             let goal = latest_zookie(&source.connection()).await?;
             let args = ReplicationArgs::of_move(from.clone(), goal.clone(), state.clone(), PATIENCE);
-            let saved = replicate(&source, &target, &args, &mut interrupt).await?.0;
+            let saved = match replicate(&source, &target, &args, &mut interrupt).await {
+                // The target gets the newest schema, which may lack a relation that the copy or a pending change still has.
+                Err(failure) if is_schema_conflict(&failure) => {
+                    let _ = std::fs::remove_file(&state); // There may be none.
+                    return Err(failure
+                        .at("the copy does not fit the source's schema")
+                        .because(COPY_OUTDATED)
+                        .hint(REPEAT));
+                }
+                replicated => replicated?.0,
+            };
             let through = saved.through.filter(|through| order::covers(through, &goal) == Some(true));
             through.zip(Some(saved.schema)).ok_or_else(|| Failure::new("the move was stopped"))
         };

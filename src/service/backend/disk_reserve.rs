@@ -3,39 +3,59 @@
 //!
 //! A new relationship can also revoke access, as a ban or an attribute does, so the decision needs the schema. In doubt
 //! a write is accepted: a refused revocation is worse than a few more bytes.
+//!
+//! The incomplete copy of a move or a restore decides nothing, so no write to that copy is urgent, and none may use the reserve.
 
-use quorate_consistency::Requirement;
-use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleUpdate, UpdateKind};
+use quorate_consistency::{Requirement, is_incomplete_copy};
+use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleUpdate, UpdateKind};
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{DependencyGraph, Schema};
 use quorate_raft::DiskShortage;
 use quorate_state_machine::{
-    Applied, CommandBody, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
+    Applied, CommandBody, GuardedUndo, MovedState, OpenfgaChange, PrescannedChange, ReleaseChange, StoreAlteration,
+    StoreSize, SuspensionChange, TupleChange,
 };
 
 use super::{Backend, ReadContext};
 use crate::Call;
 
 impl Backend {
-    /// Refuses `body` if it only grants access. If it repeats a write that took effect, returns the outcome from then.
+    /// Refuses `body` if it only grants access, or adds data to an incomplete copy. If it repeats a write that took effect,
+    /// returns the outcome from then.
     pub(super) async fn check_reserve(
         &self,
         call: Call,
         body: &CommandBody,
         shortage: DiskShortage,
     ) -> Result<Option<Applied>, Error> {
-        let Some(tuples) = added_tuples(body) else { return Ok(None) };
-        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        if !self.pool.run(call.deadline, move || only_grant(&read_context, &tuples)).await? {
-            return Ok(None);
-        }
-        let message = format!(
-            "nothing was written: {shortage}, so writes that only grant access are refused. Checks go on, and so does \
-             whatever takes access away or frees space; make room on the disks"
-        );
+        let consequence = if self.fills_copy(call, body).await? {
+            "a move or a restore cannot add to its copy. Make room on the disks and repeat the command, or cancel the move \
+             with --abandon"
+        } else {
+            let Some(tuples) = added_tuples(body) else { return Ok(None) };
+            let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+            if !self.pool.run(call.deadline, move || only_grant(&read_context, &tuples)).await? {
+                return Ok(None);
+            }
+            "writes that only grant access are refused. Checks go on, and so does whatever takes access away or frees space; \
+             make room on the disks"
+        };
+        let message = format!("nothing was written: {shortage}, so {consequence}");
         let refused =
             Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", "disk").with_effect(Effect::None);
         self.earlier_outcome(call, body.keyed().map(|(_, request)| request), refused).await.map(Some)
+    }
+
+    /// Whether `body` adds data to an incomplete copy.
+    async fn fills_copy(&self, call: Call, body: &CommandBody) -> Result<bool, Error> {
+        let Some(store) = body.store().filter(|_| adds_data(body)) else { return Ok(false) };
+        let views = self.views()?;
+        if !is_incomplete_copy(views.directory(), views.key_values(), store)? {
+            return Ok(false);
+        }
+        // This node may lack the entry that completed the copy, and must not refuse a ban for that reason.
+        views.view(StoreId::DEFAULT, Requirement::FullyConsistent, call.deadline).await?;
+        Ok(is_incomplete_copy(views.directory(), views.key_values(), store)?)
     }
 
     /// The number of relationships that the store of `body` has room for, if `body` may add more; and its limit.
@@ -79,6 +99,32 @@ impl Backend {
 /// Whether a write was refused because it only grants, and the disks or its store are full.
 pub(crate) fn is_lack_of_space(error: &Error) -> bool {
     error.details.iter().any(|(name, value)| *name == "limit_of" && ["disk", "relationships"].contains(&value.as_str()))
+}
+
+/// Whether a command brings data to its store. Deletions do not, nor do the small settings that a move needs in order to end.
+fn adds_data(body: &CommandBody) -> bool {
+    match body {
+        CommandBody::WriteTuples(write)
+        | CommandBody::Prescanned(PrescannedChange { change: TupleChange::Write(write), .. }) => {
+            write.updates.iter().any(|update| update.kind != UpdateKind::Delete)
+        }
+        CommandBody::Modelled(OpenfgaChange::WriteTuples(write) | OpenfgaChange::WriteDated { write, .. }) => {
+            !write.writes.is_empty()
+        }
+        CommandBody::Modelled(_) | CommandBody::WriteSchema(_) | CommandBody::Ingest(_) => true,
+        CommandBody::ChangeReleases(releases) => !matches!(releases.change, ReleaseChange::Retire { .. }),
+        CommandBody::ChangeCounter(counter) => counter.filter.is_some(),
+        CommandBody::ChangeSuspensions(suspensions) | CommandBody::KeyedSuspensions { change: suspensions, .. } => {
+            matches!(suspensions.change, SuspensionChange::Suspend(_) | SuspensionChange::Extend(_))
+        }
+        CommandBody::AlterStore(alter) => match &alter.change {
+            StoreAlteration::Receive { state: MovedState::RowData(changes), .. } => {
+                changes.iter().any(|(_, value)| value.is_some())
+            }
+            change => matches!(change, StoreAlteration::Receive { .. }),
+        },
+        _ => false,
+    }
 }
 
 /// The tuples of a command that writes some, and deletes none.

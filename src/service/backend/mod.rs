@@ -176,13 +176,13 @@ impl Backend {
         Err(Error::new(ErrorCode::WrongState, message))
     }
 
-    /// Refuses a store that no longer exists, or that does not serve the call in its state. An audit of the past lets nobody in.
+    /// Refuses a store that no longer exists, or that does not serve the call in its state.
     pub(crate) fn require_store(&self, call: Call) -> Result<(), Error> {
         let views = self.views()?;
         if call.store != StoreId::DEFAULT && !views.directory().has_store(call.store)? {
             return Err(deleted_meanwhile());
         }
-        if call.past.is_declared { Ok(()) } else { require_state(&**views, call.store, call.store_use) }
+        store_state::require_state_for(&**views, call)
     }
 }
 

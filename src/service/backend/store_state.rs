@@ -4,7 +4,7 @@ use quorate_consistency::ViewSource;
 use quorate_core::model::{Error, ErrorCode, StoreId};
 use quorate_state_machine::{StoreState, StoreStatus};
 
-use crate::StoreUse;
+use crate::{Call, StoreUse};
 
 /// The detail of an error that names the state.
 pub(crate) const STORE_STATE: &str = "store_state";
@@ -18,6 +18,14 @@ pub(crate) fn require_state(views: &dyn ViewSource, store: StoreId, store_use: S
         StoreUse::Administration => true,
     };
     if is_served { Ok(()) } else { Err(not_open(state)) }
+}
+
+/// The same for a call. A sealed store serves an audit of its past, which lets nobody in.
+pub(super) fn require_state_for(views: &dyn ViewSource, call: Call) -> Result<(), Error> {
+    if call.past.is_declared && StoreStatus::read(views.key_values(), call.store)?.state != StoreState::Receiving {
+        return Ok(());
+    }
+    require_state(views, call.store, call.store_use)
 }
 
 /// Clients retry this error, and a proxy then sends them to the store's new cluster.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quorate_core::model::StoreId;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::applied_state::AppliedState;
@@ -32,6 +33,8 @@ pub(super) fn receive<B: StateBatch>(
                 batch.put_counters(store, context.at, counters)?;
             }
         }
+        MovedState::RowData(_) if Mutant::MoveForgetsRows.is_on() => {}
+        MovedState::Requests(_) if Mutant::MoveForgetsKeys.is_on() => {}
         MovedState::RowData(changes) => {
             for (key, value) in changes {
                 batch.put_value(store, key, value.as_deref())?;

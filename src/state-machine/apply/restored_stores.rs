@@ -4,6 +4,7 @@
 //! ```text
 //! C                      in the key-value table of a restored store: its origin, and when it was complete
 //! c | origin | its id    in the table of the default store: a restored store that was deleted with suspensions of its own
+//! V | version id         in the table of a restored store: nothing; that schema version was written in this store
 //! ```
 //!
 //! The second record outlives the history of the deleted store, so it names no subject.
@@ -11,7 +12,8 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{
-    Revision, StoreId, StoreName, StoreRecord, StoreUlid, SuspensionHistory, SuspensionScope, TimestampMs,
+    Revision, SchemaVersionId, StoreId, StoreName, StoreRecord, StoreUlid, SuspensionHistory, SuspensionScope,
+    TimestampMs,
 };
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::de::DeserializeOwned;
@@ -21,6 +23,10 @@ use crate::codec;
 
 const RESTORED: &[u8] = b"C";
 const DELETED: u8 = b'c';
+
+fn own_version_key(version: SchemaVersionId) -> Vec<u8> {
+    format!("V{version}").into_bytes()
+}
 
 fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StoreError> {
     codec::decode(record).map_err(|error| StoreError::Corrupt { location: "restored stores", what: error.to_string() })
@@ -44,6 +50,29 @@ impl RestoredStore {
 
     pub(super) fn write<B: StateBatch>(&self, batch: &mut B, store: StoreId) -> Result<(), StoreError> {
         batch.put_value(store, RESTORED, Some(&codec::encode(self)))
+    }
+
+    /// Whether `version` is recorded as written in `store`, and so is not from the original. Versions from before
+    /// [`FeatureLevel::OWN_SCHEMA_VERSIONS`](crate::FeatureLevel) have no such record.
+    pub fn has_own_version(
+        state: &dyn KeyValues,
+        store: StoreId,
+        version: SchemaVersionId,
+    ) -> Result<bool, StoreError> {
+        Ok(state.stored_value(store, &own_version_key(version))?.is_some())
+    }
+
+    /// Records that the entry at `at` writes the schema `text`, if `store` is a restored store.
+    pub(super) fn note_own_version<B: StateBatch>(
+        batch: &mut B,
+        store: StoreId,
+        at: Revision,
+        text: &str,
+    ) -> Result<(), StoreError> {
+        if batch.value(store, RESTORED)?.is_none() {
+            return Ok(());
+        }
+        batch.put_value(store, &own_version_key(SchemaVersionId::new(at, text)), Some(&[]))
     }
 }
 

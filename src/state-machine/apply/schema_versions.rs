@@ -35,7 +35,7 @@ pub(super) fn change<S: StateStore>(
             if let Some(refusal) = keep(batch, id, &mut releases, context, version, text, false)? {
                 return Ok(Outcome::Refused(refusal));
             }
-            context.date_schema(batch, id)?;
+            context.date_schema(batch, id, text)?;
             outcome = Outcome::SchemaKept { version };
             false
         }

@@ -1,15 +1,16 @@
-//! Tests the export and the import of a moving store's sources, between two nodes in memory.
+//! Tests the export and the import of a moving store's sources and schema versions, between two nodes in memory.
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{Author, RowName, RowVersion, Tuple, TypeRelation};
+use quorate_core::model::{Author, NodeId, RowName, RowVersion, Tuple, TypeRelation, UpdateKind};
+use quorate_raft::DiskShortage;
 use quorate_state_machine::{
     ChangeSource, Ingest, OpenSource, RowChange, RowUpdate, SourceChange, SourceLeaseToken, StoreStatus, find_source,
 };
 use quorate_wire::quorate::v1::ExportedSettings;
 
 use super::*;
-use crate::backend::with_author;
+use crate::backend::{is_lack_of_space, with_author};
 use crate::testing::{SCHEMA, TestNode, key};
 use crate::{Services, StoreUse};
 
@@ -119,6 +120,12 @@ impl Side {
         with_author(run("first"), self.services.stores.import_store(call(), &default(), records)).await
     }
 
+    async fn write(&self, author: Author, updates: &[(UpdateKind, &str)]) -> Result<(), Error> {
+        let updates = updates.iter().map(|(kind, text)| crate::testing::update(*kind, text)).collect();
+        let request = crate::WriteTuples { updates, ..Default::default() };
+        with_author(author, self.services.tuples.write_tuples(call(), request)).await.map(drop)
+    }
+
     fn row_data(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
         let mut add = |key: &[u8], value: &[u8]| {
@@ -190,7 +197,7 @@ async fn a_source_is_installed_last_and_a_new_one_does_not_get_its_number() {
 #[tokio::test]
 async fn strays_damaged_rows_and_other_runs_are_refused() {
     let source = Side::start().await;
-    let updates = vec![crate::testing::update(quorate_core::model::UpdateKind::Touch, MEMBER)];
+    let updates = vec![crate::testing::update(UpdateKind::Touch, MEMBER)];
     source
         .services
         .tuples
@@ -215,4 +222,72 @@ async fn strays_damaged_rows_and_other_runs_are_refused() {
     }
     assert_eq!(source.import(records()).await.map_err(|error| error.code), Err(ErrorCode::WrongState), "it is open");
     assert_eq!(target.import(records()).await, Ok(false));
+}
+
+#[tokio::test]
+async fn below_the_reserve_a_copy_takes_only_deletions_until_it_is_complete() {
+    let (source, target) = (Side::with_source().await, Side::receiving().await);
+    let copy = async |part: Part| target.import(source.export(part).await.expect("exported").records).await;
+    source.ingest(1, 0..2, true);
+    copy(Part::Rows(all_rows())).await.expect("there is room");
+    *target.node.shortage.lock() = Some(DiskShortage { nodes: [NodeId(1)].into() });
+
+    source.ingest(2, 2..3, true);
+    for part in [Part::Rows(all_rows()), Part::ActiveSchema(true)] {
+        assert!(is_lack_of_space(&copy(part).await.expect_err("no room")));
+    }
+    let mixed = [(UpdateKind::Delete, MEMBER), (UpdateKind::Touch, "group:a#member@user:bob")];
+    assert!(is_lack_of_space(&target.write(run("first"), &mixed).await.expect_err("no room")));
+    target.write(run("first"), &mixed[..1]).await.expect("a deletion");
+    source.ingest(3, 0..3, false);
+    copy(Part::Rows(all_rows())).await.expect("only deletions");
+    assert_eq!(target.row_data(), []);
+
+    target.set_state(StoreState::Open).await;
+    target.write(Author::default(), &mixed).await.expect("the write revokes access now");
+}
+
+#[tokio::test]
+async fn moved_versions_stay_readable_and_only_own_versions_have_authors() {
+    let by = |key: &str| Author { key: key.into(), ..Author::default() };
+    let text = |name: &str| format!("{SCHEMA} definition {name} {{}}");
+    for level in [FeatureLevel::MOVED_STATE, FeatureLevel::OWN_SCHEMA_VERSIONS] {
+        let (node, services) = TestNode::start();
+        node.raise(level);
+        let target = Side { node, services };
+        let (node, services) = (&target.node, &target.services);
+        target.set_state(StoreState::Receiving).await;
+        let written_at = Revision::new(node.applied().index() + 20);
+        let moved = SchemaVersionId::new(written_at, SCHEMA);
+        for _ in 0..2 {
+            let schema = Records::Schema { written_at, text: SCHEMA.to_owned(), role: SchemaRole::Active };
+            target.import(schema.exported().records).await.expect("imported");
+        }
+        target.set_state(StoreState::Open).await;
+        let written = with_author(by("owner"), services.schemas.write_schema(call(), text("first"))).await;
+        let own = SchemaVersionId::new(written.expect("valid").zookie.revision, &text("first"));
+        let list = async |before: Option<SchemaVersionId>| {
+            services.versions.schema_versions(call(), before, 0).await.expect("listed")
+        };
+        assert_eq!(Vec::from_iter(list(None).await.versions.iter().map(|it| it.id)), [own, moved]);
+        assert!(list(Some(moved)).await.versions.is_empty());
+
+        // Another write gets the number of the moved version as its index.
+        while node.applied().index() + 1 < written_at.index() {
+            node.apply(CommandBody::AnnounceMemberChange);
+        }
+        with_author(by("stranger"), services.schemas.write_schema(call(), text("second"))).await.expect("valid");
+        for id in [own, moved] {
+            services.releases.release_schema(call(), id).await.expect("a listed version");
+        }
+        let author = async |id: SchemaVersionId| {
+            let version = list(None).await.kept.into_iter().find(|it| it.id == id).expect("released");
+            version.record.map(|record| record.author)
+        };
+        assert_eq!((author(own).await, author(moved).await), (Some(by("owner")), None));
+        assert_eq!(list(None).await.kept[0].id, own, "the newest comes first");
+        node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
+        let lasting = (level == FeatureLevel::OWN_SCHEMA_VERSIONS).then(|| by("owner"));
+        assert_eq!((author(own).await, author(moved).await), (lasting, None));
+    }
 }

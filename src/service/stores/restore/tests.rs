@@ -116,3 +116,17 @@ async fn records_that_would_harm_a_node_are_refused_and_so_is_a_complete_store()
     services.stores.complete_store(call(), &called, name, None).await.expect("a free name");
     assert_eq!(fill(schema(SCHEMA)).await, Err(ErrorCode::WrongState));
 }
+
+#[tokio::test]
+async fn below_the_reserve_no_record_is_restored() {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::STORE_COPIES);
+    let (_, called) = incomplete(&services, Language::Spicedb).await;
+    for records in spicedb_records() {
+        *node.shortage.lock() = Some(quorate_raft::DiskShortage { nodes: [quorate_core::model::NodeId(1)].into() });
+        let refused = services.stores.fill_store(call(), &called, records.encode()).await.expect_err("no room");
+        assert!(crate::backend::is_lack_of_space(&refused), "{refused}");
+        *node.shortage.lock() = None;
+        services.stores.fill_store(call(), &called, records.encode()).await.expect("there is room");
+    }
+}
