@@ -49,6 +49,8 @@ MUTANTS = {
     "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
+    "move-forgets-rows": ["relationships", "the status of SCIM", "provisioning"],
+    "move-forgets-keys": ["suspensions", "the denied of the second store", "the answer to a repetition"],
     "read-only-deletes-objects": ["a read-only store takes a write"],
     "promoted-takes-migration": ["a promoted store takes its migration"],
     "restored-store-forgets-today": ["suspensions", "floors"],
@@ -87,9 +89,9 @@ class Runner:
                         reported = time.monotonic()
                 return None
             except Violation as violation:
-                return Failure(violation, taken, cluster.log_tails())
+                return Failure(violation, taken, world.cluster.log_tails())
             finally:
-                cluster.end()
+                world.cluster.end()
 
     def report(self, seed: int, failure: Failure) -> None:
         print(f"seed {seed} fails at step {len(failure.steps)}: {failure.violation}\n{failure.logs}\nshrinking", flush=True)

@@ -157,9 +157,19 @@ class Account:
 
 
 @dataclass
+class Version:
+    """A version of the schema. Each write has another reason, which identifies its author."""
+
+    variant: str
+    reason: str | None  # `None` in a copy of the store
+
+
+@dataclass
 class Model:
     naming: str
     variant: str = "plain"
+    active_version: str = ""
+    versions: dict[str, Version] = field(default_factory=dict)  # all that the store may list
     released: dict[str, str] = field(default_factory=dict)  # the variant of each version
     written: set[str] = field(default_factory=set)
     writes: list[Write] = field(default_factory=list)
@@ -204,6 +214,18 @@ class Model:
 
     def suspend(self, suspension: tuple[str, str, bool], until: float, may_resume: bool) -> None:
         self.suspensions[suspension] = until if may_resume else max(until, self.suspensions.get(suspension, 0))
+
+    def forget_history(self) -> None:
+        """A moved or restored store has only the versions that are in use, and no authors."""
+        self.versions = {it: Version(self.versions[it].variant, None) for it in [self.active_version, *self.released]}
+        self.writes = []
+
+    def move(self) -> None:
+        """Suspensions in all stores become suspensions in the moved store."""
+        self.forget_history()
+        suspensions, self.suspensions = self.suspensions, {}
+        for (person, origin, _), until in suspensions.items():
+            self.suspend((person, origin, False), until, may_resume=False)
 
     def present_accounts(self) -> list[Account]:
         return [account for account in self.accounts if not account.is_deleted]

@@ -17,6 +17,7 @@ class SentCall:
     body: Json
     headers: dict[str, str]
     answer: Json
+    cluster: Cluster
 
 
 class KeyedCalls:
@@ -27,15 +28,22 @@ class KeyedCalls:
     def send(self, path: str, body: Json, headers: dict[str, str] | None = None) -> Json:
         headers = (headers or {}) | {"quorate-idempotency-key": str(uuid.uuid4())}
         [answer] = self.cluster.call(path, body, headers)
-        self.sent.append(SentCall(path, body, headers, answer))
+        self.sent.append(SentCall(path, body, headers, answer, self.cluster))
         return answer
 
     def repeat(self, age: int, model: Model) -> None:
-        """The call that has `age` others after it must change nothing, and get its first answer."""
+        """The call that has `age` others after it must change nothing, and get its first answer. After a move, that answer
+        has a zookie of the new cluster, and an undo is refused."""
         if not self.sent:
             return
         call = self.sent[-1 - age % len(self.sent)]
+        has_moved = call.cluster is not self.cluster
+        if has_moved and call.path.endswith("/undo"):
+            if "FOREIGN_ZOOKIE" not in str(refusal := self.cluster.try_call(call.path, call.body, call.headers)):
+                raise Violation("an undo from before a move", f"{call}: {refusal}")
+            return
+        ignored = CURRENT_FIELDS | ({"zookie"} if has_moved else set())
         [answer] = self.cluster.call(call.path, call.body, call.headers)
         compare_state(self.cluster, model)
-        if any(answer.get(name) != call.answer.get(name) for name in (answer | call.answer).keys() - CURRENT_FIELDS):
+        if any(answer.get(name) != call.answer.get(name) for name in (answer | call.answer).keys() - ignored):
             raise Violation("the answer to a repetition", f"{call}: {answer}")

@@ -139,6 +139,13 @@ class Generator:
                 steps.append(["repeat_late", self.random.randrange(4)])
         return steps
 
+    def with_store_moves(self, sequence: list[Step]) -> list[Step]:
+        """Moves the store once or twice, so that each sequence continues at another cluster."""
+        steps = list(sequence)
+        for _ in range(self.random.randint(1, 2)):
+            steps.insert(self.random.randint(len(steps) // 4, 3 * len(steps) // 4), ["move_store"])
+        return steps
+
     def steps(self) -> list[Step]:
         """One step, or the few of an accident, another write, and the undo of the accident."""
         choose = self.random.choice
@@ -186,7 +193,7 @@ def generate(seed: int, length: int) -> list[Step]:
     sequence: list[Step] = []
     while len(sequence) < length:
         sequence += generator.steps()
-    return generator.with_late_repetitions(sequence)
+    return generator.with_store_moves(generator.with_late_repetitions(sequence))
 
 
 def shrink(sequence: list[Step], failing_prefix: Callable[[list[Step]], list[Step] | None]) -> list[Step]:

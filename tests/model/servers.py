@@ -63,12 +63,16 @@ class Postgres(harness.Postgres):
 class Cluster(harness.Cluster):
     """One node, and whatever is started beside it."""
 
-    def __init__(self, program: str, folder: Path, environment: dict[str, str]) -> None:
-        super().__init__(folder, program, 1)
+    def __init__(self, program: str, folder: Path, environment: dict[str, str], name: str = "quorate") -> None:
+        super().__init__(folder, program, 1, name=name)
         [self.port], [self.gateway_port] = self.clients, self.gateways
         self.edge_port, self.scim_port = free_ports(2)
         self.environment |= {"QUORATE_KEY": KEY, "QUORATE_ENDPOINT": f"127.0.0.1:{self.port}", **environment}
         self.headers = {"Authorization": f"Bearer {KEY}"}
+
+    def mutant(self) -> dict[str, str]:
+        """The part of the environment that another cluster inherits."""
+        return {name: value for name, value in self.environment.items() if name == "QUORATE_MUTANT"}
 
     def in_store(self, name: str) -> "Cluster":
         """The same, with calls that go to that store."""

@@ -6,13 +6,14 @@ import copy
 import json
 import shutil
 import time
+import uuid
 import zlib
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from harness import KEY
-from model import FOREVER, QUERIES, Account, Model, Query, Row, matches, slot, unqualified
+from model import FOREVER, QUERIES, Account, Model, Query, Row, Version, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
 from queries import (
@@ -36,6 +37,7 @@ from sequences import Step
 from servers import SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
 from silence import fall_silent
 from undo_rules import Undo
+from versions import compare_listed_versions, listed_versions, note_versions_of_move
 
 DAY_SECONDS = 86_400
 LAPSE_SECONDS = 0.2
@@ -51,7 +53,7 @@ def printed_undo(answer: Json) -> list[str]:
 
 
 def copy_unless_unknown(target: Cluster, command: list[str], original: Model) -> bool:
-    """Runs a command that migrates a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
+    """Runs a command that copies a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
     if all(row.blocked != "perhaps" for row in original.rows.values()):
         target.run(*command)
         return True
@@ -62,7 +64,7 @@ def copy_unless_unknown(target: Cluster, command: list[str], original: Model) ->
 
 @dataclass
 class Moment:
-    """A time between two steps. `allowed` is `None` once a restore has lost that time."""
+    """A time between two steps. `allowed` is `None` once a restore or a move has lost that time."""
 
     time: str
     allowed: set[Query] | None
@@ -76,6 +78,7 @@ class World:
         self.model = Model(naming)
         self.groups: dict[str, str] = {}
         self.undo_arguments: list[list[str]] = []  # for each of the model's writes
+        self.undos_before_move: list[list[str]] = []
         self.past: list[Moment] = []
         self.states: list[tuple[str, Model]] = []  # of this cluster, each with its zookie
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
@@ -94,11 +97,8 @@ class World:
         self.readers.create()
         cluster.flags += [f"--key-file={cluster.folder}/keys.toml"]
         cluster.form()
-        cluster.call("/v1/schema/write", {"schema": schema_text(self.model.variant)})
-        cluster.run("store", "create", "open")
-        cluster.call("/v1/schema/write", {"schema": OPEN_SCHEMA}, {"quorate-store": "open"})
-        cluster.run("relationship", "touch", "document:d1#view@user:*", "--store=open")
-        cluster.run("store", "create", "mirror")
+        self.write_schema(self.model.variant)
+        self.create_other_stores()
         cluster.write("scim.token", SCIM_TOKEN)
         cluster.write("idp.toml", scim_mapping(cluster.scim_port, self.model.naming))
         cluster.write("hr.toml", ROWS_MAPPING)
@@ -107,6 +107,13 @@ class World:
         for team in TEAMS:
             group = {"schemas": [f"{CORE}:Group"], "displayName": team, "externalId": team}
             self.groups[team] = cluster.scim("POST", "/Groups", group)[1]["id"]
+
+    def create_other_stores(self) -> None:
+        cluster = self.cluster
+        cluster.run("store", "create", "open")
+        cluster.call("/v1/schema/write", {"schema": OPEN_SCHEMA}, {"quorate-store": "open"})
+        cluster.run("relationship", "touch", "document:d1#view@user:*", "--store=open")
+        cluster.run("store", "create", "mirror")
 
     def start_edge_and_connectors(self) -> None:
         cluster = self.cluster
@@ -131,6 +138,7 @@ class World:
         freshness = {"quorate-zookie": zookie} if choice % 2 else {"quorate-consistency": "full"}
         compare_evaluations("edge, before it has confirmed", self.cluster.edge_port, freshness, self.model.allowed())
         compare_versions(self.cluster, self.model)
+        compare_listed_versions(self.cluster, self.model)
         compare_second_store(self.cluster, self.model)
         self.readers.compare()
         if not self.cluster.call("/quorate/v1/points/waitenforced", {"zookie": zookie})[0]["enforced"]:
@@ -210,6 +218,10 @@ class World:
     def undo(self, age: int) -> None:
         """Takes back the write that has `age` others after it."""
         index = len(self.model.writes) - 1 - age
+        if -len(self.undos_before_move) <= index < 0:
+            refused = self.cluster.try_run("relationship", "undo", "--yes", "--json", *self.undos_before_move[index])
+            if refused.returncode == 0 or "FOREIGN_ZOOKIE" not in refused.stderr:
+                raise Violation("an undo from before a move", f"{refused}")
         if index < 0 or not self.model.writes[index].changed:
             return
         ran = self.cluster.try_run("relationship", "undo", "--yes", "--require-complete", "--json", *self.undo_arguments[index])
@@ -322,18 +334,22 @@ class World:
                 account.primary_role = change.primary_role
 
     def write_schema(self, variant: str) -> None:
-        status, answer = self.cluster.try_call("/v1/schema/write", {"schema": schema_text(variant)})
+        reason = str(uuid.uuid4())
+        status, answer = self.cluster.try_call("/v1/schema/write", {"schema": schema_text(variant)}, {"quorate-reason": reason})
         is_in_the_way = not all(self.model.accepts(relationship, variant) for relationship in self.model.written)
         if (status == 200) == is_in_the_way:
             raise Violation("a change of the schema", f"{status} {answer}")
         if status == 200:
             self.model.variant = variant
+            self.model.active_version = listed_versions(self.cluster)[0]["id"]
+            self.model.versions.setdefault(self.model.active_version, Version(variant, reason))
 
-    def release(self) -> None:
-        """Lets requests name the active version, and one earlier one."""
-        active = self.cluster.run("schema", "versions")[0]["version"]
-        self.cluster.run("schema", "release", active)
-        self.model.released[active] = self.model.variant
+    def release(self, age: int = 0) -> None:
+        """Lets requests name the listed version that has `age` others after it. At most two versions stay released."""
+        listed = self.cluster.run("schema", "versions")
+        version = listed[age % len(listed)]["version"]
+        self.cluster.run("schema", "release", version)
+        self.model.released[version] = self.model.versions[version].variant
         if len(self.model.released) > 2:
             self.retire()
 
@@ -391,6 +407,8 @@ class World:
         if "REVISION_EXPIRED" not in early.stderr:
             raise Violation("a time before a restore is answered", f"{early}")
         compare_versions(restored, then)
+        then.forget_history()
+        compare_listed_versions(restored, then)
         self.delete_and_restore_copy(compare_state(restored, then), then, PEOPLE[age // 2 % len(PEOPLE)])
         shutil.rmtree(self.cluster.folder / "latest")
 
@@ -408,12 +426,52 @@ class World:
         compare_state(self.cluster.in_store("then"), copied)
         self.cluster.run("store", "delete", "then")
 
+    def move_store(self) -> None:
+        """Runs `store move`. The sequence continues at the new cluster, with the same keys, database and edge directory."""
+        old = self.cluster
+        self.moves += 1
+        new = Cluster(old.binary, old.folder, old.mutant(), f"moved-{self.moves}")
+        new.flags, new.scim_port = old.flags, old.scim_port
+        command = ["store", "move", "default", f"--to=127.0.0.1:{new.port}"]
+        try:
+            new.form()
+            self.past.append(Moment(rfc3339(time.time()), self.model.allowed()))
+            if not copy_unless_unknown(old, [*command, "--yes", "--switch=true"], self.model):
+                if any(bulk_check(new, at)[0] is not None for at in [None, rfc3339(time.time())]):
+                    raise Violation("an incomplete copy answers", "after a refused move")
+                old.run(*command, "--abandon")
+                return
+            if bulk_check(old)[0] is not None:
+                raise Violation("a sealed store answers", "after a move")
+            self.cluster = self.readers.cluster = self.keyed_calls.cluster = new
+        finally:
+            (old if self.cluster is new else new).end()
+        self.continue_after_move()
+
+    def continue_after_move(self) -> None:
+        """History and backups stay behind."""
+        writes = zip(self.model.writes, self.undo_arguments, strict=True)
+        self.undos_before_move += [arguments for write, arguments in writes if write.changed]
+        self.undo_arguments, self.states, self.backup = [], [], None
+        shutil.rmtree(self.cluster.folder / "backups", ignore_errors=True)
+        self.model.move()
+        note_versions_of_move(self.cluster, self.model)
+        # Before a connector can repair anything.
+        compare_state(self.cluster, self.model)
+        self.create_other_stores()
+        self.tables = PermissionTables(self.cluster, self.postgres)
+        self.start_edge_and_connectors()
+        self.undo(0)
+        self.past = [Moment(moment.time, None) for moment in self.past]
+        for moment in self.past:
+            self.compare_past(moment)
+
     def move(self) -> None:
+        """Runs `migrate` into a read-only store. The sequence continues at the source."""
         source = self.cluster
         self.moves += 1
         environment = {"QUORATE_FROM": f"127.0.0.1:{source.port}", "QUORATE_FROM_KEY": KEY}
-        environment |= {name: value for name, value in source.environment.items() if name == "QUORATE_MUTANT"}
-        target = Cluster(source.binary, Path(source.folder, f"target-{self.moves}"), environment)
+        target = Cluster(source.binary, Path(source.folder, f"target-{self.moves}"), environment | source.mutant())
         try:
             target.form()
             target.run("store", "read-only", "default")
