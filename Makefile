@@ -259,7 +259,7 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 50 seeds of the simulation, and the regression seeds, which also cover its liveness and stability modes
+## test-sim: 50 seeds of the simulation, and the regression seeds, which also cover its other modes
 test-sim: packages-test
 	QUORATE_SIM_SEEDS=50 cargo test --locked --test sim
 
@@ -355,7 +355,7 @@ test-deny: packages-test
 
 ### Releases, long runs and benchmarks
 
-## test-seeds: the seeds and cases of which CI runs only the first: 260 simulations, the expensive property tests in full, and two
+## test-seeds: the seeds and cases of which CI runs only the first: 280 simulations, the expensive property tests in full, and two
 ## sequences of the model test. Not in CI
 test-seeds: packages-test
 	cargo test --locked --test sim
@@ -458,6 +458,10 @@ sim-liveness: packages-test
 ## sim-stability: SEEDS simulations in which a healthy leader must stay through restarts, joins, imports and long snapshots
 sim-stability: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((1999999999999 + $(FIRST))) cargo test --locked --test sim
+
+## sim-membership: SEEDS simulations in which no change of the members may stop the writes, while a node catches up
+sim-membership: packages-test
+	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((2999999999999 + $(FIRST))) cargo test --locked --test sim
 
 ## sim-mutants: the same with deliberate bugs, each of which must be caught; ONLY=lease,rows filters them by name
 sim-mutants: packages-test

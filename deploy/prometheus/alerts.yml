@@ -106,6 +106,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not confirmed its state with the leader for five seconds."
           runbook_url: docs/runbook.md#a-follower-lags
+      - alert: QuorateNodeNotCaughtUp
+        # The age of such a node's state is unknown, so QuorateStateOld cannot fire.
+        expr: quorate_not_caught_up == 1
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has not caught up since its start. Stop no other voter."
+          runbook_url: docs/runbook.md#a-follower-lags
       - alert: QuorateNoReadLease
         expr: quorate_read_lease_expected > quorate_read_lease_held
         for: 2m

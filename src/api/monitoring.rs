@@ -130,6 +130,9 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     METRICS.data.set_stores(sizes.filter_map(|(ulid, size)| Some((ulid, size.relationships()?, size.limit))).collect());
     // An unknown age must not appear as 0.
     METRICS.state_age.set(state_age.map_or(f64::NAN, seconds));
+    METRICS.not_caught_up.set(i64::from(status.node_id != 0 && state_age.is_none()));
+    let missing = status.incoming_snapshot.map_or(0, |snapshot| snapshot.total_bytes.saturating_sub(snapshot.bytes));
+    METRICS.snapshot_missing.set(gauge_value(missing));
     for (part, bytes) in [
         ("memtables", store.memtables),
         ("block_cache", store.block_cache),

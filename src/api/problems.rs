@@ -2,7 +2,8 @@
 //! console and for `quorate cluster status`.
 //!
 //! Every warning of a node is a problem. Otherwise, a condition that passes by itself within seconds is not one: a
-//! script that runs every minute must not raise false alarms.
+//! script that runs every minute must not raise false alarms. The exception is a node that has not caught up since its
+//! start: a rolling restart must wait for that node.
 //!
 //! The rules work on the status messages of the API, since members may run other versions, and since the command line
 //! applies the same rules to the answers that it collects itself.
@@ -51,6 +52,8 @@ pub enum ProblemKind {
     NodeFaulted,
     /// The state of a member is old.
     NodeLate,
+    /// A member has not caught up since its start, so the age of its state is unknown.
+    NodeNotCaughtUp,
     /// A member in a region with local reads has no read lease.
     NoReadLease,
     /// A member warns of something, such as a snapshot that fails.
@@ -97,6 +100,7 @@ impl ProblemKind {
             Self::NodeEmpty => ("NODE_EMPTY", "a-disk-is-corrupt", false),
             Self::NodeFaulted => ("NODE_FAULTED", "a-node-is-down", false),
             Self::NodeLate => ("NODE_LATE", "a-follower-lags", false),
+            Self::NodeNotCaughtUp => ("NODE_NOT_CAUGHT_UP", "a-follower-lags", false),
             Self::NoReadLease => ("NO_READ_LEASE", "a-node-has-no-read-lease", false),
             Self::NodeWarns => ("NODE_WARNS", "a-node-of-another-version-warns", false),
             Self::SourceStalled => ("SOURCE_STALLED", "a-source-has-stalled", true),
@@ -212,10 +216,11 @@ pub fn find_problems(
     found
 }
 
-/// How many voters of `asked` do not answer, or answer that they cannot vote.
+/// How many voters of `asked` do not answer, cannot vote, or are too far behind to stand in for another voter.
 pub(crate) fn voters_down(asked: &StatusResponse, reports: &[MemberReport]) -> usize {
     let is_up = |node_status: &StatusResponse| {
         matches!(node_status.state(), State::Leader | State::Follower | State::Candidate)
+            && node_status.state_age_ms.is_some_and(|age| age < LATE_MS)
     };
     asked
         .members
@@ -331,6 +336,9 @@ fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Pr
             (State::Removed, _) => (ProblemKind::Removed, "reports that it was removed".to_owned()),
             // Its warning says all.
             (State::Fenced, _) => return None,
+            (_, None) if commits => {
+                (ProblemKind::NodeNotCaughtUp, "is behind: it has not caught up since its start".to_owned())
+            }
             (_, Some(age)) if age >= LATE_MS && commits => {
                 (ProblemKind::NodeLate, format!("is behind: its state is {} s old", age / 1_000))
             }
@@ -429,6 +437,7 @@ mod tests {
         let leader = || Some(node_status(1, State::Leader));
         let follower = |id| Some(node_status(id, State::Follower));
         let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..node_status(3, State::Follower) });
+        let restarted = || Some(StatusResponse { state_age_ms: None, ..node_status(3, State::Follower) });
         let differs = || Some(StatusResponse { state_hash: "other".to_owned(), ..node_status(3, State::Follower) });
         let empty = || Some(StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() });
         let warns =
@@ -449,6 +458,8 @@ mod tests {
             (vec![leader(), follower(2), None, follower(4), follower(5)], vec![(NoAnswer, Some(3))]),
             (vec![leader(), follower(2), empty()], vec![tight, (NodeEmpty, Some(3))]),
             (vec![leader(), follower(2), late()], vec![(NodeLate, Some(3))]),
+            (vec![leader(), follower(2), restarted()], vec![(NodeNotCaughtUp, Some(3))]),
+            (vec![None, follower(2), restarted()], vec![tight, (NoLeader, None), (NoAnswer, Some(1))]),
             (vec![leader(), follower(2), without_lease(LEASE_MISSING_MS - 1)], vec![]),
             (vec![leader(), follower(2), without_lease(LEASE_MISSING_MS)], vec![(NoReadLease, Some(3))]),
             (
@@ -481,6 +492,15 @@ mod tests {
             let of_nodes =
                 find_problems(&asked, &reports, observer, None).into_iter().filter(|it| it.node_id.is_some());
             assert_eq!(of_nodes.map(|problem| problem.message).collect::<Vec<_>>(), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_voter_that_is_behind_counts_as_down() {
+        for (state_age_ms, down) in [(Some(LATE_MS - 1), 0), (Some(LATE_MS), 1), (None, 1)] {
+            let members = vec![Member { node_id: 3, voter: true, ..Member::default() }];
+            let asked = StatusResponse { members, state_age_ms, ..node_status(3, State::Follower) };
+            assert_eq!(voters_down(&asked, &[]), down, "{state_age_ms:?}");
         }
     }
 
@@ -536,7 +556,8 @@ mod tests {
             NotReached => NodeEmpty,
             NodeEmpty => NodeFaulted,
             NodeFaulted => NodeLate,
-            NodeLate => NoReadLease,
+            NodeLate => NodeNotCaughtUp,
+            NodeNotCaughtUp => NoReadLease,
             NoReadLease => NodeWarns,
             NodeWarns => SourceStalled,
             SourceStalled => SourceUnconfirmed,

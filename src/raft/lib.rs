@@ -106,7 +106,7 @@ pub use recovery::{
 pub use replica::Replica;
 pub use replica_error::ReplicaError;
 pub use replica_options::ReplicaOptions;
-pub use snapshot::{SnapshotError, SnapshotProgress, Snapshots};
+pub use snapshot::{SnapshotError, SnapshotProgress, SnapshotShortage, Snapshots};
 pub use state_machine::{AppliedMark, AppliedTables};
 pub use status::{MemberStatus, ReplicaStatus, Role};
 #[cfg(any(test, feature = "testing"))]

@@ -36,7 +36,9 @@ use crate::history_retention::{HistoryOptions, WatermarkTask};
 use crate::leader::LeaderWatch;
 use crate::log::LogStore;
 use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
-use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, PlacementTask, StallTask};
+use crate::members::{
+    Discovery, LocalityTask, MemberChangeError, MemberChanges, PlacementTask, RecentCommits, StallTask,
+};
 use crate::network::{ActiveDelegations, CommitDemand, Network, Peers, Transport, announce_demand};
 use crate::node_clock::{ClockMonitor, NodeClock};
 use crate::openraft_types::TypeConfig;
@@ -216,7 +218,8 @@ impl Replica {
         );
         let replica = Arc::new(Self {
             members: Arc::new(assemble!(MemberChanges {
-                raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery; turn: Mutex::default()
+                raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery;
+                recent_commits: RecentCommits::default(), turn: Mutex::default()
             })),
             elections: Arc::new(assemble!(Elections {
                 raft, peers, leader, tables; probes: Arc::new(probes), handovers: Arc::new(Handovers::new())
@@ -226,7 +229,8 @@ impl Replica {
                 lineage: options.membership.lineage, clock: Arc::clone(&clock) as _
             }),
             snapshots: Arc::new(assemble!(Snapshots {
-                raft, peers, tables, directory, kept_log, disk, stopping; checkpoints: state, delegations: ActiveDelegations::default()
+                raft, peers, tables, directory, kept_log, disk, read_index, stopping;
+                checkpoints: state, delegations: ActiveDelegations::default()
             })),
             clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
             time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),
@@ -464,7 +468,8 @@ impl Replica {
         status.last_handover = self.elections.handovers.last();
         status.warn_of_silence(election_timeout(&self.raft));
         status.warnings.extend(directory.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
-        status.warnings.extend(self.peers.disks().warning());
+        let no_room = directory.shortage().map(|shortage| WarningKind::DiskFull.says(shortage));
+        status.warnings.extend(no_room.or_else(|| self.peers.disks().warning()));
         self.fencing.add_standing(&mut status, self.members.discovery.move_warnings());
         status
     }

@@ -27,6 +27,19 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page, instance: b, job: quorate }
             exp_annotations: { summary: b does not answer., runbook_url: docs/runbook.md#a-node-is-down }
+  # Two nodes restart. One catches up within seconds, and the other needs a large snapshot.
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_not_caught_up{instance="a"}', values: "0 0 0 0 1 0" }
+      - { series: 'quorate_not_caught_up{instance="b"}', values: "1x10" }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QuorateNodeNotCaughtUp
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: b }
+            exp_annotations:
+              summary: b has not caught up since its start. Stop no other voter.
+              runbook_url: docs/runbook.md#a-follower-lags
   # A node gets a key two minutes after its certificate. An edge's new file stays unusable.
   - interval: 1m
     input_series:

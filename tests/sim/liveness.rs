@@ -330,7 +330,7 @@ fn impose(conditions: &mut Conditions, fault: Fault, node: usize, other: usize) 
 }
 
 impl Clients {
-    async fn write_at(self, node: usize) -> Option<String> {
+    pub async fn write_at(self, node: usize) -> Option<String> {
         let op = self.number();
         let outcome = self.send_to(node, op, &grant(op, self.net.random(Query::any))).await;
         outcome.err().map(|code| format!("a write at node {node} ended with {code:?}"))

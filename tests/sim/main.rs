@@ -5,6 +5,7 @@
 //! - `QUORATE_SIM_SEEDS=5000 cargo test --test sim`: so many more; `QUORATE_SIM_FIRST=1000` begins there.
 //! - `QUORATE_SIM_FIRST=1000000000000 cargo test --test sim`: the seeds from there on test liveness under permanent faults.
 //! - `QUORATE_SIM_FIRST=2000000000000 cargo test --test sim`: the seeds from there on test that a healthy leader stays.
+//! - `QUORATE_SIM_FIRST=3000000000000 cargo test --test sim`: the seeds from there on test changes of the members.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
 //! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against deliberate bugs, each of which must be found; with `lease,rows`,
 //!   against those whose names have such a word. `QUORATE_MUTANT` and a seed give one run against one bug.
@@ -24,6 +25,7 @@ mod liveness;
 mod local_reads;
 mod log_streams;
 mod lost_volumes;
+mod member_changes;
 mod model;
 mod mutants;
 mod net;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use crate::local_reads::Scenario;
 use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
-use crate::{liveness, stability};
+use crate::{liveness, member_changes, stability};
 
 /// Bugs, each with the invariant that finds it.
 const MUTANTS: [(&str, &str); 26] = [
@@ -89,10 +89,12 @@ pub fn parent() -> ExitCode {
     let with_local_reads: Vec<u64> = usual.iter().copied().filter(|seed| Scenario::of(*seed).is_some()).collect();
     let of_liveness: Vec<u64> = (liveness::FIRST_SEED..liveness::FIRST_SEED + SEEDS).collect();
     let of_stability: Vec<u64> = (stability::FIRST_SEED..stability::FIRST_SEED + SEEDS).collect();
+    let of_membership: Vec<u64> = (member_changes::FIRST_SEED..member_changes::FIRST_SEED + SEEDS).collect();
     let bugs = (MUTANTS.map(|bug| (bug, &usual)).into_iter())
         .chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, &with_local_reads)))
         .chain(MUTANTS_OF_LIVENESS.map(|mutant| ((mutant, liveness::INVARIANT), &of_liveness)))
-        .chain(MUTANTS_OF_STABILITY.map(|mutant| ((mutant, stability::INVARIANT), &of_stability)));
+        .chain(MUTANTS_OF_STABILITY.map(|mutant| ((mutant, stability::INVARIANT), &of_stability)))
+        .chain([(("lag-counts-entries", member_changes::INVARIANT), &of_membership)]);
     for ((mutant, invariant), seeds) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");

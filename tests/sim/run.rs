@@ -205,6 +205,7 @@ impl World {
         match mode {
             RunMode::Liveness => return self.try_liveness(&clients).unwrap_or_default(),
             RunMode::Stability => return self.try_stability(&clients).unwrap_or_default(),
+            RunMode::Membership => return self.try_member_change(&clients).unwrap_or_default(),
             RunMode::Safety => {}
         }
         if self.has_bursts {

@@ -13,12 +13,13 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::trace::Tracing;
-use crate::{liveness, run, stability};
+use crate::{liveness, member_changes, run, stability};
 
 const SEEDS: u64 = 200;
 /// The seeds of the other modes that run with them.
 const LIVENESS_SEEDS: usize = 40;
 const STABILITY_SEEDS: usize = 20;
+const MEMBERSHIP_SEEDS: usize = 20;
 const AT_ONCE: usize = 2;
 /// The least time between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
@@ -33,6 +34,7 @@ pub enum RunMode {
     Safety,
     Liveness,
     Stability,
+    Membership,
 }
 
 impl RunMode {
@@ -40,7 +42,8 @@ impl RunMode {
         match seed {
             ..liveness::FIRST_SEED => Self::Safety,
             liveness::FIRST_SEED..stability::FIRST_SEED => Self::Liveness,
-            stability::FIRST_SEED.. => Self::Stability,
+            stability::FIRST_SEED..member_changes::FIRST_SEED => Self::Stability,
+            member_changes::FIRST_SEED.. => Self::Membership,
         }
     }
 }
@@ -147,6 +150,7 @@ const NEEDED_FOR_LIVENESS: [&str; 3] = [
     "quorums that served beside permanent faults",
 ];
 const NEEDED_FOR_STABILITY: [&str; 2] = ["bytes of snapshots on narrow uplinks", "operations under one leader"];
+const NEEDED_FOR_MEMBERSHIP: [&str; 1] = ["changes of members beside a lagging node"];
 /// From this number on, runs are many.
 const MANY: usize = 100;
 
@@ -257,6 +261,7 @@ pub fn parent() -> ExitCode {
     if more.is_none() {
         seeds.extend((liveness::FIRST_SEED..).take(LIVENESS_SEEDS));
         seeds.extend((stability::FIRST_SEED..).take(STABILITY_SEEDS));
+        seeds.extend((member_changes::FIRST_SEED..).take(MEMBERSHIP_SEEDS));
     }
     let count = seeds.len();
     let mut needed = Vec::new();
@@ -264,6 +269,7 @@ pub fn parent() -> ExitCode {
         (RunMode::Safety, MANY, &NEEDED[..]),
         (RunMode::Liveness, LIVENESS_SEEDS, &NEEDED_FOR_LIVENESS),
         (RunMode::Stability, STABILITY_SEEDS, &NEEDED_FOR_STABILITY),
+        (RunMode::Membership, MEMBERSHIP_SEEDS, &NEEDED_FOR_MEMBERSHIP),
     ] {
         if seeds.iter().filter(|seed| RunMode::of(**seed) == mode).count() >= enough {
             needed.extend_from_slice(counters);

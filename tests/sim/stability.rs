@@ -19,11 +19,11 @@ use crate::run::World;
 use crate::uplinks::Uplinks;
 use crate::workload::{Ask, Query, grant};
 
-/// The seeds from this one on are runs of this mode.
+/// The seeds from this one up to those of `member_changes` are runs of this mode.
 pub const FIRST_SEED: u64 = 2_000_000_000_000;
 pub const INVARIANT: &str = "a healthy leader stays";
 /// The size of each write of an import.
-const BATCH_BYTES: u64 = 30_000;
+pub const BATCH_BYTES: u64 = 30_000;
 /// Time limit for a member to catch up: several times the longest transfer.
 const CATCH_UP_MS: u64 = 600_000;
 /// The time that the manual promises for a leader that becomes slow during a large transfer.
@@ -293,7 +293,7 @@ impl Run<'_> {
 
 impl Clients {
     /// Large metadata stands for the many relationships of an import, which would make a run slow.
-    async fn write_batches(self, node: usize, count: u64) {
+    pub async fn write_batches(self, node: usize, count: u64) {
         for _ in 0..count {
             let op = self.number();
             let mut batch = grant(op, self.net.random(Query::any));

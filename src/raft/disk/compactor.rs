@@ -3,7 +3,7 @@
 //!
 //! A deleted id can be in the state's files, in the log and in snapshots. So a compaction garbage-collects old
 //! versions, purges the log up to the same revision, rewrites both databases, and replaces the snapshot. It succeeds
-//! only if the earlier files are gone.
+//! only if the earlier files are gone. A node that is receiving a snapshot postpones its compaction.
 
 use std::fs::{self, File};
 use std::io;
@@ -67,7 +67,7 @@ impl Compactor {
             loop {
                 let is_due = self.time_since_last().is_none_or(|age| age >= due_after);
                 tokio::time::sleep(CHECK_INTERVAL.min(interval / 50)).await;
-                if is_due {
+                if is_due && self.snapshots.clear_unneeded_transfer().await {
                     break;
                 }
             }
@@ -93,6 +93,9 @@ impl Compactor {
     /// Returns the revision up to which no deleted or replaced data is left. Once begun, it continues without its caller.
     pub(super) async fn compact(self: Arc<Self>) -> io::Result<Revision> {
         let turn = Arc::clone(&self.turn).lock_owned().await;
+        if !self.snapshots.clear_unneeded_transfer().await {
+            return Err(io::Error::other("this node is receiving a snapshot; repeat when it has caught up"));
+        }
         let (done, result) = oneshot::channel();
         let stopping = self.snapshots.stopping.clone();
         tasks::spawn_until(&stopping, async move {
@@ -131,6 +134,10 @@ impl Compactor {
         }
         if let Some(damage) = self.snapshots.directory.damage().get() {
             return Err(io::Error::other(damage.to_string()));
+        }
+        // The transfer keeps the old files, and after an interruption it would start over with the new ones.
+        if let Some(receiver) = self.snapshots.peers.snapshot_receiver() {
+            return Err(io::Error::other(format!("this node is sending a snapshot to node {receiver}; repeat later")));
         }
         // The snapshot keeps the old files until all new ones are written.
         let (disk, state) = (space_of(&self.dir)?, self.snapshots.checkpoints.footprint());

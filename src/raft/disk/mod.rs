@@ -75,6 +75,7 @@ impl Replica {
         if !options.compaction_interval.is_zero() {
             self.run_beside(Arc::clone(compactor).run_every(options.compaction_interval));
         }
+        self.run_beside(Arc::clone(&self.snapshots).keep_clearing_transfers());
         let scrubber = scrub::Scrubber {
             dir: dir.to_owned(),
             state: Arc::downgrade(&self.snapshots.checkpoints),

@@ -60,7 +60,7 @@ pub enum MemberChangeError {
         "nothing was changed: node {node_id} does not answer the leader; start it, or repair the network, and try again"
     )]
     NotAnswering { node_id: NodeId },
-    /// The node lacks too many log entries.
+    /// The node has not caught up.
     #[error(
         "nothing was changed: node {node_id} is {entries} log entries behind; wait until `quorate cluster status` shows that \
          it has caught up, and try again"

@@ -222,9 +222,10 @@ impl MemberChanges {
             }
         }
         // Without the lock, since catching up may take long, and others may change the members.
-        self.caught_up(node_id, monotonic() + CATCH_UP_TIMEOUT).await?;
+        let deadline = monotonic() + CATCH_UP_TIMEOUT;
+        self.await_log(node_id, deadline).await?;
         if voter {
-            let asked = self.may_vote(node_id).await?;
+            let asked = self.may_vote(node_id, deadline).await?;
             let _turn = self.turn.lock().await;
             self.give_vote(node_id, asked).await?;
         }
@@ -262,15 +263,13 @@ mod tests {
         // The members are the first entry, and the leader's own is the second.
         let led = leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader of one");
         led.await.unwrap();
-        // The log is so short that a node without any of it has caught up.
         let second =
-            || JoinRequest { node_id: NodeId(2), address: address(2), voter: false, levels: SupportedLevels::OURS };
-        replica.members.promote_here(second()).await.unwrap();
+            JoinRequest { node_id: NodeId(2), address: address(2), voter: false, levels: SupportedLevels::OURS };
+        replica.members.commit(ChangeMembers::AddNodes([(NodeId(2), address(2))].into())).await.unwrap();
 
         let turn = replica.members.turn.lock().await;
         let waiting = {
             let replica = Arc::clone(&replica);
-            let second = second();
             tokio::spawn(async move { replica.members.promote_here(second).await })
         };
         assert!(replica.members.remove_member(NodeId(2)).await.unwrap().changed);

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::metrics::RaftMetrics;
-use quorate_core::model::NodeId;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 
 use super::MemberChanges;
 use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
 use super::safety_rules;
 use super::safety_rules::MembershipView;
+use crate::enforcement::ask_if_applied;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::{election_timeout, metrics_of};
 
@@ -24,6 +25,8 @@ use crate::state_machine::{election_timeout, metrics_of};
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of consecutive elections that may fail before the outcome is called unknown.
 const ELECTIONS: u32 = 4;
+/// How often the next leader is asked whether it has applied its log. Each query waits for half a second.
+const APPLY_QUERIES: usize = 4;
 
 impl MemberChanges {
     /// For a node that is about to stop: if it leads, makes another voter the leader and returns its id. `None` if it
@@ -47,11 +50,20 @@ impl MemberChanges {
     pub(super) async fn transfer_here(&self, to: Option<NodeId>) -> Result<MemberChangeResult, MemberChangeError> {
         let settings = self.tables.settings();
         let at_home = |id| settings.is_home(id);
-        let (membership, node_id) =
+        let (mut membership, node_id) =
             self.check_members(|membership, _| safety_rules::successor(membership, to, at_home)).await?;
-        let Some(node_id) = node_id else {
+        let Some(mut node_id) = node_id else {
             return Ok(MemberChangeResult { leader: membership.me, term: membership.term, changed: false });
         };
+        if self.is_still_applying(&membership, node_id).await {
+            let why = "it is still applying the log; try again when it has caught up".to_owned();
+            if to.is_some() {
+                return Err(MemberChangeError::CannotLead { node_id, why });
+            }
+            // A leader that is about to stop needs a successor, even if all are slow.
+            membership.cannot_lead.insert(node_id, why);
+            node_id = safety_rules::successor(&membership, None, at_home).ok().flatten().unwrap_or(node_id);
+        }
         let timeout = election_timeout(&self.raft);
         let pause = self.proposer.pause(monotonic() + timeout).await;
         let _pause = pause.ok_or(MemberChangeError::NotDrained { waited: timeout })?;
@@ -64,8 +76,20 @@ impl MemberChanges {
         }
     }
 
-    /// Runs `rule` on the members, on the leader. A new leader has not heard from any member yet, so silence counts
-    /// only if it lasts. `rule` gets the time at which the query was asked.
+    /// Whether a member reports that its state stays behind this leader's present one. As the leader, that member would
+    /// answer no write until it has applied its log.
+    async fn is_still_applying(&self, membership: &MembershipView, node_id: NodeId) -> bool {
+        let at = self.tables.applied.borrow().revision.min(Revision::new(membership.matched(node_id)));
+        for _ in 0..APPLY_QUERIES {
+            if ask_if_applied(&self.peers, &self.leader, node_id, at).await != Some(false) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs `rule` on the members, on the leader. A new leader has not heard from any member yet, so silence and lag
+    /// count only if they last. `rule` gets the time at which the query was asked.
     pub(super) async fn check_members<T>(
         &self,
         rule: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
@@ -79,9 +103,11 @@ impl MemberChanges {
             }
             match rule(&membership, asked) {
                 Ok(verdict) => return Ok((membership, verdict)),
-                Err(MemberChangeError::NotAnswering { .. } | MemberChangeError::QuorumAtRisk { .. })
-                    if monotonic() < deadline =>
-                {
+                Err(
+                    MemberChangeError::NotAnswering { .. }
+                    | MemberChangeError::QuorumAtRisk { .. }
+                    | MemberChangeError::Behind { .. },
+                ) if monotonic() < deadline => {
                     tokio::time::sleep(CHECK_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
@@ -91,7 +117,11 @@ impl MemberChanges {
 
     /// This node's current view of the members.
     pub(super) fn membership(&self) -> MembershipView {
-        let membership = MembershipView::new(&metrics_of(&self.raft), election_timeout(&self.raft));
+        let timeout = election_timeout(&self.raft);
+        let mut membership = MembershipView::new(&metrics_of(&self.raft), timeout);
+        if membership.leads {
+            membership.recent_commit = self.recent_commits.observe(monotonic(), membership.recent_commit, timeout);
+        }
         MembershipView { cannot_lead: self.peers.cannot_lead(), ..membership }
     }
 

@@ -6,6 +6,7 @@
 //! where members are, `discovery` finds them before that, `leader_placement` moves leadership to the home region or to
 //! a faster voter, and `stalled_leader` away from a disk that stalls. With `cluster.peers`, `enrollment` forms or joins
 //! the cluster without an operator, after `replacement` has removed a member that lost its volume.
+//! `recent_commits` defines when a member has caught up.
 
 mod address_change;
 mod change;
@@ -15,6 +16,7 @@ mod join;
 mod leader_placement;
 mod leader_transfer;
 mod localities;
+mod recent_commits;
 mod reconfiguration;
 mod replacement;
 mod request;
@@ -33,6 +35,7 @@ pub(super) use join::JoinRequest;
 pub use join::{AdmissionError, request_admission};
 pub(crate) use leader_placement::PlacementTask;
 pub(crate) use localities::LocalityTask;
+pub(crate) use recent_commits::RecentCommits;
 pub(crate) use stalled_leader::StallTask;
 
 use tokio::sync::Mutex;
@@ -56,6 +59,7 @@ pub struct MemberChanges {
     pub(crate) read_leases: Arc<ReadLeases>,
     pub(crate) fencing: Arc<Fencing>,
     pub(crate) discovery: Arc<Discovery>,
+    pub(crate) recent_commits: RecentCommits,
     /// The lock for these changes: one at a time.
     pub(crate) turn: Mutex<()>,
 }

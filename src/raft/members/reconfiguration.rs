@@ -29,7 +29,7 @@ use crate::state_machine::{election_timeout, metrics_of};
 
 /// Time limit for a majority to confirm a change, after which its outcome is unknown.
 pub(super) const COMMIT_LIMIT: Duration = Duration::from_secs(20);
-/// Time limit for a learner to catch up before it gets a vote.
+/// Time limit for the members that a change needs to catch up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(15);
 /// Pause between two attempts to finish a half-made change.
 const SETTLE_EVERY: Duration = Duration::from_millis(100);
@@ -49,17 +49,39 @@ impl MemberChanges {
             return Ok(unchanged(&membership));
         }
         self.check_members(|membership, _| safety_rules::answers(membership, node_id)).await?;
-        self.caught_up(node_id, monotonic() + CATCH_UP_LIMIT).await?;
-        let asked = self.may_vote(node_id).await?;
+        let asked = self.may_vote(node_id, monotonic() + CATCH_UP_LIMIT).await?;
         self.give_vote(node_id, asked).await
     }
 
     /// Waits until a member may get a vote. Returns the time since which the voters needed for it have answered.
-    pub(super) async fn may_vote(&self, node_id: NodeId) -> Result<Instant, MemberChangeError> {
-        let (_, asked) = self
-            .check_members(|membership, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked))
-            .await?;
-        Ok(asked)
+    pub(super) async fn may_vote(&self, node_id: NodeId, deadline: Instant) -> Result<Instant, MemberChangeError> {
+        let rule =
+            |membership: &MembershipView, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked);
+        self.check_with_catch_up(deadline, rule).await.map(|(_, asked)| asked)
+    }
+
+    /// Like [`MemberChanges::check_members`], but waits until `deadline` for members that are behind. They also need all that
+    /// was committed before this call: an import may have ended less than a moment ago.
+    async fn check_with_catch_up<T>(
+        &self,
+        deadline: Instant,
+        rule: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
+    ) -> Result<(MembershipView, T), MemberChangeError> {
+        let committed = self.commit_index();
+        loop {
+            let checked = self.check_members(|membership, asked| {
+                let recent_commit = membership.recent_commit.max(committed);
+                rule(&MembershipView { recent_commit, ..membership.clone() }, asked)
+            });
+            match checked.await {
+                Err(MemberChangeError::Behind { .. }) if monotonic() < deadline => {}
+                verdict => return verdict,
+            }
+        }
+    }
+
+    fn commit_index(&self) -> u64 {
+        MembershipView::new(&metrics_of(&self.raft), election_timeout(&self.raft)).recent_commit
     }
 
     /// Gives a vote to a member that has caught up, if a majority still answers: checked since `asked`, and again now
@@ -118,8 +140,8 @@ impl MemberChanges {
     async fn take_vote(&self, membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
         let mut next = membership.voters.clone();
         next.remove(&node_id);
-        let (membership, ()) =
-            self.check_members(|membership, asked| safety_rules::keeps_quorum(membership, &next, asked)).await?;
+        let rule = |membership: &MembershipView, asked| safety_rules::keeps_quorum(membership, &next, asked);
+        let (membership, ()) = self.check_with_catch_up(monotonic() + CATCH_UP_LIMIT, rule).await?;
         if node_id == membership.me {
             return match self.transfer_here(None).await {
                 Ok(_) | Err(MemberChangeError::AnotherLeads { .. }) => Err(self.not_leader()),
@@ -199,11 +221,12 @@ impl MemberChanges {
         }
     }
 
-    /// Waits until a member lacks only a few log entries.
-    pub(super) async fn caught_up(&self, node_id: NodeId, deadline: Instant) -> Result<(), MemberChangeError> {
+    /// Waits until a member has all that was committed before this call. That is enough for a learner, however distant.
+    pub(super) async fn await_log(&self, node_id: NodeId, deadline: Instant) -> Result<(), MemberChangeError> {
         let timeout = election_timeout(&self.raft);
+        let recent_commit = self.commit_index();
         let reached = move |metrics: &RaftMetrics<TypeConfig>| {
-            let membership = MembershipView::new(metrics, timeout);
+            let membership = MembershipView { recent_commit, ..MembershipView::new(metrics, timeout) };
             !membership.leads || safety_rules::caught_up(&membership, node_id).is_ok()
         };
         let left = deadline.saturating_duration_since(monotonic());
@@ -213,7 +236,7 @@ impl MemberChanges {
         if !membership.leads {
             return Err(self.not_leader());
         }
-        safety_rules::caught_up(&membership, node_id)
+        safety_rules::caught_up(&MembershipView { recent_commit, ..membership }, node_id)
     }
 
     /// Whether `node_id` is a member now; an error if it was removed, since its id is never used again.

@@ -169,6 +169,7 @@ mod tests {
             leads: true,
             term: 1,
             last_log: 0,
+            recent_commit: 0,
             voters: voters.iter().copied().map(NodeId).collect(),
             joint: false,
             members: (1..=5).map(health).collect(),

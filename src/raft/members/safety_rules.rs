@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant as _, ServerState};
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{FeatureLevel, SupportedLevels};
 
@@ -15,11 +16,6 @@ use super::change::MemberChangeError;
 use crate::leader_confirmation::is_quorum;
 use crate::network::Announcement;
 use crate::openraft_types::TypeConfig;
-
-/// Log entries that the next leader may lack when a transfer begins: this many can be sent while writes are paused.
-const TRANSFER_LAG: u64 = 1_000;
-/// Log entries that a learner may lack when it gets a vote: commits may wait until it has them.
-const VOTER_LAG: u64 = 1_000;
 
 /// The next leader; `None` if the requested node already leads. If none is requested, voters in the home region are
 /// preferred.
@@ -71,10 +67,7 @@ pub(super) fn ready(membership: &MembershipView, node_id: NodeId) -> Result<Node
         return Err(MemberChangeError::CannotLead { node_id, why: why.clone() });
     }
     answers(membership, node_id)?;
-    match membership.behind(node_id) {
-        entries if entries > TRANSFER_LAG => Err(MemberChangeError::Behind { node_id, entries }),
-        _ => Ok(node_id),
-    }
+    caught_up(membership, node_id).map(|()| node_id)
 }
 
 /// Refuses if the member has not answered lately.
@@ -85,17 +78,21 @@ pub(super) fn answers(membership: &MembershipView, node_id: NodeId) -> Result<()
     }
 }
 
-/// Refuses if the member lacks too many log entries to get a vote.
+/// Refuses unless the member has what the leader had committed a moment ago.
 pub(super) fn caught_up(membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
-    match membership.behind(node_id) {
-        entries if entries > VOTER_LAG => Err(MemberChangeError::Behind { node_id, entries }),
-        _ => Ok(()),
+    let entries = membership.behind(node_id);
+    if Mutant::LagCountsEntries.is_on() && entries <= 1_000 {
+        return Ok(());
     }
+    if membership.matched(node_id) < membership.recent_commit {
+        return Err(MemberChangeError::Behind { node_id, entries });
+    }
+    Ok(())
 }
 
 /// Refuses unless a majority answers, both of the current voters and of the `next` ones: a change between them needs
 /// both. An answer counts if it is to a message sent at `since` or later: a node that has just died has also answered
-/// lately.
+/// lately. A majority of the `next` voters must also have caught up, or all writes would wait until it has.
 pub(super) fn keeps_quorum(
     membership: &MembershipView,
     next: &BTreeSet<NodeId>,
@@ -111,7 +108,12 @@ pub(super) fn keeps_quorum(
             return Err(MemberChangeError::QuorumAtRisk { voters: voters.clone(), answering });
         }
     }
-    Ok(())
+    let answering = next.iter().copied().filter(|id| answers_since(membership, *id, since));
+    let (current, behind): (BTreeSet<_>, BTreeSet<_>) = answering.partition(|id| caught_up(membership, *id).is_ok());
+    if is_quorum(slice::from_ref(next), &current) {
+        return Ok(());
+    }
+    behind.into_iter().try_for_each(|node_id| caught_up(membership, node_id))
 }
 
 /// Refuses if the member may not get a vote; a voter keeps its vote.
@@ -123,7 +125,8 @@ pub(super) fn may_vote(membership: &MembershipView, node_id: NodeId, since: Inst
     if !answers_since(membership, node_id, since) {
         return Err(MemberChangeError::NotAnswering { node_id });
     }
-    keeps_quorum(membership, &next, since)
+    keeps_quorum(membership, &next, since)?;
+    caught_up(membership, node_id)
 }
 
 /// Refuses unless every member supports `level`, according to its answer to a message sent at `since` or later.
@@ -161,6 +164,8 @@ pub(super) struct MembershipView {
     pub term: u64,
     /// The index of its last log entry.
     pub last_log: u64,
+    /// Its commit index of a moment ago, which a member must have to count as caught up.
+    pub recent_commit: u64,
     /// The voters; of both sets while one replaces the other.
     pub voters: BTreeSet<NodeId>,
     /// Whether one set of voters is replacing another.
@@ -184,10 +189,13 @@ pub(super) struct MemberHealth {
 
 impl MembershipView {
     /// Builds the view; a member that has not answered within `timeout` counts as not answering.
+    /// `recent_commit` is the present commit index.
     pub(super) fn new(metrics: &RaftMetrics<TypeConfig>, timeout: Duration) -> Self {
         let membership = metrics.membership_config.membership();
         let me = metrics.id;
         let last_log = metrics.last_log_index.unwrap_or(0);
+        // Until a new leader has committed an entry of its own, any of its entries may be committed.
+        let committed = metrics.cluster_committed.filter(|id| id.leader_id.term == metrics.current_term);
         let now = monotonic();
         let health = |id: NodeId| {
             if id == me {
@@ -207,6 +215,7 @@ impl MembershipView {
             leads: metrics.state == ServerState::Leader,
             term: metrics.current_term,
             last_log,
+            recent_commit: committed.map_or(last_log, |id| id.index.min(last_log)),
             voters: membership.voter_ids().collect(),
             joint: membership.get_joint_config().len() > 1,
             members: membership.nodes().map(|(id, _)| (*id, health(*id))).collect(),
@@ -221,8 +230,12 @@ impl MembershipView {
 
     /// How many log entries `node_id` lacks.
     pub(super) fn behind(&self, node_id: NodeId) -> u64 {
-        let matched = self.members.get(&node_id).map_or(0, |health| health.matched);
-        self.last_log.saturating_sub(matched)
+        self.last_log.saturating_sub(self.matched(node_id))
+    }
+
+    /// The last index that `node_id` is known to have.
+    pub(super) fn matched(&self, node_id: NodeId) -> u64 {
+        self.members.get(&node_id).map_or(0, |health| health.matched)
     }
 }
 
@@ -234,6 +247,8 @@ mod tests {
     use crate::members::safety_rules::MemberHealth;
 
     const END: u64 = 10_000;
+    /// The entries of the last moment.
+    const RECENT: u64 = 10;
 
     /// Node 1 leads. `(id, votes, matched, answers)` for the others, whose last answers were to messages sent at
     /// `heard`.
@@ -245,6 +260,7 @@ mod tests {
             leads: true,
             term: 3,
             last_log: END,
+            recent_commit: END - RECENT,
             joint: false,
             voters: all().filter(|(_, votes, ..)| *votes).map(|(id, ..)| NodeId(*id)).collect(),
             members: all()
@@ -278,10 +294,10 @@ mod tests {
 
     #[test]
     fn a_voter_that_is_behind_or_silent_does_not_get_to_lead() {
-        let edge = END - TRANSFER_LAG;
+        let edge = END - RECENT;
         for (matched, answers, expected) in [
             (edge, true, Ok(Some(NodeId(2)))),
-            (edge - 1, true, Err(MemberChangeError::Behind { node_id: NodeId(2), entries: TRANSFER_LAG + 1 })),
+            (edge - 1, true, Err(MemberChangeError::Behind { node_id: NodeId(2), entries: RECENT + 1 })),
             (END, false, Err(MemberChangeError::NotAnswering { node_id: NodeId(2) })),
         ] {
             let members = membership(&[(2, true, matched, answers)]);
@@ -440,13 +456,24 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_lacks_much_gets_no_vote() {
-        let members = |matched| membership(&[(2, false, matched, true)]);
-        assert_eq!(caught_up(&members(END - VOTER_LAG), NodeId(2)), Ok(()));
-        let entries = VOTER_LAG + 1;
-        assert_eq!(
-            caught_up(&members(END - entries), NodeId(2)),
-            Err(MemberChangeError::Behind { node_id: NodeId(2), entries })
-        );
+    fn a_vote_depends_on_the_age_of_the_missing_entries_and_not_on_their_number() {
+        let (asked, node_id) = (Instant::now(), NodeId(2));
+        let verdict = |matched, recent_commit| {
+            let members = MembershipView { recent_commit, ..roster_at(asked, &[(2, false, matched, true)]) };
+            may_vote(&members, node_id, asked)
+        };
+        assert_eq!(verdict(END - 5_000, END - 5_000), Ok(()), "a distant member of a busy cluster");
+        assert_eq!(verdict(END - 1, END), Err(MemberChangeError::Behind { node_id, entries: 1 }));
+        assert_eq!(Mutant::LagCountsEntries.during(|| verdict(END - 1, END)), Ok(()));
+    }
+
+    #[test]
+    fn no_change_makes_the_quorum_depend_on_a_voter_that_is_behind() {
+        let asked = Instant::now();
+        let members = roster_at(asked, &[(2, true, END, true), (3, true, END - 20, true), (4, false, END, true)]);
+        let verdict = |next: &[u64]| keeps_quorum(&members, &next.iter().copied().map(NodeId).collect(), asked);
+        let behind = Err(MemberChangeError::Behind { node_id: NodeId(3), entries: 20 });
+        assert_eq!([verdict(&[1, 3]), verdict(&[2, 3])], [behind.clone(), behind]);
+        assert_eq!([verdict(&[1, 2]), verdict(&[1, 2, 3, 4])], [Ok(()), Ok(())]);
     }
 }

@@ -70,6 +70,14 @@ impl SnapshotStreams {
     }
 }
 
+impl Peers {
+    /// A node to which this node is sending a snapshot.
+    pub(crate) fn snapshot_receiver(&self) -> Option<NodeId> {
+        let streams = self.snapshot_streams.0.lock();
+        streams.iter().find(|(_, holders)| Arc::strong_count(holders) > 1).map(|(receiver, _)| *receiver)
+    }
+}
+
 /// Whether a snapshot has entries that the leader of `vote` cannot have. That happens if a member sends for a leader that has just
 /// been replaced. openraft would end the receiver.
 pub(super) fn is_of_later_term(snapshot: &SnapshotMeta, vote: Vote) -> bool {

@@ -2,6 +2,7 @@
 //! only disk space: the log is not shortened, and another attempt follows.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -15,10 +16,10 @@ use quorate_storage::store::{MetaKey, StoreError};
 use tokio::sync::watch;
 
 use super::Snapshots;
-use super::receiver::SnapshotProgress;
-use crate::ReplicaError;
+use super::receiver::{SnapshotProgress, SnapshotShortage};
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::metrics_of;
+use crate::{ReplicaError, blocking};
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
@@ -108,6 +109,10 @@ const SNAPSHOT_RETRY: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A member that answers, but has lacked entries for longer than this, is catching up.
 const MAX_STEADY_LAG: Duration = Duration::from_secs(1);
+/// How often a node looks for the data of a transfer that was given up.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
+/// The time in which a node that follows the log can confirm that.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a requested snapshot was not made, or the log not purged behind it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -177,6 +182,33 @@ impl Snapshots {
     /// The received part of the snapshot that another node is sending; `None` if there is none.
     pub fn arrival(&self) -> Option<SnapshotProgress> {
         self.directory.arrival()
+    }
+
+    /// Why this node refuses the snapshot of another node; `None` if its disk has room.
+    pub fn shortage(&self) -> Option<SnapshotShortage> {
+        self.directory.shortage()
+    }
+
+    /// Removes the received part of a snapshot if this node has caught up without it. Until then, an interrupted transfer
+    /// may resume. Returns `false` if the node may still need such a part.
+    pub(crate) async fn clear_unneeded_transfer(&self) -> bool {
+        if !blocking::run(|| self.directory.has_received()) {
+            return true;
+        }
+        let deadline = monotonic() + CONFIRMATION_TIMEOUT;
+        let has_caught_up = self.read_index.catch_up(&self.tables.applied, deadline).await.is_ok();
+        if has_caught_up {
+            blocking::run(|| self.directory.clear_received());
+        }
+        has_caught_up
+    }
+
+    /// Runs as long as it is polled.
+    pub(crate) async fn keep_clearing_transfers(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(CLEANUP_INTERVAL).await;
+            self.clear_unneeded_transfer().await;
+        }
     }
 
     /// Whether this binary can continue from the state in `directory`.

@@ -24,7 +24,7 @@ use quorate_storage::store::{CheckpointStore, FileEntry, StoreError, await_remov
 use super::build;
 use super::build::BuildStatus;
 use super::files::SnapshotFiles;
-use super::receiver::{IncomingDirectory, SnapshotProgress, SnapshotReceiver};
+use super::receiver::{IncomingDirectory, SnapshotProgress, SnapshotReceiver, SnapshotShortage};
 use crate::disk::DamageStatus;
 use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};
@@ -114,8 +114,6 @@ impl SnapshotDirectory {
     /// Makes a snapshot of the current state of `store`. Its log position and members are read from the checkpoint
     /// itself: `store` may have advanced by then.
     pub(crate) fn build(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
-        // A node with a state to snapshot follows the log again, and needs no incoming snapshot.
-        self.incoming.clear()?;
         let (number, made) = self.make(store)?;
         let meta = meta_of(&made.state);
         self.keep(StoredSnapshot { number, meta, files: made.files })
@@ -175,10 +173,20 @@ impl SnapshotDirectory {
         self.incoming.receive(files, have, self.root.join(directory_name(self.take_number())))
     }
 
+    /// Whether a transfer has begun, perhaps before a restart, and its data is still here.
+    pub(crate) fn has_received(&self) -> bool {
+        self.incoming.exists()
+    }
+
+    /// Why this node refuses the snapshot of another node; `None` if its disk has room.
+    pub(crate) fn shortage(&self) -> Option<SnapshotShortage> {
+        self.incoming.shortage()
+    }
+
     /// Removes the received data, once it is not needed any more.
     pub(crate) fn clear_received(&self) {
         if let Err(error) = self.incoming.clear() {
-            log_warn!(%error, "the received files of a snapshot stay until the next snapshot");
+            log_warn!(%error, "the received files of a snapshot could not be removed");
         }
     }
 

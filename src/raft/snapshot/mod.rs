@@ -12,7 +12,7 @@ pub use build::SnapshotError;
 pub(super) use build::is_damage;
 pub(super) use directory::SnapshotDirectory;
 pub(super) use files::SnapshotFiles;
-pub use receiver::SnapshotProgress;
+pub use receiver::{SnapshotProgress, SnapshotShortage};
 
 use quorate_storage::store::CheckpointStore;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::disk_health::DiskHealth;
 use crate::log_retention::LogRetention;
 use crate::network::{ActiveDelegations, Peers};
+use crate::read_index::ReadIndex;
 use crate::state_machine::{AppliedTables, Raft};
 
 /// The snapshots of a running node: those that an operator asks for, and those that it sends in the leader's place.
@@ -31,6 +32,7 @@ pub struct Snapshots {
     pub(crate) checkpoints: Arc<dyn CheckpointStore>,
     pub(crate) kept_log: Arc<LogRetention>,
     pub(crate) disk: Arc<DiskHealth>,
+    pub(crate) read_index: ReadIndex,
     pub(crate) delegations: ActiveDelegations,
     pub(crate) stopping: CancellationToken,
 }

@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::log_warn;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;
-use crate::disk::DamageStatus;
+use crate::disk::{DamageStatus, space_of};
 
 /// The received part of a snapshot from another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +30,17 @@ pub struct SnapshotProgress {
     pub bytes: u64,
     /// The number of all bytes.
     pub total: u64,
+}
+
+/// The disk has no room for the missing part of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this node's disk is too small for the cluster's snapshot: it has {free_mib} MiB of free space, and needs at least \
+     {needed_mib} MiB; make room, or enlarge the disk"
+)]
+pub struct SnapshotShortage {
+    free_mib: u64,
+    needed_mib: u64,
 }
 
 /// The state of a transfer when its last data arrived.
@@ -49,12 +61,33 @@ pub(super) struct IncomingDirectory {
     arrival: Arc<Mutex<Option<Arrival>>>,
     /// Whether the last snapshot was refused. The cause may be a file that this node contributed from its own.
     was_refused: Arc<AtomicBool>,
+    /// The missing bytes of the last offered snapshot, if the disk had no room for them; otherwise 0.
+    unfitting_bytes: Arc<AtomicU64>,
     damage: Arc<DamageStatus>,
 }
 
 impl IncomingDirectory {
     pub(super) fn new(directory: PathBuf, damage: Arc<DamageStatus>) -> Self {
-        Self { directory, turn: Arc::default(), arrival: Arc::default(), was_refused: Arc::default(), damage }
+        let (turn, arrival, was_refused, unfitting_bytes) = Default::default();
+        Self { directory, turn, arrival, was_refused, unfitting_bytes, damage }
+    }
+
+    /// Whether a transfer has begun, perhaps before a restart, and its data has not been cleared.
+    pub(super) fn exists(&self) -> bool {
+        self.directory.exists()
+    }
+
+    /// Why the last offered snapshot was refused, for as long as the disk has no room for it.
+    pub(super) fn shortage(&self) -> Option<SnapshotShortage> {
+        self.shortage_for(self.unfitting_bytes.load(Ordering::Relaxed))
+    }
+
+    fn shortage_for(&self, bytes: u64) -> Option<SnapshotShortage> {
+        if bytes == 0 {
+            return None;
+        }
+        let free = space_of(&self.directory).ok().filter(|disk| disk.total_bytes > 0)?.free_bytes;
+        (free < bytes).then(|| SnapshotShortage { free_mib: free >> 20, needed_mib: bytes.div_ceil(1 << 20) })
     }
 
     pub(super) fn arrival(&self) -> Option<SnapshotProgress> {
@@ -75,6 +108,7 @@ impl IncomingDirectory {
     }
 
     /// How many bytes of each of these files are here, including those in `own`. Removes the data of other files.
+    /// Refuses if the rest would fill the disk, which would stop this node.
     pub(super) fn have(&self, wanted: &[FileEntry], own: Option<&SnapshotFiles>) -> io::Result<Vec<u64>> {
         if Mutant::SnapshotStartsOver.is_on() {
             self.clear()?;
@@ -110,7 +144,15 @@ impl IncomingDirectory {
                 Err(error) => Err(error),
             }
         };
-        wanted.iter().map(have).collect()
+        let have = wanted.iter().map(have).collect::<io::Result<Vec<u64>>>()?;
+        let missing = wanted.iter().zip(&have).map(|(file, have)| file.bytes - have).fold(0, u64::saturating_add);
+        let shortage = self.shortage_for(missing);
+        let before = self.unfitting_bytes.swap(shortage.map_or(0, |_| missing), Ordering::Relaxed);
+        let Some(shortage) = shortage else { return Ok(have) };
+        if before == 0 {
+            log_warn!("{shortage}");
+        }
+        Err(io::Error::new(io::ErrorKind::StorageFull, shortage))
     }
 
     /// Receives `files` to make a snapshot in the directory `into`. `have` gives the number of bytes of each file that are
@@ -140,6 +182,7 @@ impl IncomingDirectory {
 
     /// Removes all received data.
     pub(super) fn clear(&self) -> io::Result<()> {
+        self.unfitting_bytes.store(0, Ordering::Relaxed);
         match fs::remove_dir_all(&self.directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -320,6 +363,17 @@ mod tests {
 
         // Files in the node's own snapshot need not be sent either.
         assert_eq!(incoming.have(&[entry("x", b"new"), entry("y", b"other")], Some(&made)).unwrap(), [3, 0]);
+    }
+
+    #[test]
+    fn a_snapshot_that_would_fill_the_disk_is_refused_before_it_is_sent() {
+        let dir = tempfile::tempdir().unwrap();
+        let incoming = IncomingDirectory::new(dir.path().join("incoming"), Arc::default());
+        let offer = |bytes| incoming.have(&[FileEntry { bytes, ..entry("a", b"") }], None);
+        assert_eq!(offer(1 << 60).expect_err("no disk is so large").kind(), io::ErrorKind::StorageFull);
+        assert_eq!(incoming.shortage().map(|shortage| shortage.needed_mib), Some(1 << 40));
+        assert_eq!(offer(space_of(dir.path()).unwrap().free_bytes / 2).unwrap(), [0]);
+        assert_eq!(incoming.shortage(), None);
     }
 
     /// An earlier version hashes a table file as it finds it.

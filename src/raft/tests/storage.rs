@@ -319,6 +319,8 @@ fn a_snapshot_whose_bytes_differ_from_its_file_list_is_refused() {
     assert!(error.contains("../outside"), "{error}");
     drop(made);
     directory.build(&*store).unwrap();
+    assert!(directory.has_received(), "a local snapshot does not discard an interrupted transfer");
+    directory.clear_received();
     let left = fs::read_dir(dir.path().join("snapshots")).unwrap().count();
     assert_eq!(
         left, 2,

@@ -55,7 +55,7 @@ labels! {
     /// key_rate, store_rate, node_rate, key_concurrency, node_concurrency, watches, memory, unread_answers, waiting_calls or
     /// waiting_writes.
     pub struct RefusalLabels { limit: &'static str }
-    /// requests, unread_answers or lookups.
+    /// request_bodies, requests, unread_answers or lookups.
     pub struct BudgetLabels { budget: &'static str }
     /// same, different or dropped.
     pub struct ShadowLabels { outcome: &'static str }
@@ -105,12 +105,14 @@ metrics! {
         pub shadow_checks: Family<ShadowLabels, Counter>, "shadow_checks";
         /// Evaluations refused with RESOURCE_EXHAUSTED, because too many waited.
         pub evaluations_refused: Counter, "evaluations_refused";
-        /// Evaluations refused with RESOURCE_EXHAUSTED, because they waited too long or would have.
+        /// Calls that were refused or that expired, because they waited too long or would have.
         pub evaluations_shed: Counter, "evaluations_shed";
         /// Evaluations that run or wait.
         pub evaluations: Gauge, "evaluations";
         /// Short calls that wait for their turn, because the network threads are overloaded.
         pub calls_waiting: Gauge, "calls_waiting";
+        /// Memory that calls hold, by budget.
+        pub memory_held: Family<BudgetLabels, Gauge>, "memory_held" in Bytes;
         /// Calls that wait for memory, by budget.
         pub memory_waiters: Family<BudgetLabels, Gauge>, "memory_waiters";
         /// Answers that were ended because their clients did not read them while memory was short.
@@ -157,7 +159,7 @@ metrics! {
         pub problems: Family<ProblemLabels, Gauge>, "problems";
         /// Voters in the membership that this node knows.
         pub voters: Gauge, "voters";
-        /// Voters that were down at the last poll of the members.
+        /// Voters that were down or behind at the last poll of the members.
         pub voters_down: Gauge, "voters_down";
         /// 1 for the current role of the node.
         pub role: Family<RoleLabels, Gauge>, "role";
@@ -179,6 +181,10 @@ metrics! {
         pub member_lateness: Family<MemberLabels, SecondsGauge>, "member_lag" in Seconds;
         /// Maximum age of the node's state, by its own clock.
         pub state_age: SecondsGauge, "state_age" in Seconds;
+        /// 1 while a member has not caught up since its start.
+        pub not_caught_up: Gauge, "not_caught_up";
+        /// The part of an arriving snapshot that the node has not received yet.
+        pub snapshot_missing: Gauge, "snapshot_missing" in Bytes;
         /// Sizes of the store's parts.
         pub store_bytes: Family<PartLabels, Gauge>, "store" in Bytes;
         /// Space on the disk with the data directory.
@@ -537,6 +543,7 @@ mod tests {
         drop(METRICS.connections.get_or_create(&ConnectionLabels { listener: "client" }));
         drop(METRICS.connections_ended.get_or_create(&ConnectionEndLabels { listener: "client", reason: "full" }));
         drop(METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "watches" }));
+        drop(METRICS.memory_held.get_or_create(&BudgetLabels { budget: "lookups" }));
         drop(METRICS.memory_waiters.get_or_create(&BudgetLabels { budget: "lookups" }));
         crate::sharing::count_refusal(&crate::sharing::Client::new("default", "app"));
         let text = METRICS.render();

@@ -31,7 +31,7 @@ use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
 use super::point_slots::observe_point_slots;
-use super::status::{from_event, from_process, from_sample, member_status, waiting_status};
+use super::status::{from_arrival, from_event, from_process, from_sample, member_status, waiting_status};
 
 /// A join ends after this long without progress, and has no other time limit. Repeating the request continues it.
 const JOIN_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -296,7 +296,7 @@ async fn join(
                 Err(why) => return Err(why),
             }
         }
-        // The leader already counts a node as caught up when it is a few thousand entries behind.
+        // The leader knows only that the node has the log, not that the node has applied it.
         node.caught_up().await;
         Ok::<_, String>(())
     };
@@ -310,7 +310,12 @@ async fn join(
             }
         };
         match step {
-            Err(_) => report(replica, reports, Stage::CatchingUp),
+            Err(_) => match replica.snapshots().shortage() {
+                Some(shortage) => {
+                    return Err(Error::new(ErrorCode::WrongState, format!("{shortage}, and join again to continue")));
+                }
+                None => report(replica, reports, Stage::CatchingUp),
+            },
             Ok(Ok(())) => break,
             Ok(Err(_)) if *replica.removed().borrow() => return Err(removed(replica)),
             // The node is not half way into a cluster: it belongs to one, most likely not to that of the peers.
@@ -408,7 +413,9 @@ pub(super) fn own_status(node: &Node, keyring: &Keyring) -> wire::StatusResponse
         MembershipState::Member(member) => {
             let mut replica = member.replica.status();
             replica.warnings.extend(observe_point_slots(&member.replica, keyring));
-            (member_status(&replica, member.state_age()), replica.warnings, continuous_backups(&member.replica))
+            let incoming_snapshot = member.replica.snapshots().arrival().map(from_arrival);
+            let status = wire::StatusResponse { incoming_snapshot, ..member_status(&replica, member.state_age()) };
+            (status, replica.warnings, continuous_backups(&member.replica))
         }
         MembershipState::Waiting => (waiting_status(), Vec::new(), Vec::new()),
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::model::{LocalityName, millis};
-use quorate_raft::{LocalReadStatus, MemberStatus, ReplicaStatus, Role};
+use quorate_raft::{LocalReadStatus, MemberStatus, ReplicaStatus, Role, SnapshotProgress};
 use quorate_runtime::telemetry::{Event, Latency, METRICS, OlderProcess, Sample};
 use quorate_state_machine::SupportedLevels;
 use quorate_wire::quorate::v1 as wire;
@@ -122,6 +122,10 @@ pub(super) fn from_sample(sample: Sample) -> wire::Sample {
         disk_free_bytes: sample.disk.map_or(0, |disk| disk.free_bytes),
         disk_total_bytes: sample.disk.map_or(0, |disk| disk.total_bytes),
     }
+}
+
+pub(super) fn from_arrival(SnapshotProgress { from, bytes, total }: SnapshotProgress) -> wire::IncomingSnapshot {
+    wire::IncomingSnapshot { from_node_id: from.0, bytes, total_bytes: total }
 }
 
 pub(super) fn from_event(Event { time_ms, kind, message }: Event) -> wire::ClusterEvent {

@@ -1,5 +1,5 @@
 //! Catching up by snapshot: a node that was away past a purge, and a node that joins after one.
-use crate::harness::{Client, Cluster, SETTLE_LIMIT, Settings, eventually, exactly, filter, minimize, touch};
+use crate::harness::{Client, Cluster, SETTLE_LIMIT, Settings, eventually, exactly, filter, minimize, run_at, touch};
 
 /// Comfortably more entries than the log keeps.
 const WRITES: usize = 600;
@@ -62,6 +62,16 @@ async fn nodes_behind_the_purged_log_catch_up_by_snapshot() {
         cluster.client(added).write([touch("document:after#viewer@user:tom")]).await
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_erases_the_rest_of_a_transfer_that_the_node_does_not_need() {
+    let cluster = Cluster::form(1).await;
+    let incoming = cluster.nodes[0].data.join("snapshots/incoming");
+    std::fs::create_dir(&incoming).unwrap();
+    std::fs::write(incoming.join("abandoned.part"), "user:tom").unwrap();
+    let compacted = run_at(&cluster, 0, &["cluster", "compact"]).await;
+    assert!(compacted.code == Some(0) && !incoming.exists(), "{compacted:?}");
 }
 
 /// All tuples are on this node itself.

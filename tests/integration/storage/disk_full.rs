@@ -94,6 +94,37 @@ async fn a_runaway_import_is_refused_while_checks_and_revocations_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joiner_without_room_for_the_snapshot_says_so_and_gets_no_vote() {
+    let mut cluster = Cluster::form(1).await;
+    let (joiner, disks) = (cluster.prepare_one_more(), SmallDisks::default());
+    let data = cluster.nodes[joiner].data.clone();
+    if !disks.mount(&data) {
+        return say("SKIPPED a test of full disks: no file system can be mounted");
+    }
+    for round in 0..40 {
+        write_many(&cluster.client(0), "viewer", round).await.unwrap();
+    }
+    cluster.client(0).snapshot().await.unwrap();
+    take_space(&data, 28 << 20);
+    cluster.nodes[joiner].start().await;
+    let join = ["cluster", "join", "--peer", &cluster.nodes[0].peer_address];
+    let refused = run_at(&cluster, joiner, &join).await;
+    assert!(refused.code != Some(0) && refused.err.contains("disk is too small"), "{refused:?}");
+    cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.expect("the first node needs no other");
+
+    let status = run_at(&cluster, 0, &["cluster", "status", "--json"]).await;
+    assert!(status.out.contains("NODE_NOT_CAUGHT_UP") && status.out.contains("disk is too small"), "{status:?}");
+    let member = &status.json()["members"][1];
+    assert!(member["voter"] == false && member["status"]["state_age_ms"].is_null(), "{member}");
+    let compacted = run_at(&cluster, 0, &["cluster", "compact", "--node", "2"]).await;
+    assert!(compacted.out.contains("is receiving a snapshot"), "{compacted:?}");
+
+    fs::remove_file(data.join("foreign")).unwrap();
+    let joined = run_at(&cluster, joiner, &join).await;
+    assert!(joined.out.contains("is a voter") && may_view(&cluster.client(joiner), "tom").await, "{joined:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_go_on_while_a_majority_has_room() {
     let Some((cluster, _disks)) = SmallDisks::cluster(3).await else { return };
     let leader = cluster.leader().await;

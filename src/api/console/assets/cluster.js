@@ -8,7 +8,6 @@ import { runbookLink } from "./runbook.js";
 const WIDTH = 240;
 const HEIGHT = 44;
 const LATE_MS = 2000;
-const LAGS = 100;
 const SHOWN_EVENTS = 15;
 const SHOWN_CLIENTS = 5;
 /** Nodes see the same event within this time. */
@@ -69,7 +68,7 @@ function tone(node, look) {
   if (!node.answers) return "bad";
   if (look.quarrel && [look.quarrel.one, look.quarrel.other].includes(node.id)) return "bad";
   const hasProblem = look.problems.some((problem) => problem.nodeId === node.id);
-  return hasProblem || node.lag > LAGS || node.ageMs > LATE_MS || node.state === "candidate" ? "warn" : "good";
+  return hasProblem || node.ageMs > LATE_MS || node.state === "candidate" ? "warn" : "good";
 }
 
 function card(node, look) {
@@ -92,7 +91,8 @@ function card(node, look) {
       "dl",
       {},
       fact("Applied", said(node.applied, count)),
-      fact(node.answers ? "Lag" : "Log lag", lag, node.lag > LAGS ? "warn" : ""),
+      fact(node.answers ? "Lag" : "Log lag", lag, node.ageMs <= LATE_MS ? "" : "warn"),
+      node.snapshotShare !== undefined && fact("Snapshot received", percent(node.snapshotShare), "warn"),
       fact("Staleness", said(node.ageMs, (age) => `≤ ${span(age)}`), node.ageMs > LATE_MS ? "warn" : ""),
       fact("Checks / s", said(node.checkRate, rate)),
       fact("Writes / s", said(node.writeRate, rate)),

@@ -49,6 +49,7 @@ function digest(overview, taken) {
     const state = own ? (STATES[own.state] ?? "unknown") : "no answer";
     const reached = own ? number(own.appliedIndex) : matched.get(member.nodeId);
     const local = own?.localReads;
+    const snapshot = own?.incomingSnapshot;
     return {
       id: member.nodeId,
       voter: member.voter,
@@ -62,6 +63,7 @@ function digest(overview, taken) {
       applied: own ? number(own.appliedIndex) : undefined,
       lag: reached === undefined || !isCurrent ? undefined : Math.max(0, committed - number(reached)),
       ageMs: own?.stateAgeMs === undefined ? undefined : number(own.stateAgeMs),
+      snapshotShare: snapshot ? number(snapshot.bytes) / number(snapshot.totalBytes) : undefined,
       checks: own?.checksAnswered === undefined ? undefined : number(own.checksAnswered),
       writes: own?.writesCommitted === undefined ? undefined : number(own.writesCommitted),
       hasLease: local?.leaseMs !== undefined,

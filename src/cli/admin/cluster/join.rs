@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
+use quorate_api::warnings_of;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT, NO_TIME_LIMIT, arriving, parse_endpoint};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_answer, progress};
 use quorate_cli_common::tls::{HTTP, HTTPS};
+use quorate_runtime::telemetry::WarningKind;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::{JoinProgress, JoinRequest, ReportRequest};
 use serde_json::json;
@@ -80,6 +82,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
     let mut reported_at = Instant::now();
     let started = Instant::now();
     let mut unreached = None;
+    let (mut disk_warning, mut disk_checked_at) = (None, started);
     loop {
         let message = arriving(async { stream.message().await.map_err(CallError::in_stream) });
         let next = tokio::time::timeout_at(until.into(), message).await;
@@ -99,6 +102,11 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
                     }
                     waits.extend(unreached.as_deref());
                 }
+                if disk_checked_at.elapsed() >= CONTACT_TIMEOUT {
+                    disk_warning = ask_disk_warning(connection).await;
+                    disk_checked_at = Instant::now();
+                }
+                waits.extend(disk_warning.as_deref());
                 bar.set_message(waits.clone());
                 if bar.is_hidden() && reported_at.elapsed() >= PROGRESS_INTERVAL {
                     note(&waits);
@@ -157,6 +165,13 @@ async fn why_unreached(connection: &ConnectionArgs) -> Option<String> {
         ". The leader has not reached the node's peer.advertise, {address} (from this machine: {probe}). Check that setting, \
          firewalls and certificates; `quorate cluster status` at a member shows the leader's error"
     ))
+}
+
+/// What to add about a node whose disk is filling up. Unlike a snapshot, the log does not announce its size.
+async fn ask_disk_warning(connection: &ConnectionArgs) -> Option<String> {
+    let status = ask(&connection.open(CONTACT_TIMEOUT).ok()?).await.ok()?;
+    let warning = warnings_of(&status).find(|problem| problem.warning == WarningKind::DiskFull.code())?;
+    Some(format!("; {}", warning.message))
 }
 
 /// Tells the user about an old id of the node. A node that lost its data gets a new id; the old one stays a member, and

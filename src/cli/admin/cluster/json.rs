@@ -63,6 +63,9 @@ fn status_json(status: &StatusResponse) -> Value {
         "backups": Vec::from_iter(status.backups.iter().map(|backup| {
             json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped, "full_backup_age_ms": backup.full_backup_age_ms })
         })),
+        "incoming_snapshot": status.incoming_snapshot.map(|snapshot| {
+            json!({ "from_node_id": snapshot.from_node_id, "bytes": snapshot.bytes, "total_bytes": snapshot.total_bytes })
+        }),
         "confirmed_ms": status.confirmed_ms,
         "warnings": status.warnings,
         "warning_codes": status.warning_codes,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indicatif::HumanBytes;
 use quorate_api::{divergence, is_current, warnings_of};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, table};
@@ -211,6 +212,16 @@ impl ClusterOverview {
         all.map(|OlderProcess { kind, name, version }| (kind.as_str(), name.as_str(), version.as_str())).collect()
     }
 
+    /// A line for each member that is receiving a snapshot.
+    pub(super) fn snapshot_transfers(&self) -> impl Iterator<Item = String> {
+        self.members.iter().flatten().filter_map(|node_status| {
+            let snapshot = node_status.incoming_snapshot?;
+            let (node, from) = (node_status.node_id, snapshot.from_node_id);
+            let (bytes, total) = (HumanBytes(snapshot.bytes), HumanBytes(snapshot.total_bytes));
+            Some(format!("node {node} is receiving a snapshot from node {from}: {bytes} of {total}"))
+        })
+    }
+
     /// Prints the state for people.
     pub(super) fn print(&self, output: &mut Output) -> Result<(), Failure> {
         let asked = &self.asked;
@@ -244,6 +255,7 @@ impl ClusterOverview {
             let version = if version.is_empty() { "1.1.0 or earlier" } else { version };
             output.line(format_args!("older than the cluster: {kind} {name}, version {version}"))?;
         }
+        self.snapshot_transfers().try_for_each(|line| output.line(line))?;
         let mut columns =
             vec!["NODE", "STATE", "VOTE", "CLIENTS", "PEERS", "TERM", "OLDEST", "APPLIED", "LAG", "SNAPSHOT", "HASH"];
         // Omit the columns if no member has a region or a zone.

@@ -44,6 +44,7 @@ mod tests {
             node_id,
             state: state.into(),
             leader_id: 1,
+            state_age_ms: Some(80),
             ..StatusResponse::default()
         };
         let members = (1..=7).map(|node_id| Member { node_id, voter: true, ..Member::default() });
@@ -68,7 +69,13 @@ mod tests {
     fn a_member_that_answers_only_the_nodes_is_not_down() {
         let status = |node_id| {
             let state = if node_id == 1 { State::Leader } else { State::Follower };
-            StatusResponse { node_id, state: state.into(), leader_id: 1, ..StatusResponse::default() }
+            StatusResponse {
+                node_id,
+                state: state.into(),
+                leader_id: 1,
+                state_age_ms: Some(80),
+                ..StatusResponse::default()
+            }
         };
         let members = (1..=3).map(|node_id| Member { node_id, voter: true, ..Member::default() });
         let asked = StatusResponse { members: members.collect(), ..status(3) };

@@ -32,7 +32,8 @@ has not applied yet, or - if no reachable node knows what is committed. HASH cov
 members at the same index must have the same hash. The exit code is 1 if hashes differ. \
 With --check, it is also 1 if there is no leader or no quorum, if losing \
 one more voter would lose the quorum, if the endpoints belong to two clusters, if a member is unresponsive, cannot be reached \
-from here, has lost its data, or is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a \
+from here, has lost its data, has not caught up since its start, or is ten seconds behind, if a node lacks its read lease, \
+if a source has stalled or waits for a \
 confirmation, and for everything that a node warns of. Problems are reported on standard error, each with its runbook, and \
 with --json in `problems`. `quorate cluster local-reads --help` explains the table of read leases.";
 

@@ -1,4 +1,4 @@
-//! Tests that the next leader finishes changes to the members that a leader began.
+//! Tests that the next leader finishes changes to the members that a leader began, and that it can serve at once.
 //!
 //! Four replicas run in one process, with a network between them that loses the messages that a test selects.
 
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use openraft::{ChangeMembers, EntryPayload, Membership};
 use parking_lot::Mutex;
 use quorate_core::model::{Lineage, NodeId, NodeIdentity};
-use quorate_state_machine::{NodeAddress, SupportedLevels};
+use quorate_state_machine::{NodeAddress, SupportedLevels, codec};
 use quorate_wire::quorate::peer::peer_service_server::PeerService;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tempfile::TempDir;
@@ -19,7 +19,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
-use crate::members::JoinRequest;
+use crate::members::{JoinRequest, MemberChangeError};
 use crate::state_machine::metrics_of;
 use crate::testing::quick_replica;
 use crate::{CallError, PeerServer, Replica, ReplicaOptions, Rpc, Transport};
@@ -32,6 +32,10 @@ struct Net {
     servers: Mutex<BTreeMap<String, PeerServer>>,
     /// This node reaches only this other one, and the answers are lost.
     muffled: Mutex<Option<(u64, String)>>,
+    /// The node at this address reports that it has not applied the entries that it is asked about.
+    applying: Mutex<Option<String>>,
+    /// For a test without a failure, in which a busy machine must cause no election.
+    election_timeout: Option<(Duration, Duration)>,
 }
 
 impl Transport for Arc<Net> {
@@ -39,6 +43,7 @@ impl Transport for Arc<Net> {
         let address = address.to_owned();
         let server = self.servers.lock().get(&address).cloned();
         let muffled = self.muffled.lock().clone().filter(|(from, _)| *from == envelope.from);
+        let is_applying = self.applying.lock().as_ref() == Some(&address);
         async move {
             let gone = |why: &str| CallError::NotSent { address: address.clone(), reason: why.to_owned() };
             let server = server.ok_or_else(|| gone("nobody is there"))?;
@@ -55,6 +60,7 @@ impl Transport for Arc<Net> {
                 Rpc::Promote => server.promote(request).await,
                 Rpc::ChangeMembers => server.change_members(request).await,
                 Rpc::Status => server.status(request).await,
+                Rpc::Points if is_applying => return Ok(Reply { payload: codec::encode(&false), ..Reply::default() }),
                 Rpc::Points => server.points(request).await,
             };
             if muffled.is_some() {
@@ -87,10 +93,9 @@ fn address(id: u64) -> NodeAddress {
 
 async fn start(net: &Arc<Net>, dir: &TempDir, id: u64) -> Arc<Replica> {
     let dir = dir.path().join(id.to_string());
-    let options = ReplicaOptions {
-        keep_entries: 1000,
-        ..quick_replica(&dir, NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId(id) })
-    };
+    let quick = quick_replica(&dir, NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId(id) });
+    let election_timeout = net.election_timeout.unwrap_or(quick.election_timeout);
+    let options = ReplicaOptions { keep_entries: 1000, election_timeout, ..quick };
     Replica::format(&options.dir, options.membership, &options.store).await.unwrap();
     let replica = Replica::open(options, Arc::new(Arc::clone(net))).await.unwrap();
     let server = PeerServer::default();
@@ -112,23 +117,28 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
+/// The leader, and then two more voters and a learner.
+async fn form(net: &Arc<Net>, dir: &TempDir) -> (Arc<Replica>, Vec<Arc<Replica>>) {
+    let first = start(net, dir, 1).await;
+    first.bootstrap(address(1)).await.unwrap();
+    until("the first leads", || first.members.membership().leads).await;
+    let mut others = Vec::new();
+    for id in 2..=4 {
+        others.push(start(net, dir, id).await);
+        let joining =
+            JoinRequest { node_id: NodeId(id), address: address(id), voter: id < 4, levels: SupportedLevels::OURS };
+        first.members.promote_here(joining).await.unwrap();
+    }
+    (first, others)
+}
+
 /// Three voters and a learner. The first leads, begins `change` and dies when only the second has heard of it. With `is_joint`,
 /// it begins as version 1.0 does.
 async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[u64], is_joint: bool) {
     let before = BTreeSet::from([1, 2, 3].map(NodeId));
     let wanted: BTreeSet<NodeId> = expected.iter().copied().map(NodeId).collect();
-    let net = Arc::new(Net::default());
-    let dir = tempfile::tempdir().unwrap();
-    let first = start(&net, &dir, 1).await;
-    first.bootstrap(address(1)).await.unwrap();
-    until("the first leads", || first.members.membership().leads).await;
-    let mut others = Vec::new();
-    for id in 2..=4 {
-        others.push(start(&net, &dir, id).await);
-        let joining =
-            JoinRequest { node_id: NodeId(id), address: address(id), voter: id < 4, levels: SupportedLevels::OURS };
-        first.members.promote_here(joining).await.unwrap();
-    }
+    let (net, dir) = (Arc::new(Net::default()), tempfile::tempdir().unwrap());
+    let (first, others) = form(&net, &dir).await;
     until("all know of all", || others.iter().all(|r| sets(r) == [before.clone()])).await;
 
     *net.muffled.lock() = Some((1, address(2).peer));
@@ -152,6 +162,21 @@ async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[
     until("the change is finished", || others.iter().all(|r| sets(r).len() == 1 && sets(r)[0] == wanted)).await;
     assert!(others[0].members.membership().leads, "only the second could lead");
     for replica in others {
+        replica.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_passes_over_a_voter_that_is_still_applying_its_log() {
+    let net = Arc::new(Net { election_timeout: Some((LIMIT / 2, LIMIT)), ..Net::default() });
+    let dir = tempfile::tempdir().unwrap();
+    let (first, others) = form(&net, &dir).await;
+    until("all have the log", || (2..=3).all(|id| first.members.membership().behind(NodeId(id)) == 0)).await;
+    *net.applying.lock() = Some(address(2).peer);
+    let refused = first.members.transfer_here(Some(NodeId(2))).await;
+    assert!(matches!(refused, Err(MemberChangeError::CannotLead { .. })), "{refused:?}");
+    assert_eq!(first.hand_over().await, Ok(Some(NodeId(3))));
+    for replica in others.into_iter().chain([first]) {
         replica.shutdown().await;
     }
 }

@@ -57,8 +57,7 @@ impl Line {
 
 const HEADINGS: [&str; 11] =
     ["NODE", "STATE", "VOTE", "TERM", "APPLIED", "LAG", "AGE", "CHECKS/S", "WRITES/S", "HASH", "CLIENTS"];
-/// A node is late if it is more entries behind, or its state is older.
-const LATE_ENTRIES: u64 = 100;
+/// A node is late if its state is older, or of unknown age.
 const LATE_MS: u64 = 2_000;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -91,6 +90,7 @@ pub(super) fn picture(
     let elections = if pace.elections > 0 { Tone::Warning } else { Tone::Plain };
     lines.push(Line::new(elections, format!("elections seen {}", pace.elections)));
     lines.extend(LeaseHolders::of(view).summary().map(|summary| Line::new(Tone::Plain, summary)));
+    lines.extend(view.snapshot_transfers().map(|transfer| Line::new(Tone::Warning, transfer)));
     if let Some(divergence) = view.divergence() {
         lines.push(Line::new(Tone::Bad, divergence));
     }
@@ -118,8 +118,7 @@ fn row(view: &ClusterOverview, pace: &ClusterRates, member: &Member, status: Opt
         Some(status) => (state_name(status.state()), state_tone(status.state())),
     };
     let age = status.and_then(|status| status.state_age_ms);
-    // An unknown lag counts as late.
-    let is_late = status.and_then(|status| view.lag(status)).is_none_or(|lag| lag > LATE_ENTRIES);
+    let is_late = age.is_none_or(|age| age > LATE_MS);
     let differs = status.is_some_and(|status| {
         let mut others = view.rows().filter_map(|(_, other)| other);
         others.any(|other| other.applied_index == status.applied_index && other.state_hash != status.state_hash)
@@ -132,10 +131,7 @@ fn row(view: &ClusterOverview, pace: &ClusterRates, member: &Member, status: Opt
         Span::new(Tone::Plain, of(|status| status.term.to_string())),
         Span::new(Tone::Plain, of(|status| status.applied_index.to_string())),
         Span::new(when(is_late, Tone::Warning), view.lag_text(member, status)),
-        Span::new(
-            when(age.is_some_and(|age| age > LATE_MS), Tone::Warning),
-            age.map_or_else(|| "-".to_owned(), age_text),
-        ),
+        Span::new(when(is_late, Tone::Warning), age.map_or_else(|| "-".to_owned(), age_text)),
         Span::new(Tone::Plain, rate(checks)),
         Span::new(Tone::Plain, rate(writes)),
         Span::new(when(differs, Tone::Bad), of(short_hash)),
@@ -249,6 +245,19 @@ mod tests {
         assert_eq!(plain, expected);
         for (text, tone) in [("leader", Tone::Good), ("no answer", Tone::Bad), ("aa", Tone::Bad), ("bb", Tone::Bad)] {
             assert_eq!(tone_of(&lines, text), Some(&tone), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_receives_a_snapshot_is_late_however_few_entries_it_lacks() {
+        let snapshot =
+            quorate_wire::quorate::v1::IncomingSnapshot { from_node_id: 1, bytes: 3 << 20, total_bytes: 8 << 20 };
+        let receiver = StatusResponse { incoming_snapshot: Some(snapshot), state_age_ms: None, ..status(2, 5, "bb") };
+        let view = view(vec![Some(status(1, 12, "aa")), Some(receiver)]);
+        let pace = ClusterRates { commits: [0.0].into(), elections: 0, nodes: BTreeMap::new() };
+        let lines = picture(&view, &pace, None, Duration::from_secs(2));
+        for text in ["7", "node 2 is receiving a snapshot from node 1: 3.00 MiB of 8.00 MiB"] {
+            assert_eq!(tone_of(&lines, text), Some(&Tone::Warning), "{text}");
         }
     }
 
