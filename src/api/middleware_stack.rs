@@ -2,7 +2,7 @@
 //!
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|
-//! | under overload: the wait for a turn, or an early refusal | short calls | | `quotas/overload.rs` |
+//! | under overload: the wait for a turn, or an early refusal | small calls | | `quotas/overload.rs` |
 //! | wait for a new key of a token's issuer | all calls | before the key | `auth.rs` |
 //! | state of the connection: is it in use, has its client a key | all calls | | `connection_auth.rs` |
 //! | headers and trailers of the answer | all calls | | `response.rs` |
@@ -14,6 +14,7 @@
 //! | metadata that the call does not obey | needs a key | needs a key | `headers/names.rs` |
 //! | the past of a query, the author of a write | needs a key | needs a key | `history_metadata.rs` |
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
+//! | encoding of lists, and of streams with large messages | needs a key | needs a key | `quorate_io::detach_stream` |
 //!
 //! Calls on the short path (`shortcut.rs`) pass the same functions as all others. The gateway calls the services in this
 //! process, so it shares the later steps. Each group of steps is one
@@ -26,6 +27,7 @@ use futures::TryFutureExt as _;
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Bytes;
+use quorate_io::encode_detached_stream;
 use quorate_runtime::security::{ConnectionHandle, OpenCall};
 use quorate_runtime::sharing::Client;
 use tonic::Status;
@@ -41,7 +43,7 @@ use crate::connection_auth::note_request;
 use crate::decompression::Decompression;
 use crate::headers::{awaits, ensure_operation, has_own_names, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
-use crate::http2::{Handler, Queued};
+use crate::http2::{Handler, Queued, Shed};
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::RequestId;
@@ -82,6 +84,10 @@ impl Handler for ClientCalls {
         self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)
     }
 
+    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool {
+        self.connection.is_proved() && Method::from_request(request).is_some_and(Method::takes_turns)
+    }
+
     fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
         quotas::queues(&self.server.key, request, has_backlog)
     }
@@ -90,8 +96,8 @@ impl Handler for ClientCalls {
         quotas::sheds(&self.server.key, request)
     }
 
-    fn refusal(request: &mut Request<Body>, client: &Client) -> Response<Body> {
-        quotas::refusal(request, client)
+    fn refusal(&self, request: &mut Request<Body>, client: &Client, why: Shed) -> Option<Response<Body>> {
+        quotas::refusal(&self.server.key, request, client, why)
     }
 
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
@@ -172,6 +178,12 @@ impl Middleware<Body> for ServiceMiddleware {
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let Self { key, decompression } = self;
+        let call = |mut request: Request<Body>| {
+            // A check has no stream, and saves the allocation.
+            let is_check = Method::from_request(&mut request).is_some_and(|method| method.has(Property::OneCheck));
+            let answer = call(request);
+            if is_check { boxed(answer) } else { boxed(answer.map_ok(encode_detached_stream)) }
+        };
         let serve = |request: Request<Body>| {
             with_own_metadata(request, |request| {
                 HistoryMetadata(key).handle(request, |request| decompression.handle(request, call))

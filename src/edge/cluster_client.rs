@@ -1,6 +1,7 @@
 //! An edge's client for the cluster: holds the nodes' addresses and the credentials, chooses a healthy node to
 //! replicate from, and sends read-only calls to any node that responds.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -9,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use quorate_client::internal::{Attempt, CallError, CallKind, Failover, Health, Probing, Timeout};
 use quorate_convert::STORE_METADATA;
 use quorate_io::{ClientTls, GrpcEndpoint, http2_limits};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -18,6 +20,10 @@ use tonic::{Request, Response, Status};
 const NEXT_NODE_AFTER: Duration = Duration::from_millis(200);
 /// How long all nodes together may take.
 const ANY_NODE_WITHIN: Duration = Duration::from_secs(2);
+/// The flow-control window of a relayed list is the most that arrives in one round trip, but also what the edge holds if nobody
+/// reads the list. So only [`LARGE_WINDOWS`] lists at a time get this window.
+const LARGE_WINDOW_BYTES: u32 = 2 << 20;
+const LARGE_WINDOWS: usize = 16;
 
 /// The addresses and credentials for a cluster.
 #[derive(Clone)]
@@ -61,7 +67,7 @@ pub(crate) enum Pace {
     /// The edge reads the whole answer at once.
     Edge,
     /// The edge relays a list as fast as its client reads, which may be never.
-    Client,
+    Client { has_large_window: bool },
 }
 
 /// Makes single calls. Connections are opened when they are needed, and kept.
@@ -71,6 +77,9 @@ pub(crate) struct ClusterClient {
     failover: Failover,
     /// For [`Pace::Client`]. On connections of their own, unread lists use up no stream that a check needs.
     relayed_lists: Failover,
+    /// The same with [`LARGE_WINDOW_BYTES`]: all streams of a connection have the same window.
+    large_window_lists: Failover,
+    large_windows: Arc<Semaphore>,
 }
 
 impl ClusterClient {
@@ -84,9 +93,16 @@ impl ClusterClient {
             failover.expect("an edge without nodes does not start")
         };
         let failover = connect(|node| node);
-        // The window is what the edge holds of each unread list.
         let relayed_lists = connect(|node| node.initial_stream_window_size(http2_limits::STREAM_WINDOW_BYTES));
-        Self { endpoints, tls, failover, relayed_lists }
+        let large_window_lists = connect(|node| node.initial_stream_window_size(LARGE_WINDOW_BYTES));
+        let large_windows = Arc::new(Semaphore::new(LARGE_WINDOWS));
+        Self { endpoints, tls, failover, relayed_lists, large_window_lists, large_windows }
+    }
+
+    /// The pace of one more relayed list, and the permit for its large window, to be kept as long as the node's stream.
+    pub(crate) fn relay_pace(&self) -> (Pace, Option<OwnedSemaphorePermit>) {
+        let permit = Arc::clone(&self.large_windows).try_acquire_owned().ok();
+        (Pace::Client { has_large_window: permit.is_some() }, permit)
     }
 
     /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing.
@@ -109,7 +125,8 @@ impl ClusterClient {
     ) -> Result<A, Status> {
         let failover = match pace {
             Pace::Edge => &self.failover,
-            Pace::Client => &self.relayed_lists,
+            Pace::Client { has_large_window: false } => &self.relayed_lists,
+            Pace::Client { has_large_window: true } => &self.large_window_lists,
         };
         let send = |attempt: Attempt| {
             let mut request = self.endpoints.request(message.clone());
@@ -164,6 +181,16 @@ mod tests {
 
     use super::*;
     use crate::testing::{Node, frozen};
+
+    #[tokio::test]
+    async fn further_lists_get_a_small_window_until_a_large_one_is_free() {
+        let client = ClusterClient::new(Node::start().await.endpoints, None);
+        let mut lists: Vec<_> = (0..LARGE_WINDOWS).map(|_| client.relay_pace()).collect();
+        assert!(lists.iter().all(|(pace, _)| *pace == Pace::Client { has_large_window: true }));
+        assert_eq!(client.relay_pace().0, Pace::Client { has_large_window: false });
+        lists.pop();
+        assert_eq!(client.relay_pace().0, Pace::Client { has_large_window: true });
+    }
 
     #[tokio::test]
     async fn a_frozen_node_is_left_for_one_that_answers() {

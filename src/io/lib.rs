@@ -23,6 +23,7 @@ mod public_address;
 mod redaction;
 mod reloading;
 mod resolver;
+mod stream_encoding;
 mod timed_stream;
 mod wall_clock;
 
@@ -47,6 +48,7 @@ pub use reloading::{
     REFUSAL_HEADER, ReloadStatus, Reloading, note_remote_refusal, print_file_warnings_with, refused_files,
 };
 pub use resolver::{Resolver, TcpConnector};
+pub use stream_encoding::{detach_stream, encode_detached_stream};
 pub use timed_stream::{StreamTimeout, TimedStream};
 pub use wall_clock::wall_clock;
 

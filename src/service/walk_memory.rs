@@ -28,7 +28,7 @@ const BUDGET_NAME: &str = "lookups";
 /// The memory that is claimed for an object before a batch has seen it.
 const OBJECT_BYTES: usize = 100;
 /// A smaller walk never waits for memory.
-const FREE_OBJECTS: usize = if cfg!(test) { 3 } else { 1_000 };
+pub(crate) const FREE_OBJECTS: usize = if cfg!(test) { 3 } else { 1_000 };
 /// The most objects that one batch adds to a walk.
 const MAX_GROWTH: usize = 20 * FREE_OBJECTS;
 
@@ -113,7 +113,7 @@ impl Default for WalkMemory {
 
 impl WalkMemory {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { limit: FairLimit::new(bytes), bytes, paused: Arc::default() }
+        Self { limit: FairLimit::new(bytes).with_gauge(BUDGET_NAME, 1), bytes, paused: Arc::default() }
     }
 
     /// Keeps the walk of a long list for the page after `cursor`, unless a lookup is waiting for memory.

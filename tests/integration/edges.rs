@@ -18,6 +18,7 @@ mod pages;
 mod pauses;
 pub(crate) mod process;
 mod rejected;
+mod relay_window;
 mod rules;
 mod shadow;
 mod silent_nodes;

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs, limits};
+use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
     BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin, ContinuousBackup, FullBackup,
     HistoryPosition, Lineage, LogPiece, LogRead,
 };
+use quorate_wire::CallMessage;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::backup_part::Part;
 use quorate_wire::quorate::v1::backup_service_server::BackupService;
@@ -51,7 +53,7 @@ impl BackupService for Backup {
             self.admin.backup(BackupRequest { have, allow_stale }).await.map_err(to_status)?;
         let first = stream::iter([Ok(part(Part::Manifest(manifest)))]);
         let chunks = chunks.map(|chunk| chunk.map(|chunk| part(Part::Chunk(chunk))).map_err(to_status));
-        Ok(Response::new(first.chain(chunks).boxed()))
+        Ok(detach_stream(Response::new(first.chain(chunks).boxed()), CallMessage::into_bytes))
     }
 
     async fn read_log(

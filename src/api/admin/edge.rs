@@ -14,11 +14,13 @@ use quorate_core::model::{
     EnforcementMode, EnforcementModes, Error, ErrorCode, Floor, Floors, PointName, Revision, RolloutBy, RolloutShare,
     SilenceLimit, TypeEnforcementMode, TypeName, TypeRelation,
 };
+use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
     Follow, FollowedSchema, FollowedSilences, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition,
     Services,
 };
+use quorate_wire::CallMessage;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
@@ -69,7 +71,7 @@ impl EdgeService for Handlers {
         let services = Arc::clone(&self.services);
         let responses = events.map(move |event| from_event(&services, event?));
         let responses = responses.map(move |response| response.map(|it| integers.adapt(it)).map_err(to_status));
-        Ok(Response::new(responses.boxed()))
+        Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
     }
 
     async fn list_points(

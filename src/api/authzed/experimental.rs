@@ -85,6 +85,7 @@ impl ExperimentalService for Experimental {
         request: Request<BulkExportRelationshipsRequest>,
     ) -> Result<Response<Self::BulkExportRelationshipsStream>, Status> {
         let pages = self.permissions.export_bulk_relationships(transcode_request(request)?).await?;
+        // The pages are detached, and have the same bytes under both names. Only the stream's type changes.
         Ok(pages.map(|pages| pages.map(|page| transcode(&page?)).boxed()))
     }
 

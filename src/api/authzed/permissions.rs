@@ -15,8 +15,10 @@ use quorate_convert::{
     to_check_items, with_known_objects,
 };
 use quorate_core::model::{Error, KeyBinding};
+use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, Explain, QueryState, Services, StreamReceiver};
+use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
@@ -207,7 +209,8 @@ impl PermissionsService for Permissions {
         let results = encode_batches(answer.batches, binding, move |found, out| {
             encode_found_resource(&zookie, &found.id, &found.decision, Some(found.cursor.as_str()), out);
         });
-        Ok(with_known_objects(respond(results, answer.raised.as_ref()), is_of_known_objects))
+        let response = with_known_objects(respond(results, answer.raised.as_ref()), is_of_known_objects);
+        Ok(detach_stream(response, CallMessage::into_bytes))
     }
 
     type LookupSubjectsStream = EncodedList;
@@ -231,7 +234,7 @@ impl PermissionsService for Permissions {
             let cursor = cursors.after(&found);
             encode_found_subject(&zookie, found, Some(cursor.as_str()), out);
         });
-        Ok(respond(results, answer.raised.as_ref()))
+        Ok(detach_stream(respond(results, answer.raised.as_ref()), CallMessage::into_bytes))
     }
 
     async fn import_bulk_relationships(
@@ -258,7 +261,7 @@ impl PermissionsService for Permissions {
         let mut response = respond(responses.boxed(), answer.raised.as_ref());
         let zookie = answer.zookie.encode().parse().expect("a zookie is plain text");
         response.metadata_mut().insert(EXPORTED_AT, zookie);
-        Ok(response)
+        Ok(detach_stream(response, CallMessage::into_bytes))
     }
 
     async fn check_bulk_permissions(

@@ -7,8 +7,10 @@ use futures::stream::BoxStream;
 use prost_types::Struct;
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode};
+use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{Services, WatchStart};
+use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use tonic::metadata::MetadataMap;
@@ -98,7 +100,7 @@ impl WatchService for Watch {
             if followed.is_some() { with_history_hash(&services, response) } else { Ok(response) }
         };
         let responses = events.map(move |event| event.and_then(&to_response).map_err(to_status));
-        Ok(Response::new(responses.boxed()))
+        Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
     }
 }
 

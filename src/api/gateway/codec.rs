@@ -4,17 +4,52 @@
 //! An interrupted or invalid body is an item too: it ends the call as a broken connection would, so that half a request
 //! is never taken for a whole one.
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use http_body_util::BodyExt as _;
 use prost::Message as _;
+use prost::bytes::{Buf, Bytes};
 use prost_reflect::{DynamicMessage, MessageDescriptor};
-use tonic::Status;
+use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Code, Status};
 
 use super::body::RequestMessage;
+use crate::decompression::HEAD_BYTES;
 
 /// Sends any message, and receives messages of one kind.
 #[derive(Debug, Clone)]
 pub(super) struct DynamicCodec {
     pub(super) answer: MessageDescriptor,
+}
+
+impl DynamicCodec {
+    /// The messages of an answer. Unlike tonic's decoder, this stream keeps no buffer of the size of the largest message. The stream
+    /// needs none: the services of this process put whole messages into each frame, and compress nothing for the gateway.
+    pub(super) fn messages(self, body: Body) -> BoxStream<'static, Result<DynamicMessage, Status>> {
+        let messages = stream::try_unfold((self, body, Bytes::new()), |(codec, mut body, mut frame)| async move {
+            let incomplete = || Status::internal("the answer of a service is incomplete");
+            while frame.is_empty() {
+                match body.frame().await.ok_or_else(incomplete)??.into_data() {
+                    Ok(data) => frame = data,
+                    Err(last) => {
+                        let status = last.trailers_ref().and_then(Status::from_header_map).ok_or_else(incomplete)?;
+                        return if status.code() == Code::Ok { Ok(None) } else { Err(status) };
+                    }
+                }
+            }
+            let [_, length @ ..] = *frame.first_chunk::<HEAD_BYTES>().ok_or_else(incomplete)?;
+            let end = HEAD_BYTES + u32::from_be_bytes(length) as usize;
+            let message = codec.message(frame.get(HEAD_BYTES..end).ok_or_else(incomplete)?)?;
+            // An empty slice does not hold the frame's memory.
+            Ok(Some((message, (codec, body, frame.slice(end..)))))
+        });
+        messages.boxed()
+    }
+
+    fn message(&self, bytes: impl Buf) -> Result<DynamicMessage, Status> {
+        DynamicMessage::decode(self.answer.clone(), bytes).map_err(|error| Status::internal(error.to_string()))
+    }
 }
 
 impl Codec for DynamicCodec {
@@ -46,7 +81,6 @@ impl Decoder for DynamicCodec {
     type Error = Status;
 
     fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let message = DynamicMessage::decode(self.answer.clone(), bytes);
-        message.map(Some).map_err(|error| Status::internal(error.to_string()))
+        self.message(bytes).map(Some)
     }
 }

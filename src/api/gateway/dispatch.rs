@@ -17,8 +17,9 @@ use quorate_runtime::telemetry::TRACEPARENT;
 use tonic::client::Grpc;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
+use tower::util::MapResponse;
 
 use super::body::RequestMessage;
 use super::codec::DynamicCodec;
@@ -26,6 +27,7 @@ use super::routes::GatewayCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
 use crate::auth::{Admission, RequireKey};
+use crate::deadline::{Arrival, arrival};
 use crate::methods::CallKind;
 use crate::middleware::WithMiddleware;
 use crate::middleware_stack::GatewayMiddleware;
@@ -64,7 +66,7 @@ impl Gateway {
 
     pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
-        add_request_id_and_peer(&mut parts);
+        stamp_request(&mut parts);
         let fault = BodyError::default();
         let (admitted, queries) = match self.queries(&method, &parts, body, &fault).await {
             Ok(begun) => begun,
@@ -138,24 +140,33 @@ impl Gateway {
         *request.metadata_mut() = metadata(&parts.headers);
         request.extensions_mut().insert(admission.permit);
         request.extensions_mut().insert(admission.called);
+        request.extensions_mut().insert(Arrival(arrival(&parts.extensions)));
         // The services cannot see the client's connection.
         if let Some(peer) = parts.extensions.get::<PeerAddress>() {
             request.extensions_mut().insert(*peer);
         }
         let codec = DynamicCodec { answer: method.descriptor.output() };
-        // The services limit their answers already, so a second limit here has no use.
-        let mut services = Grpc::new(self.services.clone()).max_decoding_message_size(usize::MAX);
+        // tonic reads the head of the answer, and the codec reads the body.
+        let body = Arc::new(Mutex::new(tonic::body::Body::empty()));
+        let taken = Arc::clone(&body);
+        let take_body = move |mut response: Response<tonic::body::Body>| {
+            *taken.lock() = std::mem::take(response.body_mut());
+            response
+        };
+        let mut services = Grpc::new(MapResponse::new(self.services.clone(), take_body));
         let never = |error: Infallible| match error {};
         services.ready().await.unwrap_or_else(never);
-        let response = services.streaming(request, method.grpc_path.clone(), codec).await?;
+        let response = services.streaming(request, method.grpc_path.clone(), codec.clone()).await?;
+        let messages = codec.messages(std::mem::take(&mut *body.lock()));
         let headers = answer_headers(response.metadata());
         let unread = response.extensions().get().cloned().zip(parts.extensions.get().cloned());
-        Ok(ResponseMessages { headers, messages: response.into_inner(), unread })
+        Ok(ResponseMessages { headers, messages, unread })
     }
 }
 
-/// Gives a request its id, and the client's address for the services.
-pub(super) fn add_request_id_and_peer(parts: &mut Parts) {
+/// Gives a request its id, its time of arrival, and the client's address for the services.
+pub(super) fn stamp_request(parts: &mut Parts) {
+    parts.extensions.insert(Arrival(std::time::Instant::now()));
     // Chosen here, so that requests refused before the services have an id, too.
     parts.headers.insert(REQUEST_ID, choose_id(&parts.headers));
     if let Some(from) = parts.extensions.get::<ConnectionHandle>().map(ConnectionHandle::from) {
@@ -171,7 +182,7 @@ fn accepts_ndjson(headers: &HeaderMap) -> bool {
 async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
     let text = async {
         let mut answer = answer?;
-        let message = answer.messages.message().await?;
+        let message = answer.messages.try_next().await?;
         let message = message.ok_or_else(|| Status::internal("a call ended without an answer"))?;
         Ok::<_, Status>((answer.headers, json::write(&message)?))
     };
@@ -186,7 +197,7 @@ async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
 async fn stream(answer: Result<ResponseMessages, Status>, may_idle: bool) -> Response<Body> {
     let first = async {
         let mut answer = answer?;
-        let first = if may_idle { None } else { answer.messages.message().await? };
+        let first = if may_idle { None } else { answer.messages.try_next().await? };
         Ok::<_, Status>((answer, first))
     };
     match first.await {
@@ -257,7 +268,7 @@ pub(super) fn last(mut response: Response<Body>) -> Response<Body> {
 /// The answer of a service, as a stream.
 pub(super) struct ResponseMessages {
     pub(super) headers: HeaderMap,
-    pub(super) messages: Streaming<DynamicMessage>,
+    pub(super) messages: BoxStream<'static, Result<DynamicMessage, Status>>,
     /// What the client has not read, and the connection to close if that is evicted.
     unread: Option<(UnreadAnswer, ConnectionHandle)>,
 }

@@ -16,14 +16,19 @@ const MEMORY_UNIT_BYTES: usize = 4 << 10;
 /// Decoded and converted, a message of many short names takes about this many times its size.
 const DECODED_FACTOR: usize = 12;
 /// The memory for the decoded messages of reads, and again for those of changes.
-pub(super) const DECODED_BUDGET: MemorySize = MemorySize::Percent(if cfg!(test) { 0 } else { 10 });
+const DECODED_BUDGET: MemorySize = MemorySize::Percent(if cfg!(test) { 0 } else { 10 });
+const DECODED_BUDGET_NAME: &str = "requests";
 /// How long a message may wait for room.
 const MAX_WAIT: Duration = Duration::from_secs(60);
+
+pub(super) fn decoded_budget() -> FairLimit {
+    FairLimit::new(DECODED_BUDGET.bytes().max(2 * limits::MESSAGE_BYTES)).with_gauge(DECODED_BUDGET_NAME, 1)
+}
 
 /// Waits until `claim` has what a message of `bytes` takes when the message is decoded. Requests have a limited number of
 /// items, so the largest consist of long texts, which do not grow.
 pub(super) async fn reserve_decoded(claim: &mut Claim, bytes: usize) -> Result<(), Status> {
-    let room = claim.grow(bytes.saturating_mul(DECODED_FACTOR).min(limits::MESSAGE_BYTES), "requests");
+    let room = claim.grow(bytes.saturating_mul(DECODED_FACTOR).min(limits::MESSAGE_BYTES), DECODED_BUDGET_NAME);
     let waited = tokio::time::timeout(MAX_WAIT, room).await;
     waited.map_err(|_| no_memory(claim.client()))
 }
@@ -46,7 +51,8 @@ pub(crate) struct MemoryBudget {
 impl MemoryBudget {
     /// Creates a budget of this many bytes.
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { pieces: FairLimit::new(bytes / MEMORY_UNIT_BYTES), client: Client::default() }
+        let pieces = FairLimit::new(bytes / MEMORY_UNIT_BYTES).with_gauge("request_bodies", MEMORY_UNIT_BYTES);
+        Self { pieces, client: Client::default() }
     }
 
     /// The same budget, whose shares count for `client`.

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use memory::{MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
-pub(crate) use overload::{queues, refusal, sheds};
+pub(crate) use overload::{delayed_refusal, queues, refusal, sheds};
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use quorate_core::model::{Error, limits};
@@ -180,8 +180,7 @@ impl Quotas {
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
-            decoded_memory: [(); 2]
-                .map(|()| FairLimit::new(memory::DECODED_BUDGET.bytes().max(2 * limits::MESSAGE_BYTES))),
+            decoded_memory: [(); 2].map(|()| memory::decoded_budget()),
             admission_control: None,
         }
     }

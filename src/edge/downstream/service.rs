@@ -10,6 +10,8 @@ use http::{HeaderMap, HeaderName};
 use quorate_convert::{AdditionWindow, LongIntegers, to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
+use quorate_io::detach_stream;
+use quorate_wire::CallMessage;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
@@ -139,7 +141,7 @@ impl EdgeService for DownstreamService {
             shared.downstream.heard.notify_one();
         });
         let responses = ReceiverStream::new(responses).map(move |response| response.map(|it| integers.adapt(it)));
-        Ok(Response::new(responses.boxed()))
+        Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
     }
 
     async fn list_points(&self, request: Request<ListPointsRequest>) -> Result<Response<ListPointsResponse>, Status> {

@@ -105,7 +105,7 @@ impl Decide for GatewayDecider {
         let lookup = search(query.clone(), context.clone(), &page, &asking.freshness, resource_page);
         let mut found = match handlers::lookup_resources(&self.0, query, context, lookup).await.map_err(unanswered)? {
             LookupResult::Local(found) => found,
-            LookupResult::Forwarded(found) => return Ok(relay_page(found)),
+            LookupResult::Forwarded(found, _) => return Ok(relay_page(found)),
         };
         found.all.retain(|found| found.decision == Decision::Allowed);
         let zookie = found.zookie.encode();
@@ -125,7 +125,7 @@ impl Decide for GatewayDecider {
         let found = handlers::lookup_subjects(&self.0, query, context, true, lookup).await;
         let mut found = match found.map_err(unanswered)? {
             LookupResult::Local(found) => found,
-            LookupResult::Forwarded(found) => return Ok(relay_page(found)),
+            LookupResult::Forwarded(found, _) => return Ok(relay_page(found)),
         };
         found.all.retain(|found| found.decision == Decision::Allowed);
         let zookie = found.zookie.encode();

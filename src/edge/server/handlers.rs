@@ -18,6 +18,7 @@ use quorate_wire::authzed::v1::{
     CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsResponse,
     CheckBulkPermissionsResponseItem, CheckPermissionRequest, CheckPermissionResponse, ZedToken,
 };
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -219,7 +220,8 @@ pub(super) struct Lookup<'a, M, A> {
 pub(super) enum LookupResult<T, A> {
     /// All results, whichever page was asked for.
     Local(ListResult<T>),
-    Forwarded(A),
+    /// A node's answer, and the permit if its stream has a large flow-control window.
+    Forwarded(A, Option<OwnedSemaphorePermit>),
 }
 
 pub(super) async fn lookup_resources<M: Clone, A>(
@@ -283,10 +285,10 @@ impl<M: Clone, A> Lookup<'_, M, A> {
         if began_here {
             return Err(shared.refuse(why).into());
         }
-        let pace = match self.front {
-            Front::Grpc { .. } => Pace::Client,
-            Front::Gateway(_) => Pace::Edge,
+        let (pace, permit) = match self.front {
+            Front::Grpc { .. } => shared.cluster.relay_pace(),
+            Front::Gateway(_) => (Pace::Edge, None),
         };
-        shared.forward(why, required, pace, self.message, self.send).await.map(LookupResult::Forwarded)
+        Ok(LookupResult::Forwarded(shared.forward(why, required, pace, self.message, self.send).await?, permit))
     }
 }

@@ -23,6 +23,7 @@ use quorate_wire::authzed::v1::{
     LookupSubjectsRequest, LookupSubjectsResponse, ReadRelationshipsRequest, WriteRelationshipsRequest,
     WriteRelationshipsResponse,
 };
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -50,8 +51,13 @@ fn listed(all: Vec<Bytes>) -> Response<Answers<Bytes>> {
     Response::new(stream::iter(all.into_iter().map(Ok)).boxed())
 }
 
-fn relayed<T: CallMessage>(list: NodeStream<T>) -> Response<Answers<Bytes>> {
-    Response::new(list_relay::relay(list.into_inner().map(|message| message.map(T::into_bytes)).boxed()))
+fn relayed<T: CallMessage>(list: NodeStream<T>, permit: Option<OwnedSemaphorePermit>) -> Response<Answers<Bytes>> {
+    let messages = list.into_inner().map(move |message| {
+        // The permit is dropped with the node's stream.
+        let _permit = &permit;
+        message.map(T::into_bytes)
+    });
+    Response::new(list_relay::relay(messages.boxed()))
 }
 
 /// The request for a list without its time limit: [`Shared::forward`] limits the time until the list begins, but a node
@@ -197,9 +203,9 @@ impl PermissionsService for Permissions {
                 let zookie = zookie.encode();
                 Ok(listed(encode_batch(all, |it, out| encode_found_resource(&zookie, &it.id, &it.decision, None, out))))
             }
-            LookupResult::Forwarded(response) => {
+            LookupResult::Forwarded(response, permit) => {
                 let is_of_known_objects = is_of_known_objects(response.metadata());
-                Ok(with_known_objects(relayed(response), is_of_known_objects))
+                Ok(with_known_objects(relayed(response, permit), is_of_known_objects))
             }
         }
     }
@@ -224,7 +230,7 @@ impl PermissionsService for Permissions {
                 let wanted: Vec<_> = wanted.collect();
                 Ok(listed(encode_batch(wanted, |found, out| encode_found_subject(&zookie, found, None, out))))
             }
-            LookupResult::Forwarded(response) => Ok(relayed(response)),
+            LookupResult::Forwarded(response, permit) => Ok(relayed(response, permit)),
         }
     }
 

@@ -16,6 +16,7 @@ use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_gate::authzen::{self, PublicAddress};
 use quorate_gate::forward_auth::{self, Origin};
 use quorate_gate::{DECISION_TIMEOUT, ExtAuthz, Gate, ReloadableRules, RuleWarning, RuleWarningKind};
+use quorate_io::encode_detached_stream;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsServiceServer;
 use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
@@ -104,7 +105,8 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
     let downstream =
         DownstreamService { shared: Arc::clone(shared), keyring: enabled.keyring.clone(), key: presented_key };
     let downstream = EdgeServiceServer::new(downstream).max_decoding_message_size(limits::MESSAGE_BYTES);
-    let downstream = Routes::new(downstream).into_axum_router().reset_fallback().layer(middleware::from_fn(only_grpc));
+    let downstream = Routes::new(downstream).into_axum_router().reset_fallback();
+    let downstream = downstream.layer(middleware::map_response(encode_stream)).layer(middleware::from_fn(only_grpc));
     let downstream = downstream.layer(middleware::from_fn_with_state(known.clone(), watch_follower_key));
     // Probes need no key.
     let mut probes: Router = Router::new()
@@ -117,6 +119,10 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
         probes = probes.merge(authzen::description(address.ok_or(UNKNOWN_ADDRESS)));
     }
     FastPath::new(grpc.merge(http).layer(keys).merge(downstream).merge(probes), permissions, known)
+}
+
+async fn encode_stream(response: Response) -> Response {
+    encode_detached_stream(response.map(tonic::body::Body::new)).map(Body::new)
 }
 
 /// gRPC responds with status 200 even to errors. A wrongly configured gateway must not take that for a permission.

@@ -22,6 +22,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
+use quorate_io::gauge_value;
 use tokio::sync::{Notify, oneshot};
 
 use super::Client;
@@ -49,6 +51,8 @@ struct Ledger {
     awaited: usize,
     last_ticket: u64,
     began_waiting: Arc<Notify>,
+    /// For a limit of memory: the gauge of held bytes, and the bytes in one unit.
+    gauge: Option<(Gauge, usize)>,
 }
 
 #[derive(Debug)]
@@ -152,6 +156,9 @@ impl Ledger {
             return;
         }
         self.all.add(client, more);
+        if let Some((gauge, unit_bytes)) = &self.gauge {
+            gauge.inc_by(gauge_value(more.held * unit_bytes));
+        }
         if client.is_change {
             self.changes.add(client, more);
         }
@@ -159,6 +166,9 @@ impl Ledger {
 
     fn remove(&mut self, client: &Client, less: Holding) {
         self.all.remove(client, less);
+        if let Some((gauge, unit_bytes)) = &self.gauge {
+            gauge.dec_by(gauge_value(less.held * unit_bytes));
+        }
         if client.is_change {
             self.changes.remove(client, less);
         }
@@ -200,6 +210,13 @@ fn key_of(client: &Client) -> (Arc<str>, Arc<str>) {
 impl FairLimit {
     pub fn new(limit: usize) -> Self {
         Self(Arc::new(Mutex::new(Ledger { limit, ..Ledger::default() })))
+    }
+
+    /// Makes a new limit count its claims, in units of `unit_bytes`, as the held memory of `budget`.
+    pub fn with_gauge(self, budget: &'static str, unit_bytes: usize) -> Self {
+        let gauge = METRICS.memory_held.get_or_create(&BudgetLabels { budget }).clone();
+        self.0.lock().gauge = Some((gauge, unit_bytes));
+        self
     }
 
     /// A claim of nothing, which can grow.

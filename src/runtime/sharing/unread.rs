@@ -22,10 +22,12 @@ use super::{Claim, Client, FairLimit, count_refusal};
 use crate::request_attributes::take_unread_answer;
 use crate::telemetry::METRICS;
 
-/// An answer is *stalled* when its client has read nothing of it for this long. A lossy link can be silent for a second or two.
-const STALL_TIME: Duration = Duration::from_secs(3);
+/// An answer is *stalled* when its client has read nothing of it for this long. The node only sees that a client extends its
+/// flow-control window, which many do once half is used: every 6 s, with a window of 1 MiB that is read at 85 kB a second.
+const STALL_TIME: Duration = Duration::from_secs(10);
 /// How often a stalled answer checks whether it is evicted.
 const STALL_CHECK: Duration = Duration::from_secs(1);
+const BUDGET_NAME: &str = "unread_answers";
 
 /// The memory budget that all unread answers share. Clones are handles to the same budget.
 #[derive(Debug, Clone)]
@@ -63,7 +65,8 @@ pub struct UnreadBytes {
 
 impl UnreadMemory {
     pub fn new(bytes: usize) -> Self {
-        Self(Arc::new(Budget { limit: FairLimit::new(bytes), bytes, stalled: Mutex::default() }))
+        let limit = FairLimit::new(bytes).with_gauge(BUDGET_NAME, 1);
+        Self(Arc::new(Budget { limit, bytes, stalled: Mutex::default() }))
     }
 
     /// Begins an answer to `client`.
@@ -125,7 +128,7 @@ impl UnreadAnswer {
     pub async fn await_room(&self, bytes: usize) -> UnreadBytes {
         let Budget { limit, bytes: budget, .. } = &*self.state.budget;
         let mut claim = limit.claim_for(self.client.clone());
-        claim.grow(bytes.min(budget / 4), "unread_answers").await;
+        claim.grow(bytes.min(budget / 4), BUDGET_NAME).await;
         self.state.bytes.fetch_add(claim.amount(), Ordering::AcqRel);
         let mut charged = UnreadBytes { state: Arc::clone(&self.state), claim };
         charged.resize(bytes);
@@ -348,7 +351,8 @@ mod tests {
         let _unread = slow.charge(120);
         let reading = async {
             loop {
-                sleep(STALL_TIME / 2).await;
+                // As a steady reader whose library extends a large window only now and then.
+                sleep(Duration::from_secs(9)).await;
                 slow.note_read();
             }
         };

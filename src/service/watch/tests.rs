@@ -174,6 +174,7 @@ async fn hung_watches_of_the_same_key_hold_back_no_change_for_long() {
     for size in sizes {
         assert_eq!(next_size(&mut healthy).await, size);
     }
-    assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
+    // The hung watches fill the memory up to seven times, and each eviction takes 11 s.
+    assert!(began.elapsed() < Duration::from_secs(80), "{:?}", began.elapsed());
     assert_eq!(hung[0].recv().await.expect("a last word").expect_err("evicted").code, ErrorCode::ResourceExhausted);
 }

@@ -8,4 +8,5 @@ mod idle_watchers;
 mod isolation;
 mod overload;
 mod quotas;
+mod stream_memory;
 mod tenants;

@@ -7,6 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::RawPathParams;
 use axum::routing::{MethodFilter, any, on};
+use futures::TryStreamExt as _;
 use http::{HeaderMap, Request, Response, StatusCode};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage as _, Value};
 use quorate_convert::to_json_text;
@@ -16,7 +17,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use tonic::Status;
 
-use super::dispatch::{Gateway, add_request_id_and_peer, last};
+use super::dispatch::{Gateway, last, stamp_request};
 use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond, respond_in_lines};
 use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
@@ -46,7 +47,7 @@ pub(super) fn unknown() -> Response<Body> {
 
 async fn pass(gateway: Gateway, route: Route, names: &RawPathParams, request: Request<Body>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
-    add_request_id_and_peer(&mut parts);
+    stamp_request(&mut parts);
     let given = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let parse = queries::parser(given, query, &parts.method);
@@ -75,7 +76,7 @@ fn refused(status: &Status, is_stream: bool) -> Response<Body> {
 /// The one answer of a call.
 pub(super) async fn single(answer: ResponseMessages, success: StatusCode) -> Response<Body> {
     let ResponseMessages { headers, mut messages, .. } = answer;
-    let message = match messages.message().await {
+    let message = match messages.try_next().await {
         Ok(message) => message.ok_or_else(|| Status::internal("a call ended without an answer")),
         Err(status) => Err(status),
     };
@@ -95,7 +96,7 @@ fn empty(headers: HeaderMap) -> Response<Body> {
 
 /// Writes a line for each answer; an error is the last line.
 pub(super) async fn stream(mut answer: ResponseMessages) -> Response<Body> {
-    let first = answer.messages.message().await;
+    let first = answer.messages.try_next().await;
     match first {
         Ok(None) => respond(StatusCode::OK, answer.headers, Body::empty()),
         Ok(first) => respond_in_lines(first, answer, write, error_line),
