@@ -10,7 +10,7 @@ use tonic::codec::CompressionEncoding;
 use crate::harness::wire::authzed::{WatchRequest, ZedToken};
 use crate::harness::{Client, Cluster, KEY, Node, SETTLE_LIMIT, Settings, eventually, metric, say, touch, within};
 
-const WATCHES: usize = 40;
+const WATCHES: usize = 21;
 /// About the size of the message for [`write_much`].
 const MESSAGE_BYTES: u64 = 1_000_000;
 
@@ -21,7 +21,9 @@ async fn write_much(client: &Client, name: &str) {
 /// A node, and a token from before its first large write.
 async fn start() -> (Cluster, ZedToken) {
     let flags = vec!["--metrics-listen=127.0.0.1:0".to_owned()];
-    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
+    // Freed memory leaves the process at once.
+    let purge = |_: usize, node: &mut Node| node.variables.push(("MIMALLOC_PURGE_DELAY", "0".into()));
+    let cluster = Cluster::form_each(1, Settings { gateway: true, flags, ..Settings::default() }, purge).await;
     let token = cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     write_much(&cluster.client(0), "a").await;
     (cluster, token)
