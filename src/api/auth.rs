@@ -18,12 +18,13 @@ use tonic::body::Body;
 
 use crate::audit::{Recorder, caller, with_token};
 use crate::call_info::CallInfo;
+use crate::call_metrics::sampling_cpu;
 use crate::connection_auth::connection_owner;
 use crate::headers::bearer;
 use crate::headers::needed_scope;
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
-use crate::quotas::{Quotas, RequestPermit, client_of};
+use crate::quotas::{Quotas, RequestPermit, client_of, delayed_refusal};
 use crate::request_body::{RequestBody, aborted_if_broken};
 use crate::store_selector::{presumed_store, read_store};
 use crate::write_outcome::WriteCall;
@@ -240,7 +241,7 @@ impl Middleware<Body> for RequireKey {
                     });
                     admitted
                 }
-                Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
+                Err(status) => return delayed_refusal(self, request, status),
             },
         };
         // Even if a service has the call: nothing says who may make it.
@@ -256,7 +257,7 @@ impl Middleware<Body> for RequireKey {
         if method.is_some_and(|method| !method.has(Property::OneCheck)) {
             admitted.open_unread();
         }
-        with_permit(call(request), admitted, write, end)
+        with_permit(sampling_cpu(call(request)), admitted, write, end)
     }
 }
 

@@ -1,21 +1,30 @@
-//! Metrics of calls: their results and their duration.
+//! Metrics of calls: their results, their duration from their arrival, and their CPU time on the network threads.
 
-use std::time::Instant;
+use std::future::poll_fn;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use futures::future::Either;
 use http::{Request, Response};
-use quorate_runtime::request_attributes::{RequestName, with_notes};
+use quorate_runtime::clock::thread_cpu_time;
+use quorate_runtime::request_attributes::{RequestAttributes, RequestName, with_notes};
+use quorate_runtime::sharing::{Client, count_cpu};
 use quorate_runtime::telemetry::{
     CallLabels, LatencyGroup, LatencyLabels, METRICS, count_latency, count_outcome, seconds,
 };
 use tonic::Code;
 use tonic::body::Body;
 
+use crate::deadline::arrival;
 use crate::methods::Method;
 use crate::response::code_name;
 
 /// The method name for health, reflection, and unknown calls.
 const OTHER: &str = "other";
+/// The CPU time of one call in so many is measured: reading that clock costs a good part of a check.
+const CPU_SAMPLE: u32 = 128;
+/// The most that one sample counts for, so that a single large write does not look like a flood.
+const MAX_SAMPLED_CPU: Duration = Duration::from_micros(500);
 
 /// A call whose duration is measured.
 pub(crate) struct CallTimer {
@@ -28,7 +37,7 @@ pub(crate) struct CallTimer {
 impl CallTimer {
     /// Begins to measure the call of `request`.
     pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
-        let begin = Instant::now();
+        let begin = arrival(request.extensions());
         let method = Method::from_request(request);
         let open = CallCounter { method: method.map_or(OTHER, |method| method.name), code: "CANCELLED" };
         Self { begin, group: method.and_then(Method::latency_group), open }
@@ -44,22 +53,43 @@ impl CallTimer {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let Self { begin, group, open } = self;
         with_notes(name, answer).map(move |(answer, consistency)| {
-            let labels = LatencyLabels { method: open.method, consistency };
-            let time = begin.elapsed();
-            METRICS.call_duration.get_or_create(&labels).observe(seconds(time));
-            if let Some(group) = group {
-                count_latency(group, time);
-            }
+            let open = self.stop(consistency);
             answer.map(|response| (response, open))
         })
+    }
+
+    fn stop(self, consistency: &'static str) -> CallCounter {
+        let labels = LatencyLabels { method: self.open.method, consistency };
+        let time = self.begin.elapsed();
+        METRICS.call_duration.get_or_create(&labels).observe(seconds(time));
+        if let Some(group) = self.group {
+            count_latency(group, time);
+        }
+        self.open
     }
 }
 
 /// Counts a call that has ended before it was begun.
-pub(crate) fn count_call(method: Option<&Method>, code: Code) {
-    drop(CallCounter { method: method.map_or(OTHER, |method| method.name), code: code_name(code) });
+pub(crate) fn count_call<In>(request: &mut Request<In>, code: Code) {
+    CallTimer::begin(request).stop(RequestAttributes::NONE.consistency).ends_with(code);
+}
+
+/// Charges the client of a sample of calls for the CPU time of `answer`.
+pub(crate) fn sampling_cpu<F: Future>(answer: F) -> impl Future<Output = F::Output> {
+    if !rand::random::<u32>().is_multiple_of(CPU_SAMPLE) {
+        return Either::Left(answer);
+    }
+    let (mut answer, mut cpu) = (Box::pin(answer), Duration::ZERO);
+    Either::Right(poll_fn(move |context| {
+        let before = thread_cpu_time();
+        let polled = answer.as_mut().poll(context);
+        cpu += thread_cpu_time().saturating_sub(before);
+        if polled.is_ready() {
+            count_cpu(&Client::current(), cpu.min(MAX_SAMPLED_CPU) * CPU_SAMPLE);
+        }
+        polled
+    }))
 }
 
 /// A call that has not ended. It is counted when this is dropped.

@@ -1,10 +1,12 @@
 //! Deadlines: converts the `grpc-timeout` of a request to the instant by which the services must answer, or end a
 //! stream.
+//!
+//! A client's timeout counts from the call's [`Arrival`]. The node's default timeout counts from the start of the handler, so that
+//! a client that sets none can send slowly, and its write can wait for its turn.
 
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, HeaderName};
-use tonic::metadata::MetadataMap;
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 
 /// The header with the client's timeout.
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -16,28 +18,35 @@ pub(crate) const MAX_STREAM_DURATION: Duration = Duration::from_secs(30 * 24 * 3
 /// says "the outcome is unknown" is worth nothing to a client that has stopped listening.
 const MARGIN: Duration = Duration::from_millis(100);
 
-/// The instant by which the answer must be ready; `default` applies if the client sets no timeout.
-pub(crate) fn deadline(metadata: &MetadataMap, default: Duration) -> Instant {
-    Instant::now() + time_limit(metadata, default)
+/// The request extension that says when the headers of a call arrived.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival(pub(crate) Instant);
+
+/// A call that the node makes to itself arrives now.
+pub(crate) fn arrival(extensions: &Extensions) -> Instant {
+    extensions.get().map_or_else(Instant::now, |Arrival(arrived)| *arrived)
 }
 
-/// Both [`deadline`] and [`stream_deadline`], from one reading of the clock.
-pub(crate) fn deadlines(metadata: &MetadataMap, default: Duration) -> (Instant, Option<Instant>) {
-    let now = Instant::now();
-    (now + time_limit(metadata, default), requested_timeout(metadata, MAX_STREAM_DURATION).map(|timeout| now + timeout))
+/// The instant by which the answer must be ready; `default` applies if the client sets no timeout.
+pub(crate) fn deadline(headers: &HeaderMap, extensions: &Extensions, default: Duration) -> Instant {
+    match requested_timeout(headers, MAX_TIMEOUT) {
+        Some(timeout) => arrival(extensions) + timeout,
+        None => Instant::now() + default.min(MAX_TIMEOUT),
+    }
 }
 
 /// The instant by which a stream must end; `None` if the client sets no timeout.
-pub(crate) fn stream_deadline(metadata: &MetadataMap) -> Option<Instant> {
-    Some(Instant::now() + requested_timeout(metadata, MAX_STREAM_DURATION)?)
+pub(crate) fn stream_deadline(headers: &HeaderMap, extensions: &Extensions) -> Option<Instant> {
+    requested_timeout(headers, MAX_STREAM_DURATION).map(|timeout| arrival(extensions) + timeout)
 }
 
-fn time_limit(metadata: &MetadataMap, default: Duration) -> Duration {
-    requested_timeout(metadata, MAX_TIMEOUT).unwrap_or(default.min(MAX_TIMEOUT))
+/// Makes the deadline of a call pass.
+pub(crate) fn expire(headers: &mut HeaderMap) {
+    headers.insert(&TIMEOUT, HeaderValue::from_static("0n"));
 }
 
-fn requested_timeout(metadata: &MetadataMap, longest: Duration) -> Option<Duration> {
-    let timeout = client_timeout(metadata.as_ref())?.min(longest);
+fn requested_timeout(headers: &HeaderMap, longest: Duration) -> Option<Duration> {
+    let timeout = client_timeout(headers)?.min(longest);
     Some(timeout - MARGIN.min(timeout / 10))
 }
 
@@ -84,12 +93,23 @@ mod tests {
             (Some("-1S"), default),
         ];
         for (header, expected) in cases {
-            let mut metadata = MetadataMap::new();
+            let mut metadata = HeaderMap::new();
             if let Some(header) = header {
                 metadata.insert("grpc-timeout", header.parse().expect("ASCII"));
             }
-            assert_eq!(time_limit(&metadata, default), expected, "{header:?}");
+            assert_eq!(requested_timeout(&metadata, MAX_TIMEOUT).unwrap_or(default), expected, "{header:?}");
         }
+    }
+
+    #[test]
+    fn only_the_clients_timeout_counts_from_the_arrival() {
+        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let (mut headers, mut extensions) = (HeaderMap::new(), Extensions::new());
+        extensions.insert(Arrival(now - second));
+        assert!(deadline(&headers, &extensions, second) >= now + second);
+        headers.insert(&TIMEOUT, HeaderValue::from_static("1S"));
+        assert_eq!(deadline(&headers, &extensions, second), now - MARGIN);
+        assert_eq!(stream_deadline(&headers, &extensions), Some(now - MARGIN));
     }
 
     #[test]
@@ -100,12 +120,12 @@ mod tests {
             (Some("3H"), Some(hours(3) - MARGIN)),
             (Some("99999999H"), Some(MAX_STREAM_DURATION - MARGIN)),
         ] {
-            let mut metadata = MetadataMap::new();
+            let mut metadata = HeaderMap::new();
             if let Some(header) = header {
                 metadata.insert("grpc-timeout", header.parse().expect("ASCII"));
             }
             assert_eq!(requested_timeout(&metadata, MAX_STREAM_DURATION), expected, "{header:?}");
-            assert_eq!(stream_deadline(&metadata).is_some(), expected.is_some());
+            assert_eq!(stream_deadline(&metadata, &Extensions::new()).is_some(), expected.is_some());
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct WriteCall {
     /// With an idempotency key, an earlier attempt may have taken effect.
     may_be_repeated: bool,
     /// A mesh has sent the write before. The client sees only this answer, and takes it for that of its only attempt.
-    is_proxy_retry: bool,
+    pub(crate) is_proxy_retry: bool,
 }
 
 impl WriteCall {

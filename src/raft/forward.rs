@@ -57,6 +57,11 @@ pub(crate) struct ForwardedProposal {
     pub(crate) body: Arc<CommandBody>,
 }
 
+/// The deadline of the proposal at `position` in a message that `arrived` at the leader. Versions before 1.5 send none.
+pub(crate) fn forwarded_deadline(time_left_us: &[u64], position: usize, arrived: Instant) -> Option<Instant> {
+    arrived.checked_add(Duration::from_micros(*time_left_us.get(position)?))
+}
+
 /// A proposal that waits for its turn.
 struct QueuedProposal {
     op_id: u128,
@@ -236,10 +241,8 @@ impl Forwarder {
             body: Arc::clone(&one.body),
         });
         let payload = codec::encode(&proposals.collect::<Vec<_>>());
-        let last = message.iter().map(|one| one.deadline).max().expect("there is one");
-        let left = last.saturating_duration_since(monotonic());
-        let sent =
-            self.peers.call(Rpc::ProposeMany, &leader.1, leader.0, MessageKind::ProposeMany, payload, left).await;
+        let deadlines: Vec<Instant> = message.iter().map(|one| one.deadline).collect();
+        let sent = self.peers.forward(Rpc::ProposeMany, leader, MessageKind::ProposeMany, payload, &deadlines).await;
         drop(spans);
         match sent {
             Ok(reply) => {
@@ -271,8 +274,8 @@ impl Forwarder {
 
     async fn send_one(&self, leader: &Leader, one: QueuedProposal) {
         let payload = codec::encode(&(one.op_id, &one.body));
-        let left = one.deadline.saturating_duration_since(monotonic());
-        let call = self.peers.call(Rpc::Propose, &leader.1, leader.0, MessageKind::Propose, payload, left);
+        let deadlines = [one.deadline];
+        let call = self.peers.forward(Rpc::Propose, leader, MessageKind::Propose, payload, &deadlines);
         let attempt = match call.instrument(one.span).await {
             Ok(reply) => codec::decode(&reply).unwrap_or_else(|error| Attempt::Abandoned(unknown(&leader.1, error))),
             Err(error) => failed(&error),

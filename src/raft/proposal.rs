@@ -29,6 +29,9 @@ pub enum ProposeError {
          schema, remove fewer definitions and relations at once)"
     )]
     TooLarge { bytes: usize, limit: usize },
+    /// The command certainly did not enter the log. A leader says this only to a node that has sent the deadline, and so knows it.
+    #[error("nothing was written by this attempt: it could not begin before its deadline; allow more time")]
+    Expired,
 }
 
 impl From<ProposeError> for Error {
@@ -38,6 +41,7 @@ impl From<ProposeError> for Error {
             ProposeError::Unknown(_) => ErrorCode::OutcomeUnknown,
             ProposeError::Overloaded => ErrorCode::ResourceExhausted,
             ProposeError::TooLarge { .. } => ErrorCode::InvalidArgument,
+            ProposeError::Expired => ErrorCode::DeadlineExceeded,
         };
         let effect = if code == ErrorCode::OutcomeUnknown { Effect::Unknown } else { Effect::None };
         Self::new(code, error.to_string()).with_effect(effect)

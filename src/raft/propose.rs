@@ -3,6 +3,8 @@
 //! Invariant: a proposal is sent again only after an answer that it certainly did not enter a log. Everything else ends
 //! with the outcome *unknown*: the command may or may not take effect.
 //!
+//! Invariant: no command enters the log after its deadline, apart from the time that a forwarded one spends in the network.
+//!
 //! Invariant: [`Propose::propose`] returns an outcome only when its index is *stable* (applied by every node that may
 //! hold a read lease), whatever the outcome, so no use case can forget to wait for those nodes. The leader's own
 //! housekeeping proposals tell no client anything, and do not wait: a read that sees their effect waits instead.
@@ -117,9 +119,14 @@ impl Proposer {
 
     /// Proposes on this node, which must lead, for its own clients and for those of the nodes that forward. Says whether the
     /// outcome may be reported yet.
-    pub(crate) async fn propose_for_client(&self, op_id: u128, body: Arc<CommandBody>) -> Attempt {
+    pub(crate) async fn propose_for_client(
+        &self,
+        op_id: u128,
+        body: Arc<CommandBody>,
+        deadline: Option<Instant>,
+    ) -> Attempt {
         let awaits_holders = if Mutant::WriteSkipsHolders.is_on() { false } else { body.awaits_holders() };
-        match self.propose_here(op_id, body).await {
+        match self.propose_until(op_id, body, deadline).await {
             Attempt::Applied(applied) if awaits_holders && self.stable.get() < applied.revision => {
                 Attempt::Unstable(applied)
             }
@@ -129,7 +136,10 @@ impl Proposer {
 
     /// Proposes on this node, which must lead. Waits for no holder of a read lease.
     pub(crate) async fn propose_here(&self, op_id: u128, body: impl Into<Arc<CommandBody>>) -> Attempt {
-        let body = body.into();
+        self.propose_until(op_id, body.into(), None).await
+    }
+
+    async fn propose_until(&self, op_id: u128, body: Arc<CommandBody>, deadline: Option<Instant>) -> Attempt {
         if let Some(refused) = self.lacks_level(body.level()).await {
             return refused;
         }
@@ -150,6 +160,10 @@ impl Proposer {
                 drop(permit);
                 return self.pause_rejection().await;
             }
+        }
+        let deadline = if Mutant::ProposesExpiredWrite.is_on() { None } else { deadline };
+        if deadline.is_some_and(|deadline| deadline <= monotonic()) {
+            return Attempt::Abandoned(ProposeError::Expired);
         }
         #[cfg(feature = "testing")]
         let key = body.keyed().filter(|_| Mutant::DedupeInMemory.is_on()).map(|(_, request)| request.key.clone());
@@ -266,8 +280,11 @@ impl Proposer {
             return Attempt::Abandoned(ProposeError::NotProposed(NOBODY.into()));
         };
         let left = deadline.saturating_duration_since(monotonic());
+        if left.is_zero() {
+            return Attempt::Abandoned(ProposeError::Expired);
+        }
         if leader == self.peers.node_id() {
-            let proposal = self.propose_for_client(op_id, Arc::clone(body));
+            let proposal = self.propose_for_client(op_id, Arc::clone(body), Some(deadline));
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
             return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::Abandoned(late()));
         }
@@ -306,6 +323,8 @@ impl Proposer {
         }
         let op_id: u128 = rand::random();
         let gone = self.peers.removed();
+        // After a rejection, that is the reason why the time ran out.
+        let mut expired = ProposeError::Expired;
         loop {
             if *gone.borrow() {
                 return Err(removed());
@@ -319,22 +338,23 @@ impl Proposer {
                 Attempt::Unstable(applied) => {
                     return self.await_holders(applied.revision, deadline).await.map(|()| applied);
                 }
+                Attempt::Abandoned(ProposeError::Expired) => return Err(expired),
                 Attempt::Abandoned(error) => return Err(error),
-                Attempt::Rejected(rejection) if monotonic() + RETRY_PAUSE >= deadline => {
-                    let what = match rejection {
-                        Rejection::NotLeader { .. } => "the leader changed and none could be reached in time".into(),
-                        Rejection::NotConfirmed(reason) => reason,
-                    };
-                    return Err(ProposeError::NotProposed(what));
+                Attempt::Rejected(Rejection::NotLeader { .. }) => {
+                    expired = ProposeError::NotProposed("the leader changed and none could be reached in time".into());
                 }
-                // A leader elected since the request was sent is asked at once.
-                Attempt::Rejected(_) => match asked {
-                    Some((id, address)) => {
-                        let another = self.leader.await_other_leader(id, &address.peer);
-                        let _ = tokio::time::timeout(RETRY_PAUSE, another).await;
-                    }
-                    None => tokio::time::sleep(RETRY_PAUSE).await,
-                },
+                Attempt::Rejected(Rejection::NotConfirmed(reason)) => expired = ProposeError::NotProposed(reason),
+            }
+            if monotonic() + RETRY_PAUSE >= deadline {
+                return Err(expired);
+            }
+            // A leader elected since the request was sent is asked at once.
+            match asked {
+                Some((id, address)) => {
+                    let another = self.leader.await_other_leader(id, &address.peer);
+                    let _ = tokio::time::timeout(RETRY_PAUSE, another).await;
+                }
+                None => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
     }

@@ -1,8 +1,9 @@
 //! What the API asks the services before it reads a request: whether the node is overloaded, and by whom.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use quorate_core::model::Error;
 use quorate_raft::ProposeError;
 use quorate_runtime::sharing::{Client, UnreadMemory};
@@ -25,6 +26,11 @@ impl AdmissionControl {
         self.0.pool.admit(client)
     }
 
+    /// The delay before a call that may not [enter](Self::enter) is told so; `None` if `client` is not over its share.
+    pub fn refusal_delay(&self, client: &Client, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        self.0.pool.refusal_delay(client, deadline)
+    }
+
     /// Whether the network threads keep up with their timers. Must be called on one of these threads.
     pub fn has_time(&self) -> bool {
         self.0.pool.has_time()
@@ -38,6 +44,11 @@ impl AdmissionControl {
     /// The error of a write that is shed.
     pub fn shed_write() -> Error {
         ProposeError::Overloaded.into()
+    }
+
+    /// The error of a write that has waited for too long.
+    pub fn expired_write() -> Error {
+        ProposeError::Expired.into()
     }
 
     /// The time limit of a request whose client sets none.

@@ -7,7 +7,7 @@
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
 //! time (after it, the work is shed). Each limit applies to the [`Client`] (store and API key) of the calling task by
-//! its fair share: `fair_queue.rs` has the order, and `load_shedding.rs` the waiting time. Work for a *change* (any
+//! its fair share: `fair_queue.rs` has the order, and `line.rs` the waiting time. Work for a *change* (any
 //! call that modifies something) is never shed.
 //!
 //! Work whose deadline has passed or whose caller has gone is dropped before it
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode};
@@ -27,11 +28,11 @@ use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_debug;
 use quorate_runtime::sharing::{Claim, Client, FairLimit, UnreadMemory, count_cpu, count_refusal};
 use quorate_runtime::telemetry::{METRICS, part_of_trace};
-use tokio::sync::oneshot;
-use tokio::time::timeout_at;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{sleep_until, timeout_at};
 
-use crate::fair_queue::FairQueue;
-use crate::load_shedding::shortest_wait;
+use crate::fair_queue::{FairQueue, Work};
+use crate::line::{Dequeued, Wait};
 use crate::runtime_lag::RuntimeLag;
 use crate::walk_memory::WalkMemory;
 
@@ -40,6 +41,8 @@ const UNREAD_BYTES: usize = 192 << 20;
 const LEAST_UNREAD_BYTES: usize = 48 << 20;
 /// Limit of waiting evaluations, besides the running ones: it bounds their memory. Their waiting time is bounded too.
 const WAITING: usize = 4_096;
+/// A delayed refusal keeps one of its connection's 1,024 streams, and a revocation on that connection needs one too.
+const MAX_DELAYED_REFUSALS: usize = 256;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
 const NICE: i32 = 10;
 /// The engine's default budget fits 16 MiB; the rest is for what calls it. Untouched stack costs no memory.
@@ -50,8 +53,6 @@ const BROKEN: &str = "an evaluation ended without an answer";
 
 struct Job {
     client: Client,
-    /// Since when it waits; `None` if it cannot be shed.
-    sheddable_since: Option<Instant>,
     /// Is told whether to begin; otherwise the job is shed.
     run: Box<dyn FnOnce(bool) + Send>,
 }
@@ -67,14 +68,15 @@ pub(crate) struct EvaluationPool {
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
     network: Arc<RuntimeLag>,
+    delayed_refusals: Arc<Semaphore>,
 }
 
 /// The jobs that wait for a thread. No thread sleeps while it holds the lock, so that a job wakes one thread only.
 struct Jobs {
     waiting: Mutex<Waiting>,
     changed: Condvar,
-    /// How long a job may wait during a burst.
-    burst: Duration,
+    /// How long a read may wait.
+    max_wait: Duration,
 }
 
 struct Waiting {
@@ -93,9 +95,9 @@ impl std::fmt::Debug for Queue {
 }
 
 impl Queue {
-    fn push(&self, client: &Client, job: Job, now: Instant) {
+    fn push(&self, client: &Client, work: Work, job: Job, wait: Wait, now: Instant) {
         let mut waiting = self.0.waiting.lock();
-        waiting.jobs.push(client, job, now);
+        waiting.jobs.push(client, work, job, wait, now);
         let can_begin = waiting.jobs.can_pop();
         drop(waiting);
         if can_begin {
@@ -103,17 +105,10 @@ impl Queue {
         }
     }
 
-    /// How much longer a job of `client` may wait; `None` if it is to be shed.
-    fn time_left(&self, client: &Client, began: Instant, now: Instant) -> Option<Duration> {
-        let mut waiting = self.0.waiting.lock();
-        // Without a backlog, the job has just ended.
-        waiting.jobs.backlog(client).map_or(Some(self.0.burst), |backlog| backlog.time_left(began, now, self.0.burst))
-    }
-
     /// The error for callers whose work is shed.
     fn shed(&self, client: &Client) -> Error {
         METRICS.evaluations_shed.inc();
-        overloaded(client).retry_after(shortest_wait(self.0.burst))
+        overloaded(client).retry_after(self.0.max_wait / 10)
     }
 }
 
@@ -132,36 +127,25 @@ fn overloaded(client: &Client) -> Error {
     Error::new(ErrorCode::ResourceExhausted, message)
 }
 
-/// Whether work is shed when it has waited for too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SheddingPolicy {
-    /// It is shed: its caller can try again and has lost nothing.
-    Bounded,
-    /// It is a change, or the next step of something that has begun, and may wait until its deadline.
-    UntilDeadline,
-    /// The same for an export, or a stream that has sent results. Such steps take turns with their client's new calls, as if they
-    /// had a key of their own. Otherwise, a few long exports would be a standing queue, for which those calls are shed.
-    BesideNewCalls,
-}
-
 impl EvaluationPool {
-    /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. An evaluation may wait
-    /// for `wait` during a burst, and for a tenth of that under constant load.
-    pub(crate) fn new(concurrent: usize, wait: Duration) -> Self {
+    /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. A read may wait
+    /// for `max_wait`.
+    pub(crate) fn new(concurrent: usize, max_wait: Duration) -> Self {
         let inline = Self {
             admitted: FairLimit::new(concurrent + WAITING),
             unread: UnreadMemory::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES)),
             walks: WalkMemory::default(),
             queue: None,
             network: Arc::default(),
+            delayed_refusals: Arc::new(Semaphore::new(MAX_DELAYED_REFUSALS)),
         };
         if concurrent == 0 {
             return inline;
         }
-        let jobs = FairQueue::new(concurrent);
+        let jobs = FairQueue::new(concurrent, max_wait);
         let threads = jobs.threads_with_spares();
         let waiting = Mutex::new(Waiting { jobs, closed: false });
-        let jobs = Arc::new(Jobs { waiting, changed: Condvar::new(), burst: wait });
+        let jobs = Arc::new(Jobs { waiting, changed: Condvar::new(), max_wait });
         for number in 0..threads {
             let jobs = Arc::clone(&jobs);
             std::thread::Builder::new()
@@ -179,11 +163,12 @@ impl EvaluationPool {
     /// A pool that admits no request of `client`, whose job has been waiting for long.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn closed_to(client: &Client) -> Self {
-        let mut jobs = FairQueue::new(1);
+        let max_wait = Duration::from_millis(10);
+        let mut jobs = FairQueue::new(1, max_wait);
         let began = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine is older than a second");
-        jobs.push(client, Job { client: client.clone(), sheddable_since: None, run: Box::new(drop) }, began);
+        jobs.push(client, Work::Call, Job { client: client.clone(), run: Box::new(drop) }, Wait::UNLIMITED, began);
         let waiting = Mutex::new(Waiting { jobs, closed: false });
-        let queue = Queue(Arc::new(Jobs { waiting, changed: Condvar::new(), burst: Duration::from_millis(10) }));
+        let queue = Queue(Arc::new(Jobs { waiting, changed: Condvar::new(), max_wait }));
         Self { queue: Some(Arc::new(queue)), ..Self::new(0, Duration::ZERO) }
     }
 
@@ -200,10 +185,54 @@ impl EvaluationPool {
     /// Refuses a request that would surely wait for too long.
     pub(crate) fn admit(&self, client: &Client) -> Result<(), Error> {
         let Some(queue) = &self.queue else { return Ok(()) };
-        let now = Instant::now();
-        let admits =
-            queue.0.waiting.lock().jobs.backlog(client).is_none_or(|backlog| backlog.admits(now, queue.0.burst));
+        let admits = queue.0.waiting.lock().jobs.admits_call(client, Instant::now());
         if admits { Ok(()) } else { Err(queue.shed(client)) }
+    }
+
+    /// The delay of a refusal by [`Self::admit`]. `None` if the line of `client` does not stand.
+    pub(crate) fn refusal_delay(&self, client: &Client, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        let (queue, now) = (self.queue.as_ref()?, Instant::now());
+        let stands = queue.0.waiting.lock().jobs.line(client, Work::Call)?.stands(now, queue.0.max_wait);
+        stands.then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))
+    }
+
+    /// Ends with `wait`, or at once if too many refusals are delayed already.
+    fn delay(&self, wait: Wait) -> BoxFuture<'static, ()> {
+        let delayed = Arc::clone(&self.delayed_refusals);
+        Box::pin(async move {
+            if let (Ok(_permit), Some(end)) = (delayed.try_acquire(), wait.end()) {
+                sleep_until(end.into()).await;
+            }
+        })
+    }
+
+    /// Admits the call of this task. A call that names its store by id has found that store only once it is decoded.
+    pub(crate) async fn admit_decoded(&self, deadline: Instant) -> Result<(), Error> {
+        let client = Client::current();
+        let Err(error) = self.admit(&client) else { return Ok(()) };
+        if let Some(delay) = self.refusal_delay(&client, deadline) {
+            delay.await;
+        }
+        Err(error)
+    }
+
+    /// Decides now whether a new list is refused if it turns out to be long. The future is that refusal, with its delay.
+    pub(crate) fn list_refusal(&self, work: Work, deadline: Instant) -> Option<impl Future<Output = Error> + use<>> {
+        let (queue, client, now) = (self.queue.clone()?, Client::current(), Instant::now());
+        let admits = queue.0.waiting.lock().jobs.admits_list(&client, work, now, deadline);
+        let delay = (!admits).then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))?;
+        Some(async move {
+            let error = queue.shed(&client);
+            delay.await;
+            error
+        })
+    }
+
+    /// Counts a long list that is complete.
+    pub(crate) fn count_list(&self, work: Work) {
+        if let Some(queue) = &self.queue {
+            queue.0.waiting.lock().jobs.count_list(&Client::current(), work);
+        }
     }
 
     /// Runs `work`, which must be short, and waits for its result until `deadline`.
@@ -226,23 +255,24 @@ impl EvaluationPool {
             METRICS.evaluations_refused.inc();
             return Err(overloaded(&client));
         };
-        let policy = if client.is_change { SheddingPolicy::UntilDeadline } else { SheddingPolicy::Bounded };
-        self.answer(permit, deadline, policy, work).await
+        let of_read = self.queue.as_ref().filter(|_| !client.is_change);
+        let wait =
+            of_read.map_or(Wait::UNLIMITED, |queue| Wait::for_thread(Instant::now(), deadline, queue.0.max_wait));
+        self.answer(permit, deadline, Work::Call, wait, work).await
     }
 
     /// Runs the next step of a stream that was admitted before. That is never refused: a stream takes one step at a time, and the
     /// number of streams has limits of its own.
-    pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, is_long: bool, work: W) -> Result<T, Error>
+    pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, kind: Work, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         let permit = self.admitted.force_claim(Client::current(), 1);
-        let policy = if is_long { SheddingPolicy::BesideNewCalls } else { SheddingPolicy::UntilDeadline };
-        self.answer(permit, deadline, policy, work).await
+        self.answer(permit, deadline, kind, Wait::UNLIMITED, work).await
     }
 
-    async fn answer<T, W>(&self, permit: Claim, deadline: Instant, policy: SheddingPolicy, work: W) -> Result<T, Error>
+    async fn answer<T, W>(&self, permit: Claim, deadline: Instant, kind: Work, wait: Wait, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
@@ -250,17 +280,19 @@ impl EvaluationPool {
         // With a single thread, no caller can leave meanwhile. Also, its time may be simulated, which the cancel
         // token's clock does not know.
         let Some(queue) = &self.queue else { return work(&CancelToken::default()) };
+        let (began, late) = (Instant::now(), || Error::new(ErrorCode::DeadlineExceeded, LATE));
+        if began >= deadline {
+            return Err(late());
+        }
         let counted = EvaluationCount::new();
         let waiting = CallerGuard(CancelToken::until(deadline));
         let cancel_token = waiting.0.clone();
         let (answer, mut answered) = oneshot::channel();
-        let began = Instant::now();
         let client = permit.client().clone();
         // Whoever takes this first decides: a thread begins the job, or its caller sheds it.
         let undecided = Arc::new(AtomicBool::new(true));
         let turn = Arc::clone(&undecided);
         let decides = |turn: &AtomicBool| turn.swap(false, Ordering::AcqRel);
-        let can_be_shed = policy == SheddingPolicy::Bounded;
         // The span begins here: waiting for a thread is a part of it.
         let span = part_of_trace!("evaluate");
         let run = Box::new(move |begins: bool| {
@@ -274,38 +306,20 @@ impl EvaluationPool {
             }
             drop((permit, counted, span));
         });
-        let job = Job { client: client.clone(), sheddable_since: can_be_shed.then_some(began), run };
-        if policy == SheddingPolicy::BesideNewCalls {
-            queue.push(&Client { key: format!("{}\0streams", client.key).into(), ..client.clone() }, job, began);
-        } else {
-            queue.push(&client, job, began);
+        queue.push(&client, kind, Job { client: client.clone(), run }, wait, began);
+        // If all threads are busy for long, only the caller sees that its wait is over.
+        let mut outcome = timeout_at(wait.end().unwrap_or(deadline).into(), &mut answered).await;
+        if decides(&turn) {
+            let shed = queue.shed(&client);
+            return Err(if monotonic() >= deadline { late() } else { shed });
         }
-        // If all threads are busy for long, only the waiting callers watch the queue.
-        let mut next_check = began + shortest_wait(queue.0.burst);
-        let mut sheddable = can_be_shed;
-        loop {
-            let until = if sheddable { deadline.min(next_check) } else { deadline };
-            match timeout_at(until.into(), &mut answered).await {
-                Ok(Ok(result)) => return result,
-                Ok(Err(_)) if decides(&turn) => return Err(queue.shed(&client)),
-                Ok(Err(_)) if monotonic() >= deadline => return Err(Error::new(ErrorCode::DeadlineExceeded, LATE)),
-                Ok(Err(_)) => return Err(Error::new(ErrorCode::Internal, BROKEN)),
-                Err(_) if until >= deadline => return Err(Error::new(ErrorCode::DeadlineExceeded, LATE)),
-                Err(_) => {
-                    let now = Instant::now();
-                    // A job that has begun no longer waits, however long it runs.
-                    if turn.load(Ordering::Acquire)
-                        && let Some(left) = queue.time_left(&client, began, now)
-                    {
-                        next_check = now + left;
-                        continue;
-                    }
-                    if decides(&turn) {
-                        return Err(queue.shed(&client));
-                    }
-                    sheddable = false;
-                }
-            }
+        if outcome.is_err() {
+            outcome = timeout_at(deadline.into(), answered).await;
+        }
+        match outcome {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) if monotonic() < deadline => Err(Error::new(ErrorCode::Internal, BROKEN)),
+            Ok(Err(_)) | Err(_) => Err(late()),
         }
     }
 }
@@ -349,19 +363,14 @@ fn lower_priority() {
 fn process_queue(jobs: &Jobs) {
     let mut waiting = jobs.waiting.lock();
     loop {
-        if let Some((Job { client, sheddable_since, run }, running, backlog)) = waiting.jobs.pop() {
-            let now = Instant::now();
-            let begins = sheddable_since.is_none_or(|began| backlog.time_left(began, now, jobs.burst).is_some());
-            if begins {
-                backlog.serve(now, jobs.burst);
-            }
+        if let Some((Dequeued { item: Job { client, run }, is_late }, running)) = waiting.jobs.pop(Instant::now()) {
             // The end of one job can let two begin: one on a spare thread.
             if waiting.jobs.can_pop() {
                 jobs.changed.notify_one();
             }
             let cpu = MutexGuard::unlocked(&mut waiting, || {
                 let before = thread_cpu_time();
-                run(begins);
+                run(!is_late);
                 let cpu = thread_cpu_time().saturating_sub(before);
                 count_cpu(&client, cpu);
                 cpu
@@ -417,7 +426,7 @@ mod tests {
         let ran = Arc::new(Mutex::new(false));
         let mark = Arc::clone(&ran);
         let late = pool
-            .run(Instant::now() + Duration::from_millis(20), move || {
+            .resume_evaluation(Instant::now() + Duration::from_millis(20), Work::Call, move |_: &CancelToken| {
                 *mark.lock() = true;
                 Ok(2)
             })
@@ -438,7 +447,8 @@ mod tests {
             }
             Err::<(), _>(Error::new(ErrorCode::DeadlineExceeded, LATE))
         };
-        let late = pool.evaluate(Instant::now() + Duration::from_millis(20), until_nobody_waits).await;
+        let late =
+            pool.resume_evaluation(Instant::now() + Duration::from_millis(20), Work::Call, until_nobody_waits).await;
         assert_eq!(late.expect_err("never done").code, ErrorCode::DeadlineExceeded);
         let gone = tokio::time::timeout(Duration::from_millis(20), pool.evaluate(soon(), until_nobody_waits)).await;
         assert!(gone.is_err());
@@ -455,7 +465,10 @@ mod tests {
         let error = run_as(&noisy).await.expect_err("full");
         assert_eq!(error.code, ErrorCode::ResourceExhausted);
         assert!(error.message.contains("the key app is over its share in the store noisy"), "{error:?}");
-        assert_eq!(noisy.clone().serve(pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(7))).await, Ok(7));
+        assert_eq!(
+            noisy.clone().serve(pool.resume_evaluation(soon(), Work::Call, |_: &CancelToken| Ok(7))).await,
+            Ok(7)
+        );
         assert_eq!(run_as(&Client { is_change: true, ..noisy.clone() }).await, Ok(()));
         assert_eq!(run_as(&Client::new("quiet", "app")).await, Ok(()));
         drop(taken);
@@ -474,35 +487,45 @@ mod tests {
                 let _ = gate.recv();
                 Ok(())
             };
-            async move { pool.resume_evaluation(soon(), false, wait).await }
+            async move { pool.resume_evaluation(soon(), Work::Call, wait).await }
         });
         has_started.await.expect("it runs");
         let shed = pool.run(soon(), || Ok(())).await.expect_err("the only thread is held");
         assert_eq!(shed.code, ErrorCode::ResourceExhausted);
         assert!(shed.retry_after.is_some());
         // Another client has a spare thread.
-        let other = pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(()));
+        let other = pool.resume_evaluation(soon(), Work::Call, |_: &CancelToken| Ok(()));
         assert_eq!(Client::new("quiet", "app").serve(other).await, Ok(()));
         // The next step of something that has begun is not shed.
         let step = tokio::time::timeout(
             Duration::from_millis(150),
-            pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(())),
+            pool.resume_evaluation(soon(), Work::Call, |_: &CancelToken| Ok(())),
         );
         assert!(step.await.is_err(), "it still waits");
         release.send(()).expect("held");
         held.await.expect("joins").expect("it ends");
-        assert_eq!(pool.resume_evaluation(soon(), false, |_: &CancelToken| Ok(7)).await, Ok(7));
+        assert_eq!(pool.resume_evaluation(soon(), Work::Call, |_: &CancelToken| Ok(7)).await, Ok(7));
     }
 
     #[tokio::test]
     async fn streams_that_have_sent_results_get_no_new_call_of_their_key_shed() {
         let pool = EvaluationPool::new(1, Duration::from_secs(5));
         let (release, gate) = mpsc::channel::<()>();
-        let mut held = Box::pin(pool.resume_evaluation(soon(), true, move |_: &CancelToken| Ok(gate.recv())));
-        let mut waiting = Box::pin(pool.resume_evaluation(soon(), true, |_: &CancelToken| Ok(())));
+        let mut held = Box::pin(pool.resume_evaluation(soon(), Work::Stream, move |_: &CancelToken| Ok(gate.recv())));
+        let mut waiting = Box::pin(pool.resume_evaluation(soon(), Work::Stream, |_: &CancelToken| Ok(())));
         assert!(futures::poll!(&mut held).is_pending() && futures::poll!(&mut waiting).is_pending());
         assert_eq!(pool.run(soon(), || Ok(7)).await, Ok(7));
         drop(release);
+    }
+
+    #[tokio::test]
+    async fn delayed_refusals_do_not_fill_a_connection() {
+        use futures::FutureExt as _;
+
+        let (pool, wait) = (EvaluationPool::new(0, LONG), Wait::for_thread(Instant::now(), soon(), LONG));
+        let mut delays: Vec<_> = (0..1_024).map(|_| pool.delay(wait)).collect();
+        delays.retain_mut(|delay| delay.now_or_never().is_none());
+        assert_eq!(delays.len(), MAX_DELAYED_REFUSALS);
     }
 
     #[cfg(target_os = "linux")]

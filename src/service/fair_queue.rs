@@ -1,6 +1,6 @@
 //! Orders the evaluations that wait for a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first
 //! among stores, and within a store among API keys. The *changes* of a store (calls that modify something) queue apart
-//! from its reads.
+//! from its reads. A key has a [`Line`] for each kind of [`Work`], which takes turns as a key of its own would.
 //!
 //! Each store and key has a virtual time, which grows by the CPU time of its jobs, and the lowest goes next. The cost of a job is
 //! known only at its end, so the job is charged an estimate when it begins. A store or key that was idle starts at the
@@ -11,7 +11,7 @@
 //! Invariant: memory is proportional to the jobs that wait or run. The queue reads no clock, and is generic over its
 //! jobs.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::sharing::Client;
 
-use crate::load_shedding::Backlog;
+use crate::line::{Dequeued, Line, Wait};
 
 /// The estimate for the first job of a client.
 const FIRST_ESTIMATE: Duration = Duration::from_millis(1);
@@ -29,35 +29,57 @@ const IDLE_MEMBERS: usize = 64;
 /// The name of a store, and whether the jobs are its changes.
 type Group = (Arc<str>, bool);
 
+/// The name of a key, and which of its lines.
+type LineName = (Arc<str>, Work);
+
+/// The kinds of work that wait apart, so that too much of one kind gets no other refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Work {
+    /// New calls, and the first steps of streams.
+    Call,
+    /// Exports, and the later steps of watches and of reads of relationships.
+    Stream,
+    /// The later batches of lookups without a limit.
+    LongList,
+    /// The later batches of lookups with a limit.
+    LongPage,
+}
+
+/// A standing line of new calls keeps their wait at this fraction of the longest.
+const CALL_WAIT_DIVISOR: u32 = 20;
+/// Long lists take a quarter of their timeout, but at most this multiple of the longest wait: each of their steps has a time limit too.
+const LIST_WAIT_FACTOR: u32 = 15;
+
 pub(crate) struct FairQueue<J> {
-    stores: Level<Group, Level<Arc<str>, ClientJobs<J>>>,
+    stores: Level<Group, Level<LineName, ClientJobs<J>>>,
     threads: usize,
     running: usize,
+    /// The longest time that a read waits.
+    max_wait: Duration,
 }
 
 struct ClientJobs<J> {
-    jobs: VecDeque<J>,
+    line: Line<J>,
     estimate: Duration,
-    backlog: Backlog,
 }
 
 impl<J> Default for ClientJobs<J> {
     fn default() -> Self {
-        Self { jobs: VecDeque::new(), estimate: FIRST_ESTIMATE, backlog: Backlog::default() }
+        Self { line: Line::default(), estimate: FIRST_ESTIMATE }
     }
 }
 
 /// A job that has a thread, until it is given to [`FairQueue::finish`].
 pub(crate) struct Running {
     group: Group,
-    key: Arc<str>,
+    key: LineName,
     charged: Duration,
 }
 
 impl<J> FairQueue<J> {
     /// A queue that runs `threads` jobs at a time, and some more on spare threads.
-    pub(crate) fn new(threads: usize) -> Self {
-        Self { stores: Level::default(), threads, running: 0 }
+    pub(crate) fn new(threads: usize, max_wait: Duration) -> Self {
+        Self { stores: Level::default(), threads, running: 0, max_wait }
     }
 
     /// The most jobs that run at a time.
@@ -65,20 +87,38 @@ impl<J> FairQueue<J> {
         self.threads + self.threads.clamp(2, 16)
     }
 
-    pub(crate) fn push(&mut self, client: &Client, job: J, now: Instant) {
-        let own = self.stores.enter(&group_of(client)).enter(&client.key);
-        own.jobs.push_back(job);
-        own.backlog.enter(now);
+    pub(crate) fn push(&mut self, client: &Client, work: Work, job: J, wait: Wait, now: Instant) {
+        self.stores.enter(&group_of(client)).enter(&line_of(client, work)).line.push(job, wait, now);
     }
 
-    /// What `client` has waiting; `None` if it has had nothing for long.
-    pub(crate) fn backlog(&mut self, client: &Client) -> Option<&mut Backlog> {
+    /// `None` if `client` has had no such work for long.
+    pub(crate) fn line(&mut self, client: &Client, work: Work) -> Option<&mut Line<J>> {
         let keys = &mut self.stores.members.get_mut(&group_of(client))?.inner;
-        Some(&mut keys.members.get_mut(&client.key)?.inner.backlog)
+        Some(&mut keys.members.get_mut(&line_of(client, work))?.inner.line)
+    }
+
+    /// Whether a bulk check, an expansion or a list may be read.
+    pub(crate) fn admits_call(&mut self, client: &Client, now: Instant) -> bool {
+        let max_wait = self.max_wait;
+        self.line(client, Work::Call).is_none_or(|line| line.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
+    }
+
+    /// Whether a list may go on if it turns out to be long. Lists take turns, so it ends when about all that are waiting have ended.
+    pub(crate) fn admits_list(&mut self, client: &Client, work: Work, now: Instant, deadline: Instant) -> bool {
+        let max_wait = self.max_wait;
+        let target = (max_wait * LIST_WAIT_FACTOR).min(deadline.saturating_duration_since(now) / 4);
+        self.line(client, work).is_none_or(|line| line.admits(now, max_wait, target))
+    }
+
+    /// Counts a long list that is complete. Its steps say nothing about how many lists the node can make.
+    pub(crate) fn count_list(&mut self, client: &Client, work: Work) {
+        if let Some(line) = self.line(client, work) {
+            line.count_served();
+        }
     }
 
     /// The client to run next. The search passes only members with running jobs, and those are few.
-    fn next(&self) -> Option<(&Group, &Arc<str>)> {
+    fn next(&self) -> Option<(&Group, &LineName)> {
         let is_spare = self.running >= self.threads;
         // Half of the spare threads are kept for stores without any, so that many keys gain a store little.
         let is_for_idle_stores = self.running >= self.threads.midpoint(self.threads_with_spares());
@@ -94,15 +134,17 @@ impl<J> FairQueue<J> {
         self.next().is_some()
     }
 
-    /// The next job, if it may have a thread, with the backlog that it has left.
-    pub(crate) fn pop(&mut self) -> Option<(J, Running, &mut Backlog)> {
-        let (group, key) = self.next().map(|(group, key)| (group.clone(), Arc::clone(key)))?;
+    /// The next job, if it may have a thread.
+    pub(crate) fn pop(&mut self, now: Instant) -> Option<(Dequeued<J>, Running)> {
+        let (group, key) = self.next().map(|(group, key)| (group.clone(), key.clone()))?;
         let charged = self.stores.members[&group].inner.members[&key].inner.estimate;
         let own = self.stores.begin(&group, charged).begin(&key, charged);
-        let job = own.jobs.pop_front().expect("a member has a turn only while it has jobs");
-        own.backlog.leave();
+        let job = own.line.pop(now).expect("a member has a turn only while it has jobs");
+        if key.1 == Work::Call && !job.is_late {
+            own.line.count_served();
+        }
         self.running += 1;
-        Some((job, Running { group, key, charged }, &mut own.backlog))
+        Some((job, Running { group, key, charged }))
     }
 
     pub(crate) fn finish(&mut self, Running { group, key, charged }: Running, cpu: Duration) {
@@ -115,6 +157,10 @@ impl<J> FairQueue<J> {
 
 fn group_of(client: &Client) -> Group {
     (Arc::clone(&client.store), client.is_change)
+}
+
+fn line_of(client: &Client, work: Work) -> LineName {
+    (Arc::clone(&client.key), if Mutant::ListsShareLine.is_on() { Work::Call } else { work })
 }
 
 /// A virtual time, and a number that orders equal times by arrival.

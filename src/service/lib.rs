@@ -29,7 +29,7 @@ mod fair_queue;
 mod floors;
 mod history;
 mod inline_tries;
-mod load_shedding;
+mod line;
 mod lookup;
 pub mod openfga;
 mod playground;
@@ -52,6 +52,7 @@ pub mod testing;
 mod tests;
 mod trail;
 mod tuples;
+mod turns;
 mod walk_memory;
 mod watch;
 
@@ -72,6 +73,7 @@ pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
     UndoResult, Undone,
 };
+pub use line::{Dequeued, Wait};
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,
@@ -116,4 +118,5 @@ pub use tuples::{
     DeleteAnswer, DeleteTuples, DeletedObject, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples,
     TupleService, TupleStream, TupleWithCursor, WriteTuples,
 };
+pub use turns::{TURN_CALLS, Turns};
 pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

@@ -192,7 +192,8 @@ impl LookupService {
                 }
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-            let batches = self.stream_lookup(call, read_context, version, cursor.as_deref(), begin, next).await?;
+            let batches =
+                self.stream_lookup(call, read_context, version, (cursor.as_deref(), limit), begin, next).await?;
             Ok(ResourceStream { zookie, raised, batches, is_of_known_objects })
         })
     }

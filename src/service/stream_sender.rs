@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use crate::answer_bytes::StreamItem;
 use crate::evaluation_pool::EvaluationPool;
+use crate::fair_queue::Work;
 
 /// The memory that a stream gets without waiting, if its reader has taken everything.
 pub(crate) const FREE_BYTES: usize = 64 << 10;
@@ -40,7 +41,8 @@ pub(crate) struct StreamSender<T> {
     unread: UnreadAnswer,
     /// The size of the last item; the next will probably be as large.
     last_bytes: AtomicUsize,
-    is_bulk: bool,
+    /// The line of its steps. By default, the steps before its first item are those of a new call.
+    pub(crate) line: Option<Work>,
 }
 
 /// The reading end of a stream. It ends after the last item, or after an error.
@@ -104,12 +106,7 @@ impl<T: StreamItem> StreamSender<T> {
         let (reader, unread) = (Arc::new(Mutex::new(reader)), limits.unread.of_call());
         let queue = Arc::downgrade(&reader);
         let receiver = StreamReceiver { items: reader, unread: unread.clone(), sending: None };
-        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0), is_bulk: false }, receiver)
-    }
-
-    /// Lets even the first step wait apart from the client's new calls, which a burst of such long steps would get shed.
-    pub(crate) fn mark_as_bulk(&mut self) {
-        self.is_bulk = true;
+        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0), line: None }, receiver)
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
@@ -217,8 +214,8 @@ impl<T: StreamItem> StreamSender<T> {
     {
         let end = monotonic() + timeout;
         let deadline = self.limits.deadline.map_or(end, |deadline| deadline.min(end));
-        let is_long = self.is_bulk || self.last_bytes.load(Ordering::Relaxed) > 0;
-        self.while_read(pool.resume_evaluation(deadline, is_long, work)).await
+        let usual = if self.last_bytes.load(Ordering::Relaxed) > 0 { Work::Stream } else { Work::Call };
+        self.while_read(pool.resume_evaluation(deadline, self.line.unwrap_or(usual), work)).await
     }
 
     /// Waits for `work`, but only as long as there is a reader.

@@ -106,7 +106,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
         note_request(|| AdminRequest::TransferLeader { to });
         let done = self
@@ -120,21 +120,21 @@ impl ClusterService for Cluster {
     }
 
     async fn promote(&self, request: Request<wire::PromoteRequest>) -> Result<Response<wire::PromoteResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let change = MemberChange::Promote { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::PromoteResponse { changed }))
     }
 
     async fn demote(&self, request: Request<wire::DemoteRequest>) -> Result<Response<wire::DemoteResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let change = MemberChange::Demote { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::DemoteResponse { changed }))
     }
 
     async fn remove(&self, request: Request<wire::RemoveRequest>) -> Result<Response<wire::RemoveResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let change = MemberChange::Remove { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::RemoveResponse { changed }))
@@ -150,7 +150,7 @@ impl ClusterService for Cluster {
     }
 
     async fn upgrade(&self, request: Request<wire::UpgradeRequest>) -> Result<Response<wire::UpgradeResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let to = match request.into_inner().to {
             0 => FeatureLevel::new(self.admin.status().await.map_err(to_status)?.highest_feature_level),
             to => FeatureLevel::new(to),
@@ -166,7 +166,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<wire::SetHomeRegionRequest>,
     ) -> Result<Response<wire::SetHomeRegionResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let region = match request.into_inner().region.as_str() {
             "" => None,
             name => Some(LocalityName::new(name).map_err(|error| to_status(error.into()))?),
@@ -180,7 +180,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<wire::SetLocalReadsRequest>,
     ) -> Result<Response<wire::SetLocalReadsResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let regions = to_regions(&request.get_ref().regions).map_err(to_status)?;
         note_request(|| AdminRequest::LocalReads { local_reads: regions.iter().map(ToString::to_string).collect() });
         let changed = self.admin.set_local_reads(regions, deadline).await.map_err(to_status)?;
@@ -205,7 +205,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<wire::RepairTimeRequest>,
     ) -> Result<Response<wire::RepairTimeResponse>, Status> {
-        let deadline = deadline(request.metadata(), CHANGE);
+        let deadline = deadline(request.metadata().as_ref(), request.extensions(), CHANGE);
         let dry_run = request.into_inner().dry_run;
         note_request(|| AdminRequest::RepairTime { dry_run });
         let plan = self.admin.repair_time(dry_run, deadline).await.map_err(to_status)?;

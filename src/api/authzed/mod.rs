@@ -23,7 +23,7 @@ use tonic::{Request, Status};
 pub(super) use watch::Watch;
 
 use super::call_info::CallInfo;
-use super::deadline::{MAX_STREAM_DURATION, deadlines, stream_deadline};
+use super::deadline::{MAX_STREAM_DURATION, deadline, stream_deadline};
 use super::headers::is_read;
 use super::store_selector::StoreSelector;
 use super::to_status;
@@ -75,8 +75,9 @@ pub(super) fn fresh_call<'s, T>(
 /// Like [`call`], for a call that is not about a store. Anything that it reads or writes in a store is in the default
 /// one.
 pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call {
-    let metadata = request.metadata();
-    let (deadline, stream_deadline) = deadlines(metadata, services.request_timeout());
+    let (headers, extensions) = (request.metadata().as_ref(), request.extensions());
+    let deadline = deadline(headers, extensions, services.request_timeout());
+    let stream_deadline = stream_deadline(headers, extensions);
     let method = request.extensions().get::<CallInfo>().and_then(|called| called.method);
     Call {
         store: StoreId::DEFAULT,
@@ -95,7 +96,7 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
 /// Like [`call`], for calls that last as long as their stream. Each step has the time limit of one request. Without a
 /// limit from the client, the whole call may last as long as data arrives.
 async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Extensions) -> Result<Call, Status> {
-    let stream_deadline = stream_deadline(metadata);
+    let stream_deadline = stream_deadline(metadata.as_ref(), extensions);
     let end = stream_deadline.unwrap_or_else(|| Instant::now() + MAX_STREAM_DURATION);
     // Finding the store is the first step.
     let deadline = end.min(Instant::now() + services.request_timeout());

@@ -19,18 +19,20 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::DATE;
 use http::{HeaderValue, Request, Response};
+use http_body_util::Full;
 use hyper::body::{Body as HttpBody, Bytes, Frame};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use quorate_core::model::limits;
 use quorate_runtime::log_debug;
 use quorate_runtime::sharing::{Client, UnreadAnswer};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::body::Body;
-use tonic::{Status, TimeoutExpired};
+use tonic::{Code, Status, TimeoutExpired};
 
-use super::Handler;
 use super::backlog::Backlog;
+use super::{Handler, Shed};
+use crate::call_metrics::count_call;
 
 /// A short call that is still open after at most this time moves to a task of its own.
 pub(super) const SHORT_TIME: Duration = Duration::from_millis(100);
@@ -87,6 +89,7 @@ pub(super) struct Call<H> {
     pub(super) arrived: Instant,
     /// The client's time limit for the headers of the answer. The services keep an earlier one, so this is a last resort.
     pub(super) timeout: Option<Duration>,
+    pub(super) is_short: bool,
     /// [`Shared::moves`] when the call began on the connection's task; `None` if it began on a task of its own.
     pub(super) inline_since: Option<u64>,
 }
@@ -101,47 +104,62 @@ impl<H: Handler> Call<H> {
         shared.spawn(self.answer(request, None).boxed());
     }
 
-    /// Waits for the whole body, which many clients send after the headers. If the body is large or late, the call is not short
-    /// after all, and the handler's limits for bodies apply.
-    pub(super) async fn answer_short(self, request: Request<RecvStream>) {
+    /// Waits for the whole body, which many clients send after the headers. If the body is large or late, the call takes no turn,
+    /// and the handler's limits for bodies apply.
+    pub(super) async fn answer_in_turn(self, request: Request<RecvStream>) {
         let (head, mut stream) = request.into_parts();
         let mut received = Bytes::new();
         let is_whole = poll_fn(|context| match poll_whole(&mut stream, &mut received, context) {
             Poll::Pending if self.shared.has_moved(self.inline_since) => Poll::Ready(false),
             polled => polled,
         });
-        if !is_whole.await {
+        let mut is_whole = is_whole.await;
+        if !is_whole && self.inline_since.is_none() {
+            let whole = poll_fn(|context| poll_whole(&mut stream, &mut received, context));
+            is_whole = Box::pin(timeout(SHORT_TIME, whole)).await.unwrap_or(false);
+        }
+        if !is_whole {
             return self.spawn(Request::from_parts(head, stream), received);
         }
         let mut request = Request::from_parts(head, Body::empty());
         if let Some(queued) = self.shared.handler.queues(&mut request, self.shared.backlog.has_calls()) {
             Arc::clone(&self.shared.backlog).push(self, request, received, queued);
         } else if let Some(client) = self.shared.handler.sheds(&mut request) {
-            self.shed(&mut request, &client);
+            self.shed(request, received, &client, Shed::NoRoom);
         } else {
             self.answer(request, Some(received)).await;
         }
     }
 
-    /// Answers a short call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
+    /// Answers a call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
     pub(super) fn resume(mut self, mut request: Request<Body>, whole: Bytes) {
         if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
-            return;
+            return count_call(&mut request, Code::Cancelled);
         }
-        if let Some(client) = self.shared.handler.sheds(&mut request) {
-            return self.shed(&mut request, &client);
+        match self.shared.handler.sheds(&mut request) {
+            Some(client) => self.shed(request, whole, &client, Shed::NoRoom),
+            None => self.spawn_whole(request, whole),
         }
+    }
+
+    pub(super) fn shed(mut self, mut request: Request<Body>, whole: Bytes, client: &Client, why: Shed) {
+        match self.shared.handler.refusal(&mut request, client, why) {
+            // An error means that the client has cancelled the call.
+            Some(refusal) => _ = self.respond.send_response(refusal.map(drop), true),
+            None => self.spawn_whole(request, whole),
+        }
+    }
+
+    fn spawn_whole(mut self, request: Request<Body>, whole: Bytes) {
         self.inline_since = None;
         Arc::clone(&self.shared).spawn(self.answer(request, Some(whole)).boxed());
     }
 
-    pub(super) fn shed(mut self, request: &mut Request<Body>, client: &Client) {
-        // An error means that the client has cancelled the call.
-        let _ = self.respond.send_response(H::refusal(request, client).map(drop), true);
-    }
-
-    async fn answer(self, request: Request<Body>, whole: Option<Bytes>) {
-        let Self { shared, mut respond, arrived, timeout, inline_since } = self;
+    async fn answer(self, mut request: Request<Body>, mut whole: Option<Bytes>) {
+        let Self { shared, mut respond, arrived, timeout, is_short, inline_since } = self;
+        if let Some(body) = whole.take_if(|_| !is_short) {
+            *request.body_mut() = Body::new(Full::new(body));
+        }
         let answered = {
             let mut answer = pin!(shared.handler.answer(request, whole));
             let mut timer = None;

@@ -32,7 +32,7 @@ use super::backlog::Backlog;
 use super::call::{Call, SHORT_TIME, Shared};
 use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
-use crate::deadline::{MAX_TIMEOUT, client_timeout};
+use crate::deadline::{Arrival, MAX_TIMEOUT, client_timeout};
 
 /// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -223,15 +223,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
 
     fn begin(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
         let timeout = client_timeout(request.headers());
-        let mut call = Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, inline_since: None };
+        request.extensions_mut().insert(Arrival(arrived.into_std()));
         // A client that allows more time than one answer can get expects a long stream.
-        if timeout.is_some_and(|timeout| timeout > MAX_TIMEOUT) || !self.shared.handler.is_short(&mut request) {
+        let is_short =
+            timeout.is_none_or(|timeout| timeout <= MAX_TIMEOUT) && self.shared.handler.is_short(&mut request);
+        let mut call =
+            Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, is_short, inline_since: None };
+        if !is_short && !self.shared.handler.takes_turns(&mut request) {
             call.spawn(request, Bytes::new());
-        } else if self.inline.len() < MAX_INLINE_CALLS {
+        } else if is_short && self.inline.len() < MAX_INLINE_CALLS {
             call.inline_since = Some(self.shared.moves.load(Ordering::Relaxed));
-            self.inline.push(AssertUnwindSafe(call.answer_short(request).boxed()).catch_unwind());
+            self.inline.push(AssertUnwindSafe(call.answer_in_turn(request).boxed()).catch_unwind());
         } else {
-            self.shared.spawn(call.answer_short(request).boxed());
+            self.shared.spawn(call.answer_in_turn(request).boxed());
         }
     }
 

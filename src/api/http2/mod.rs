@@ -2,7 +2,7 @@
 //! a connection writes to its socket, and both cost more than a check does.
 //!
 //! A short call runs on its connection's task, without a task or a timer of its own, unless it turns out to take long. Every other
-//! call gets a task at once. While the node is overloaded, short calls wait for their turn in the `backlog`.
+//! call gets a task at once. While the node is overloaded, small calls wait for their turn in the `backlog`.
 //!
 //! This module does not know which calls exist, or who may make them: the [`Handler`] decides that.
 
@@ -24,6 +24,7 @@ use http::{HeaderMap, Request, Response};
 use hyper::body::Bytes;
 use quorate_runtime::security::{ConnectionHandle, Listener};
 use quorate_runtime::sharing::Client;
+use quorate_service::Wait;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -33,8 +34,16 @@ use crate::authority::AuthorityRewriter;
 /// The place of a call in the backlog.
 pub(crate) struct Queued {
     pub(crate) client: Client,
-    /// After this time the call may be shed; `None` for never.
-    pub(crate) patience: Option<Duration>,
+    pub(crate) wait: Wait,
+}
+
+/// Why a call is shed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shed {
+    /// Its wait is over.
+    Late,
+    /// Too many calls are waiting already.
+    NoRoom,
 }
 
 /// Answers the calls of one connection.
@@ -48,14 +57,17 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Whether a call with a small request needs so little work that it may run on the connection's task.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool;
 
-    /// Whether a short call must wait for its turn. `has_backlog` says whether other calls are waiting.
+    /// Whether a call with a small request may have to wait for its turn, as every short call may.
+    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool;
+
+    /// Whether such a call must wait for its turn. `has_backlog` says whether other calls are waiting.
     fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued>;
 
-    /// The client of a short call that is to be shed, now that its turn has come.
+    /// The client of a call that is to be shed, now that its turn has come.
     fn sheds(&self, request: &mut Request<Body>) -> Option<Client>;
 
-    /// The answer to a call of `client` that is shed. It has no body.
-    fn refusal(request: &mut Request<Body>, client: &Client) -> Response<Body>;
+    /// The answer to a call of `client` that is shed. It has no body. With `None`, [`Handler::answer`] refuses the call.
+    fn refusal(&self, request: &mut Request<Body>, client: &Client, why: Shed) -> Option<Response<Body>>;
 
     /// A short call may come with its `whole` body, which `request` then lacks.
     fn answer(

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use quorate_runtime::sharing::{UnreadBytes, UnreadMemory};
+use quorate_service::TURN_CALLS;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -16,7 +17,6 @@ use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectWriter;
 
-use super::backlog::TURN_CALLS;
 use super::call::SHORT_TIME;
 use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_INLINE_CALLS};
 use super::*;
@@ -59,20 +59,27 @@ impl Handler for Echo {
         request.uri().path().starts_with("/short")
     }
 
-    /// `/short/wait/STORE/SECONDS` is a read that waits for the turn of that store, with that patience. `/short/wait/STORE/change`
+    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool {
+        request.uri().path().contains("/wait/")
+    }
+
+    /// `/WAY/wait/STORE/SECONDS` is a read that waits for the turn of that store, with that timeout. `/WAY/wait/STORE/change`
     /// is a change.
     fn queues(&self, request: &mut Request<Body>, _: bool) -> Option<Queued> {
-        let (store, seconds) = request.uri().path().strip_prefix("/short/wait/")?.split_once('/')?;
-        let patience = seconds.parse().ok().map(Duration::from_secs);
-        Some(Queued { client: Client { is_change: patience.is_none(), ..Client::new(store, "app") }, patience })
+        let (store, seconds) = request.uri().path().split_once("/wait/")?.1.split_once('/')?;
+        let timeout = seconds.parse().ok().map(Duration::from_secs);
+        let client = Client { is_change: timeout.is_none(), ..Client::new(store, "app") };
+        let wait =
+            Wait::for_turn(crate::deadline::arrival(request.extensions()), timeout, Duration::ZERO, client.is_change);
+        Some(Queued { client, wait })
     }
 
     fn sheds(&self, _: &mut Request<Body>) -> Option<Client> {
         None
     }
 
-    fn refusal(_: &mut Request<Body>, _: &Client) -> Response<Body> {
-        Response::builder().header("shed", "true").body(Body::empty()).expect("valid")
+    fn refusal(&self, _: &mut Request<Body>, _: &Client, _: Shed) -> Option<Response<Body>> {
+        Some(Response::builder().header("shed", "true").body(Body::empty()).expect("valid"))
     }
 
     async fn answer(&self, request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, Self::Ending) {
@@ -314,12 +321,12 @@ async fn an_unread_answer_is_evicted_only_while_memory_is_short() {
 #[tokio::test(start_paused = true)]
 async fn a_quiet_store_and_a_change_overtake_a_flood_whose_calls_are_shed_only_when_they_are_stale() {
     const FLOOD: usize = 30 * TURN_CALLS;
-    for patience in [60, 0] {
+    for (way, patience) in WAYS.into_iter().flat_map(|way| [(way, 60), (way, 0)]) {
         let (client, served) = connect(1 << 16).await;
         let mut calls = Vec::new();
         let flood = std::iter::repeat_n(format!("noisy/{patience}"), FLOOD);
-        for call in flood.chain([format!("quiet/{patience}"), "noisy/change".to_owned()]) {
-            calls.push(begin(&client, &format!("/short/wait/{call}"), None).await);
+        for call in flood.chain(["quiet/60".to_owned(), "noisy/change".to_owned()]) {
+            calls.push(begin(&client, &format!("{way}/wait/{call}"), None).await);
         }
         // The server has accepted all calls, and then gets their messages at once.
         sleep(Duration::from_millis(1)).await;
@@ -328,7 +335,7 @@ async fn a_quiet_store_and_a_change_overtake_a_flood_whose_calls_are_shed_only_w
         for (answer, _) in calls {
             shed.push(answer.await.expect("an answer").headers().contains_key("shed"));
         }
-        assert!(!shed[FLOOD - 1..].contains(&true) && shed.contains(&true) == (patience == 0), "{shed:?}");
+        assert!(shed[FLOOD..] == [false; 2] && shed[..FLOOD] == [patience == 0; FLOOD], "{shed:?}");
         let last = served.begun.lock().pop().expect("calls have begun");
         assert!(patience == 0 || last.ends_with("noisy/60"), "{last}");
     }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use quorate_io::detach_stream;
 use quorate_service::Services;
+use quorate_wire::CallMessage;
 use quorate_wire::openfga::v1 as wire;
 use quorate_wire::openfga::v1::open_fga_service_server::OpenFgaService;
 use tonic::{Request, Response, Status};
@@ -158,6 +160,7 @@ impl OpenFgaService for Openfga {
         request: Request<wire::StreamedListObjectsRequest>,
     ) -> Result<Response<Self::StreamedListObjectsStream>, Status> {
         let store = StoreHeader::by(&request);
-        store.on(queries::stream_objects(&self.services, request).await)
+        let response = store.on(queries::stream_objects(&self.services, request).await)?;
+        Ok(detach_stream(response, CallMessage::into_bytes))
     }
 }

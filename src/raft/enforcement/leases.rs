@@ -195,7 +195,12 @@ impl EnforcementPoints {
             }
             // The term has changed, or the outcome is unknown: the current leader checks the point again.
             Ok(_) | Err(ProposeError::Unknown(_)) => Err(fencing_failed()),
-            Err(ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. }) => {
+            Err(
+                ProposeError::NotProposed(_)
+                | ProposeError::Overloaded
+                | ProposeError::TooLarge { .. }
+                | ProposeError::Expired,
+            ) => {
                 self.as_leader(|leader_leases, _| leader_leases.leases.keep(instance, at))?;
                 Err(fencing_failed())
             }

@@ -45,6 +45,7 @@ fn leader() -> (Arc<Forwarder>, mpsc::UnboundedReceiver<Got>) {
             }
             _ => vec![codec::decode::<(u128, Arc<CommandBody>)>(&envelope.payload).unwrap().0],
         };
+        assert_eq!(envelope.time_left_us.len(), operations.len(), "each has its deadline");
         let (answer, answered) = oneshot::channel();
         let _ = arrive.send(Got { rpc, operations, answer });
         answered.map(|answer| answer.expect("an answer")).boxed()

@@ -54,7 +54,10 @@ impl MemberChanges {
             }
             Attempt::Abandoned(ProposeError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
             Attempt::Abandoned(
-                ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. },
+                ProposeError::NotProposed(_)
+                | ProposeError::Overloaded
+                | ProposeError::TooLarge { .. }
+                | ProposeError::Expired,
             ) => Err(MemberChangeError::Busy),
             Attempt::Rejected(Rejection::NotLeader { leader }) => Err(MemberChangeError::NotLeader { leader }),
             Attempt::Rejected(Rejection::NotConfirmed(_)) => Err(self.not_leader()),

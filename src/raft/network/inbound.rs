@@ -41,7 +41,7 @@ use crate::enforcement::PointRequest;
 use crate::formats::{
     self, AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteResponse, decode_append,
 };
-use crate::forward::ForwardedProposal;
+use crate::forward::{ForwardedProposal, forwarded_deadline};
 use crate::leader_confirmation::{AskerVote, read_core};
 use crate::members::JoinRequest;
 use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
@@ -513,21 +513,26 @@ impl PeerService for PeerServer {
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let envelope = request.into_inner();
+        let deadline = forwarded_deadline(&envelope.time_left_us, 0, monotonic());
         let replica = self.open_as(&envelope, MessageKind::Propose)?;
         check_sender(replica, &envelope).await?;
         let (op_id, body): (u128, Arc<CommandBody>) = decode(&envelope.payload)?;
         let span = continued(envelope.from, &envelope.traceparent, "propose for another node");
-        Ok(Response::new(reply(replica, &replica.proposer().propose_for_client(op_id, body).instrument(span).await)))
+        Ok(Response::new(reply(
+            replica,
+            &replica.proposer().propose_for_client(op_id, body, deadline).instrument(span).await,
+        )))
     }
 
     async fn propose_many(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let envelope = request.into_inner();
+        let (envelope, arrived) = (request.into_inner(), monotonic());
         let replica = self.open_as(&envelope, MessageKind::ProposeMany)?;
         check_sender(replica, &envelope).await?;
         let proposals: Vec<ForwardedProposal> = decode(&envelope.payload)?;
-        let attempts = proposals.into_iter().map(|ForwardedProposal { op_id, traceparent, body }| {
+        let attempts = proposals.into_iter().enumerate().map(|(at, ForwardedProposal { op_id, traceparent, body })| {
+            let deadline = forwarded_deadline(&envelope.time_left_us, at, arrived);
             let span = continued(envelope.from, &traceparent, "propose for another node");
-            replica.proposer().propose_for_client(op_id, body).instrument(span)
+            replica.proposer().propose_for_client(op_id, body, deadline).instrument(span)
         });
         Ok(Response::new(reply(replica, &join_all(attempts).await)))
     }
@@ -656,6 +661,27 @@ mod tests {
     use super::*;
     use crate::openraft_types::{SnapshotMeta, log_id_at};
     use crate::testing::lone_member;
+
+    #[test]
+    fn a_forwarded_write_is_not_proposed_after_its_deadline() {
+        use crate::{ProposeError, attempt::Attempt};
+
+        let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+        let (server, replica) = runtime.block_on(lone_member(dir.path()));
+        let expired = |time_left_us: Vec<u64>| -> Vec<bool> {
+            let body = Arc::new(crate::testing::write(0, 1));
+            let writes =
+                [1, 2].map(|op_id| ForwardedProposal { op_id, traceparent: String::new(), body: body.clone() });
+            let envelope =
+                replica.peers.envelope(NodeId::NONE, MessageKind::ProposeMany, codec::encode(&Vec::from(writes)));
+            let reply = runtime.block_on(server.propose_many(Request::new(Envelope { time_left_us, ..envelope })));
+            let attempts: Vec<Attempt> = codec::decode(&reply.unwrap().into_inner().payload).unwrap();
+            attempts.iter().map(|attempt| *attempt == Attempt::Abandoned(ProposeError::Expired)).collect()
+        };
+        assert_eq!(expired(vec![u64::MAX, 0]), [false, true]);
+        assert_eq!(expired(Vec::new()), [false, false], "from an earlier version");
+        assert_eq!(quorate_core::mutant::Mutant::ProposesExpiredWrite.during(|| expired(vec![0, 0])), [false, false]);
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_call_takes_its_own_messages_for_this_node_and_no_others() {

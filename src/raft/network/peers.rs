@@ -279,6 +279,7 @@ impl Peers {
             announcement,
             traceparent: String::new(),
             author: if kind.changes_members() { crate::authors::encode_current() } else { Vec::new() },
+            time_left_us: Vec::new(),
         }
     }
 
@@ -292,11 +293,39 @@ impl Peers {
         payload: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, CallError> {
+        self.send(rpc, address, kind, self.envelope(to, kind, payload), timeout).await
+    }
+
+    /// Forwards writes with these deadlines, and waits for the reply until the last one.
+    pub(crate) async fn forward(
+        &self,
+        rpc: Rpc,
+        (to, address): &(NodeId, String),
+        kind: MessageKind,
+        payload: Vec<u8>,
+        deadlines: &[Instant],
+    ) -> Result<Vec<u8>, CallError> {
+        let now = monotonic();
+        let left = |deadline: &Instant| deadline.saturating_duration_since(now);
+        let time_left_us = deadlines.iter().map(|at| u64::try_from(left(at).as_micros()).unwrap_or(u64::MAX)).collect();
+        let timeout = deadlines.iter().map(left).max().unwrap_or_default();
+        self.send(rpc, address, kind, Envelope { time_left_us, ..self.envelope(*to, kind, payload) }, timeout).await
+    }
+
+    async fn send(
+        &self,
+        rpc: Rpc,
+        address: &str,
+        kind: MessageKind,
+        envelope: Envelope,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, CallError> {
+        let to = NodeId(envelope.to);
         let address = self.routes.resolve(to, address);
         let address = address.as_str();
         self.may_send(kind, address)?;
         let span = if kind.is_for_a_request() { forwarding(kind, to) } else { Span::none() };
-        let envelope = Envelope { traceparent: traceparent(&span), ..self.envelope(to, kind, payload) };
+        let envelope = Envelope { traceparent: traceparent(&span), ..envelope };
         let asked = monotonic();
         let call = self.until(rpc, kind, address, late(timeout), self.transport.call(rpc, address, envelope));
         let reply = call.instrument(span).await.inspect_err(|error| {

@@ -20,8 +20,7 @@ section! {
         /// Checks that are evaluated at the same time; others wait [default: 4 for each CPU, 8 to 256]
         #[arg(value_name = "COUNT")]
         concurrent_evaluations: usize = default_evaluations(), "concurrent-evaluations", "QUORATE_CONCURRENT_EVALUATIONS";
-        /// Time, in milliseconds, that a check may wait during a burst; under constant overload, a tenth of it [default:
-        /// 1000]
+        /// Time, in milliseconds, that a read may wait for a thread [default: 1000]
         #[arg(value_name = "MS")]
         evaluation_wait_ms: u64 = 1_000, "evaluation-wait-ms", "QUORATE_EVALUATION_WAIT_MS";
         /// Small writes in progress on this node, and as many bulk writes; clients share them fairly [default: 10000]

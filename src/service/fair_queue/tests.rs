@@ -8,15 +8,16 @@ const MS: Duration = Duration::from_millis(1);
 /// keeps waiting.
 fn shares(clients: &[(&str, &str, u32, usize)]) -> Vec<u32> {
     let now = Instant::now();
-    let mut queue = FairQueue::new(1);
-    let push =
-        |queue: &mut FairQueue<usize>, at: usize| queue.push(&Client::new(clients[at].0, clients[at].1), at, now);
+    let mut queue = FairQueue::new(1, MS);
+    let push = |queue: &mut FairQueue<usize>, at: usize| {
+        queue.push(&Client::new(clients[at].0, clients[at].1), Work::Call, at, Wait::UNLIMITED, now)
+    };
     for (at, (.., jobs)) in clients.iter().enumerate() {
         (0..*jobs).for_each(|_| push(&mut queue, at));
     }
     let mut used = vec![0; clients.len()];
     while used.iter().sum::<u32>() < 100_000 {
-        let (at, running, _) = queue.pop().expect("jobs wait");
+        let (Dequeued { item: at, .. }, running) = queue.pop(now).expect("jobs wait");
         used[at] += clients[at].2;
         queue.finish(running, clients[at].2 * MS);
         push(&mut queue, at);
@@ -43,29 +44,29 @@ fn a_queue_that_ignores_the_cost_is_caught() {
 #[test]
 fn an_idle_client_goes_next_but_has_saved_up_nothing() {
     let now = Instant::now();
-    let mut queue = FairQueue::new(1);
+    let mut queue = FairQueue::new(1, MS);
     let run = |queue: &mut FairQueue<char>, jobs: usize| -> String {
         let run_one = |_| {
-            let (job, running, _) = queue.pop().expect("jobs wait");
+            let (job, running) = queue.pop(now).expect("jobs wait");
             queue.finish(running, MS);
-            job
+            job.item
         };
         (0..jobs).map(run_one).collect()
     };
-    queue.push(&Client::new("quiet", "app"), 'q', now);
-    (0..1_000).for_each(|_| queue.push(&Client::new("noisy", "app"), 'n', now));
+    queue.push(&Client::new("quiet", "app"), Work::Call, 'q', Wait::UNLIMITED, now);
+    (0..1_000).for_each(|_| queue.push(&Client::new("noisy", "app"), Work::Call, 'n', Wait::UNLIMITED, now));
     run(&mut queue, 500);
-    (0..100).for_each(|_| queue.push(&Client::new("quiet", "app"), 'q', now));
+    (0..100).for_each(|_| queue.push(&Client::new("quiet", "app"), Work::Call, 'q', Wait::UNLIMITED, now));
     assert_eq!(run(&mut queue, 6), "qnqnqn");
 }
 
 #[test]
 fn long_jobs_keep_no_other_client_waiting() {
     let now = Instant::now();
-    let mut queue = FairQueue::new(4);
+    let mut queue = FairQueue::new(4, MS);
     let mut begin = |client: Client| {
-        (0..10).for_each(|_| queue.push(&client, (), now));
-        std::iter::from_fn(|| queue.pop().map(drop)).count()
+        (0..10).for_each(|_| queue.push(&client, Work::Call, (), Wait::UNLIMITED, now));
+        std::iter::from_fn(|| queue.pop(now).map(drop)).count()
     };
     assert_eq!(begin(Client::new("noisy", "app")), 4);
     assert_eq!(["a", "b", "c"].map(|key| begin(Client::new("noisy", key))), [1, 1, 0]);
@@ -76,11 +77,11 @@ fn long_jobs_keep_no_other_client_waiting() {
 #[test]
 fn idle_stores_and_keys_are_forgotten() {
     let now = Instant::now();
-    let mut queue = FairQueue::new(1);
+    let mut queue = FairQueue::new(1, MS);
     for number in 0..100_000 {
         for client in [Client::new(&number.to_string(), "app"), Client::new("tokens", &number.to_string())] {
-            queue.push(&client, (), now);
-            let ((), running, _) = queue.pop().expect("a thread is free");
+            queue.push(&client, Work::Call, (), Wait::UNLIMITED, now);
+            let (_, running) = queue.pop(now).expect("a thread is free");
             queue.finish(running, MS);
         }
     }

@@ -1,5 +1,8 @@
 //! Runs a lookup in batches. Results that are very cheap are found *inline*, on the network thread that received the
 //! request, and the rest on the evaluation pool.
+//!
+//! A list that is not complete after its first batch on the pool is *long*. Long lists wait in a line of their own, which may refuse a
+//! new one before it has sent anything.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,9 +21,10 @@ use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
 use crate::evaluation_pool::EvaluationPool;
+use crate::fair_queue::Work;
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
-use crate::walk_memory::Walk;
+use crate::walk_memory::{FREE_OBJECTS, Walk};
 
 /// The longest time that a lookup takes on a network thread.
 const INLINE_TIME: Duration = Duration::from_micros(300);
@@ -47,13 +51,14 @@ impl LookupService {
         }
     }
 
-    /// Streams the results of a lookup, which continues after `cursor` if there is one. `begin` can be called twice.
+    /// Streams the results of a lookup, which continues after `cursor` if there is one. A `limit` of 0 is none. `begin`
+    /// can be called twice.
     pub(super) async fn stream_lookup<T, L, B, N>(
         &self,
         call: Call,
         read_context: ReadContext,
         version: SchemaChoice,
-        cursor: Option<&str>,
+        (cursor, limit): (Option<&str>, usize),
         begin: B,
         next: N,
     ) -> Result<StreamReceiver<Vec<T>>, Error>
@@ -72,26 +77,30 @@ impl LookupService {
         let previous: Option<L> = cursor.and_then(|cursor| self.backend.pool.walks.resume(cursor));
         let begun =
             previous.is_none().then(|| self.begin_inline(call, &read_context, version, &begin, next.clone())).flatten();
-        let (progress, lookup, next) = match begun {
-            Some(InlineLookup { ready, found, left }) => {
+        let (mut progress, found, lookup, next) = match begun {
+            Some(InlineLookup { found, left: None, .. }) => {
                 if !found.is_empty() {
                     sender.send_first(found);
                 }
-                let Some((lookup, next)) = left else {
-                    sender.end(Ok(()));
-                    return Ok(batches);
-                };
-                // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
-                self.backend.pool.run(call.deadline, || Ok(())).await?;
-                (self.progress(call, read_context.view, ready)?, lookup, next)
+                sender.end(Ok(()));
+                return Ok(batches);
+            }
+            Some(InlineLookup { ready, found, left: Some((lookup, next)) }) => {
+                self.backend.pool.admit_decoded(call.deadline).await?;
+                (self.progress(call, read_context.view, ready)?, found, lookup, next)
             }
             None => {
                 let begin = move |ready: &ReadySchema| begin(ready, LookupBudget::default());
                 let (progress, lookup) = self.begin_lookup(call, read_context, version, begin).await?;
-                (progress, previous.into_iter().fold(lookup, L::continuing), next)
+                (progress, Vec::new(), previous.into_iter().fold(lookup, L::continuing), next)
             }
         };
-        tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
+        progress.admission_deadline = progress.admission_deadline.filter(|_| cursor.is_none());
+        if limit > 0 {
+            progress.line = Work::LongPage;
+        }
+        // Boxed, so that the futures of lookups that end inline stay small.
+        Box::pin(progress.start(sender, found, lookup, next)).await?;
         Ok(batches)
     }
 
@@ -132,6 +141,7 @@ impl LookupService {
         version: SchemaChoice,
         begin: impl FnOnce(&ReadySchema) -> Result<L, LookupError> + Send + 'static,
     ) -> Result<(BatchRunner, L), Error> {
+        self.backend.pool.admit_decoded(call.deadline).await?;
         let view = Arc::clone(&read_context.view);
         let begin = move || {
             let ready = read_context.ready(version)?;
@@ -145,6 +155,8 @@ impl LookupService {
     fn progress(&self, call: Call, view: Arc<dyn ReadView>, ready: Arc<ReadySchema>) -> Result<BatchRunner, Error> {
         Ok(BatchRunner {
             pool: self.backend.pool.clone(),
+            line: Work::LongList,
+            admission_deadline: Some(call.deadline),
             batch_timeout: self.backend.limits.request_timeout,
             views: Arc::clone(self.backend.views()?),
             at: call.past.at,
@@ -157,6 +169,10 @@ impl LookupService {
 /// The parts that the batches of a lookup share.
 pub(crate) struct BatchRunner {
     pool: EvaluationPool,
+    /// Where the batches after the first one wait.
+    line: Work,
+    /// The deadline of a new list. A later page has none, since its list has begun, and is not refused.
+    admission_deadline: Option<Instant>,
     batch_timeout: Duration,
     /// Provides the time. What has expired when a batch is made does not count in it.
     views: Arc<dyn ViewSource>,
@@ -169,53 +185,102 @@ pub(crate) struct BatchRunner {
 /// The results of a batch, and the lookup if it may have more.
 type Batch<T, L> = Option<(Vec<T>, Option<L>)>;
 
+/// What a batch leaves to do.
+struct Remainder<L, N> {
+    lookup: L,
+    next: N,
+    /// The CPU time of that batch.
+    cpu: Duration,
+}
+
 impl BatchRunner {
-    /// Runs the lookup batch by batch and sends the results.
-    pub(crate) async fn run<T, L, N>(self, batches: StreamSender<Vec<T>>, lookup: L, next: N)
+    /// Runs the first batch, which adds to what was `found` inline, and gives the other batches a task. Fails if the list is refused.
+    pub(crate) async fn start<T, L, N>(
+        self,
+        mut batches: StreamSender<Vec<T>>,
+        mut found: Vec<T>,
+        lookup: L,
+        next: N,
+    ) -> Result<(), Error>
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
-        let ended = self.look_up(&batches, lookup, next).await;
-        batches.end(ended);
+        // Decided first, so that a burst is not refused for the line that it makes.
+        let refusal = self.admission_deadline.and_then(|deadline| self.pool.list_refusal(self.line, deadline));
+        let until_seen = lookup.objects() + FREE_OBJECTS;
+        let left = self.run_batch(&batches, lookup, next, until_seen).await.map(|(more, left)| {
+            found.extend(more);
+            left
+        });
+        if let Some(refusal) = refusal.filter(|_| matches!(left, Ok(Some(_)))) {
+            drop((self, found, left));
+            return Err(refusal.await);
+        }
+        if !found.is_empty() {
+            batches.send_first(found);
+        }
+        batches.line = Some(self.line);
+        match left {
+            Ok(Some(left)) => {
+                tokio::spawn(Client::current().serve(async move {
+                    let ended = self.look_up(&batches, left).await;
+                    batches.end(ended);
+                }));
+            }
+            ended => batches.end(ended.map(drop)),
+        }
+        Ok(())
     }
 
-    async fn look_up<T, L, N>(&self, batches: &StreamSender<Vec<T>>, lookup: L, next: N) -> Result<(), StreamError>
+    async fn look_up<T, L, N>(&self, batches: &StreamSender<Vec<T>>, left: Remainder<L, N>) -> Result<(), StreamError>
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
-        let mut under_way = Some((lookup, next));
+        let mut under_way = Some(left);
         let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
-        while let Some((mut lookup, mut next)) = under_way.take() {
+        while let Some(Remainder { mut lookup, next, cpu }) = under_way.take() {
+            memory.worked(&lookup, cpu);
             let permit = memory.await_reader(&mut lookup, batches.reserve()).await?;
-            let until_seen = Some(batches.pause_until(memory.await_room(&mut lookup)).await?);
-            let view = Arc::clone(&self.view);
-            let ready = Arc::clone(&self.ready);
-            let views = Arc::clone(&self.views);
-            let at = self.at;
-            let work = move |cancel_token: &CancelToken| {
-                let now = at.map_or_else(|| views.time_bounds(), Into::into);
-                let turn = BatchContext { now, cancel_token: cancel_token.clone(), until_seen };
-                let cpu_before = thread_cpu_time();
-                let batch = next(lookup, &ready, &*view.tuples(), &turn)?;
-                let cpu = thread_cpu_time().saturating_sub(cpu_before);
-                Ok(batch.map(|(found, lookup)| (found, lookup.map(|lookup| (lookup, next)), cpu)))
-            };
-            let batch = batches.step(&self.pool, self.batch_timeout, work).await?;
-            let Some((found, left, cpu)) = batch else { return Ok(()) };
-            if let Some((lookup, _)) = &left {
-                memory.worked(lookup, cpu);
-            }
+            let until_seen = batches.pause_until(memory.await_room(&mut lookup)).await?;
+            let (found, left) = self.run_batch(batches, lookup, next, until_seen).await?;
             if !found.is_empty() {
                 permit.send(found);
             }
             under_way = left;
         }
+        self.pool.count_list(self.line);
         Ok(())
+    }
+
+    async fn run_batch<T, L, N>(
+        &self,
+        batches: &StreamSender<Vec<T>>,
+        lookup: L,
+        mut next: N,
+        until_seen: usize,
+    ) -> Result<(Vec<T>, Option<Remainder<L, N>>), StreamError>
+    where
+        T: Send + 'static,
+        Vec<T>: StreamItem,
+        L: Walk,
+        N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
+    {
+        let (view, ready, views, at) =
+            (Arc::clone(&self.view), Arc::clone(&self.ready), Arc::clone(&self.views), self.at);
+        let work = move |cancel_token: &CancelToken| {
+            let now = at.map_or_else(|| views.time_bounds(), Into::into);
+            let turn = BatchContext { now, cancel_token: cancel_token.clone(), until_seen: Some(until_seen) };
+            let cpu_before = thread_cpu_time();
+            let (found, lookup) = next(lookup, &ready, &*view.tuples(), &turn)?.unwrap_or_default();
+            let cpu = thread_cpu_time().saturating_sub(cpu_before);
+            Ok((found, lookup.map(|lookup| Remainder { lookup, next, cpu })))
+        };
+        batches.step(&self.pool, self.batch_timeout, work).await
     }
 }

@@ -114,7 +114,8 @@ impl LookupService {
                     }
                     Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };
-            let batches = self.stream_lookup(call, read_context, version, cursor.as_deref(), begin, next).await?;
+            let batches =
+                self.stream_lookup(call, read_context, version, (cursor.as_deref(), limit), begin, next).await?;
             Ok(SubjectStream { zookie, raised, batches, cursors })
         })
     }
@@ -189,6 +190,37 @@ mod tests {
             8..11 => format!("document:{document}#{relation}@{group}"),
             _ => format!("document:{document}#{relation}@{user}"),
         }
+    }
+
+    #[tokio::test]
+    async fn a_standing_line_of_long_lists_refuses_only_new_long_lists() {
+        use crate::fair_queue::Work;
+
+        let evaluation_wait = std::time::Duration::from_secs(1);
+        let limits = crate::ServiceLimits { concurrent_evaluations: 1, evaluation_wait, ..crate::testing::limits() };
+        let (_, services) = TestNode::start_with(Services::new(limits));
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let updates = (0..1_000).map(|user| update(UpdateKind::Touch, &format!("document:0#viewer@user:u{user}")));
+        let viewers = WriteTuples { updates: updates.collect(), ..WriteTuples::default() };
+        services.tuples.write_tuples(call(), viewers).await.expect("valid");
+        write(&services, UpdateKind::Touch, "document:1#viewer@user:ann").await;
+        let length = async |document: u8, limit| {
+            let request = request(&format!("document:{document}#viewer@user:x"), true);
+            page(&services, &request, limit, None).await.map(|(found, _)| found.len()).map_err(|error| error.code)
+        };
+        let (pool, (release, held)) = (&services.lookups.backend.pool, std::sync::mpsc::channel::<()>());
+        let mut running = Box::pin(pool.resume_evaluation(call().deadline, Work::LongList, move |_| Ok(held.recv())));
+        assert!(futures::poll!(&mut running).is_pending());
+        let later_lists = async {
+            while pool.list_refusal(Work::LongList, std::time::Instant::now()).is_none() {
+                tokio::time::sleep(evaluation_wait / 10).await;
+            }
+            let lengths = [length(0, 0).await, length(1, 0).await, length(0, 900).await];
+            drop(release);
+            lengths
+        };
+        let expected = (Ok(1_000), [Err(ErrorCode::ResourceExhausted), Ok(1), Ok(900)]);
+        assert_eq!(tokio::join!(length(0, 0), later_lists), expected);
     }
 
     #[tokio::test]

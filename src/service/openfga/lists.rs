@@ -7,7 +7,6 @@ use quorate_core::engine::{
     BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
 use quorate_core::model::{Decision, ObjectId, ObjectRef, SubjectRef, TypeName};
-use quorate_runtime::sharing::Client;
 use quorate_storage::store::TupleReader;
 
 use super::model_context::ModelContext;
@@ -62,7 +61,7 @@ impl OpenfgaService {
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-            tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
+            progress.start(sender, Vec::new(), lookup, next).await?;
             Ok(model_context.answer(batches))
         })
     }
@@ -108,7 +107,7 @@ impl OpenfgaService {
                     let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                     Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };
-            tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
+            progress.start(sender, Vec::new(), lookup, next).await?;
             let mut users = Vec::new();
             while let Some(batch) = batches.recv().await {
                 let batch = batch?;

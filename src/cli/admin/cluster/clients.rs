@@ -13,7 +13,7 @@ Examples:
   quorate cluster clients
 
 A client is one API key, or one subject of tokens, in one store. Each member lists the clients whose evaluations took the most \
-CPU time in the last minute, and those that it refused most often for load. Checks that take only microseconds are not counted.";
+CPU time in the last minute, and those that it refused most often for load. The CPU time of quick calls is estimated from a sample.";
 
 pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let view = survey(connection).await?;
