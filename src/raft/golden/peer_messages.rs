@@ -149,6 +149,7 @@ pub(super) fn proposal_messages(golden: &mut Golden) {
         ProposeError::TooLarge { bytes: 9, limit: 8 },
     ];
     golden.message("propose_errors", &errors.map(Attempt::Abandoned));
+    golden.message("propose_expired", &Attempt::Abandoned(ProposeError::Expired));
     let limit = 8;
     let source = SourceName::new("crm").unwrap();
     let relation = TypeRelation { object_type: TypeName::new("document").unwrap(), relation: key().relation };

@@ -673,7 +673,7 @@ mod tests {
             let writes =
                 [1, 2].map(|op_id| ForwardedProposal { op_id, traceparent: String::new(), body: body.clone() });
             let envelope =
-                replica.peers.envelope(NodeId::NONE, MessageKind::ProposeMany, codec::encode(&Vec::from(writes)));
+                replica.peers.envelope(NodeId(1), MessageKind::ProposeMany, codec::encode(&Vec::from(writes)));
             let reply = runtime.block_on(server.propose_many(Request::new(Envelope { time_left_us, ..envelope })));
             let attempts: Vec<Attempt> = codec::decode(&reply.unwrap().into_inner().payload).unwrap();
             attempts.iter().map(|attempt| *attempt == Attempt::Abandoned(ProposeError::Expired)).collect()
