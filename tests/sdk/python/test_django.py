@@ -41,6 +41,22 @@ class Note(Model):
     reply_to: Any = models.ForeignKey("self", models.CASCADE, null=True)
 
 
+class Comment(Note):
+    """Neither this view of all notes nor the next class keeps `permitted` from taking Note."""
+
+    __quorate__ = Resource("comment")
+
+    class Meta:
+        proxy, app_label = True, "notes"
+
+
+class PinnedNote(Note):
+    __quorate__ = Resource("note", id="id")
+
+    class Meta:
+        app_label = "notes"
+
+
 class Shouting(models.TextField):
     def get_prep_value(self, value: Any) -> Any:
         return value.upper()
@@ -65,6 +81,21 @@ class Contract(Paper):
 
     class Meta:
         app_label = "notes"
+
+
+class Drafts(models.Manager):  # type: ignore[type-arg]
+    pass
+
+
+class Letter(Model):
+    __quorate__ = Resource("note")
+
+
+class Draft(Letter):
+    __quorate__, objects = Resource("draft"), Drafts()
+
+    class Meta:
+        proxy, app_label = True, "notes"
 
 
 @pytest.fixture(autouse=True)
@@ -125,13 +156,12 @@ def test_a_path_that_leads_to_no_row_selects_nothing(client: Client) -> None:
         assert ids(Note.objects.filter(permitted(client, Note, "moderate", "user:ann", through=path))) == expected
 
 
-def test_a_path_to_many_rows_shares_its_join_or_is_refused(client: Client) -> None:
-    ann = permitted(client, Note, "view", "user:ann", through="note")
-    if django.VERSION < (5, 0):
-        with pytest.raises(InvalidRequest, match="Exists"):
-            Org.objects.filter(ann)
-    else:
-        assert list(Org.objects.filter(ann, note__author="bob").values_list("note__id", flat=True)) == [2]
+def test_a_path_to_many_rows_shares_its_join(client: Client) -> None:
+    ann, by_bob = permitted(client, Note, "view", "user:ann", through="note"), models.Q(note__author="bob")
+    conditions: list[Any] = [[ann], [ann, by_bob], [by_bob, ann], [models.Q(ann) & by_bob]]
+    for each in conditions:
+        assert list(Org.objects.filter(*each).values_list("note__id", flat=True)) == [2]
+    assert not Org.objects.filter(ann, note__id=3)
 
 
 def test_an_annotation_does_not_hide_a_column(client: Client) -> None:
@@ -148,6 +178,10 @@ def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> N
     Memo.objects.filter(memos)
     with pytest.raises(InvalidRequest, match="Contract declares another"):
         Contract.objects.filter(memos)
+    with pytest.raises(InvalidRequest, match="Draft declares another"):
+        permitted(client, Letter, "view", "user:ann")
+    with pytest.raises(InvalidRequest, match="Comment declares another"):
+        Comment.objects.filter(permitted(client, Note, "view", "user:ann"))
 
 
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:

@@ -53,6 +53,13 @@ class SignedMemo(Memo):
     signer: Mapped[str | None]
 
 
+class FiledMemo(Memo):
+    """Its id has another name, but the same value, so a filter for Memo fits."""
+
+    __tablename__, __quorate__, __mapper_args__ = "filed", Resource("note", id="memo_id"), {"polymorphic_identity": "filed"}
+    memo_id: Mapped[int] = mapped_column(sa.ForeignKey("papers.id"), primary_key=True)
+
+
 def add_notes(client: Client) -> list[Note]:
     """Ann may view 1 and 2. Bob may view 2, 3 and 4. Each note replies to the one before."""
     rows = [(1, None, "Ann"), (2, ORG, "bob"), (3, ORG, "bob"), (4, None, "BOB")]

@@ -42,18 +42,22 @@ def require_dialect(made_for: Dialect, database: str) -> None:
         raise InvalidRequest(f"this filter was made for {made_for}, but the query runs in {database}")
 
 
-def fits(model: type, other: type) -> bool:
-    """Whether a filter for `model` is right for the rows of `other`, a class of the same hierarchy."""
+def fits(model: type, other: type, key_names: Callable[[Any], list[str]]) -> bool:
+    """Whether a filter for `model` is right for the rows of `other`, a class of the same hierarchy.
+
+    key_names: a class's names for its primary key. As the id, each means the same as the default.
+    """
     ours, theirs = (getattr(it, "__quorate__", None) for it in (model, other))
     if not isinstance(ours, Resource) or not isinstance(theirs, Resource):
         return True
-    columns = [(ours.id or "", theirs.id or ""), *((it, theirs.columns.get(name, it)) for name, it in ours.columns.items())]
+    our_id, their_id = ("" if it in key_names(owner) else it or "" for it, owner in ((ours.id, model), (theirs.id, other)))
+    columns = [(our_id, their_id), *((it, theirs.columns.get(name, it)) for name, it in ours.columns.items())]
     return ours.type == theirs.type and all(as_column(one) == as_column(another) for one, another in columns)
 
 
-def require_fitting(model: type, others: Iterable[type]) -> None:
+def require_fitting(model: type, others: Iterable[type], key_names: Callable[[Any], list[str]]) -> None:
     for other in others:
-        if not fits(model, other):
+        if not fits(model, other, key_names):
             raise InvalidRequest(
                 f"{other.__name__} declares another type, id or column than {model.__name__}, so a filter for {model.__name__} "
                 f"could select forbidden rows of {other.__name__}: query each subclass with a filter of its own"

@@ -49,28 +49,27 @@ class _Condition(models.Func):
         self._require_path_from(query.model)
         # After `values()`, an annotation may have the name of a column, and Django would prefer the annotation.
         annotations, query.annotations = query.annotations, {}
+        references = dict(query.alias_refcount)
         try:
-            return super().resolve_expression(query, *args, **kwargs)
+            resolved = super().resolve_expression(query, *args, **kwargs)
         finally:
             query.annotations = annotations
+        if django.VERSION < (5, 0):
+            # Otherwise the next conditions of this `filter()` would join a path to many rows again, and test forbidden rows.
+            query.used_aliases.update(alias for alias, count in query.alias_refcount.items() if count > references.get(alias, 0))
+        return resolved
 
     def _require_path_from(self, queried: Any) -> None:
         """A name such as `id` would resolve in any model, and select its rows by another model's permissions."""
         reached = queried
         for name in filter(None, self.through.split("__")):
-            field = reached and reached._meta.get_field(name)
-            if field and (field.one_to_many or field.many_to_many) and django.VERSION < (5, 0):
-                raise InvalidRequest(
-                    f'through="{self.through}" leads to many rows, and before Django 5.0 the other conditions would test other '
-                    f"rows than the filter: use Exists({self.model.__name__}.objects.filter(permitted(…), …)) instead"
-                )
-            reached = field and field.related_model
+            reached = reached and reached._meta.get_field(name).related_model
         if not reached or not issubclass(reached, self.model._meta.concrete_model or self.model):
             raise InvalidRequest(
                 f"this filter is for {self.model.__name__}, but the query is for {queried.__name__}: "
                 f"pass the path from one to the other as `through`"
             )
-        require_fitting(self.model, [reached])
+        require_fitting(self.model, [reached], _key_names)
 
     def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
         require_dialect(self.dialect, connection.vendor)
@@ -182,8 +181,20 @@ def _subclasses(model: type[object]) -> Iterator[type]:
         yield from _subclasses(subclass)
 
 
+def _may_have_own_rows(model: Any) -> bool:
+    """A proxy is another view of all rows, unless a manager selects some, as the libraries for polymorphic models do."""
+    is_view = model._meta.proxy and all(type(it) is models.Manager for it in model._meta.managers)
+    return not is_view and not model._meta.abstract
+
+
+def _key_names(model: Any) -> list[str]:
+    key = model._meta.pk
+    is_parents = key and key.remote_field and key.remote_field.parent_link
+    return [key.name, key.attname, *(_key_names(key.related_model) if is_parents else ())] if key else []
+
+
 def _describe(model: Any, through: str, using: str | None) -> Model:
-    require_fitting(model, _subclasses(model))
+    require_fitting(model, filter(_may_have_own_rows, _subclasses(model)), _key_names)
     connection = connections[using or router.db_for_read(model)]
 
     def inspect(name: str) -> tuple[Any, ColumnType | None, bool]:

@@ -136,10 +136,19 @@ def _own_rows(model: Any) -> tuple[Any, ...]:
     mapper = getattr(sqlalchemy.inspect(model), "mapper", None)
     if mapper is None or not mapper.single or mapper.polymorphic_on is None:
         return ()
-    if all(fits(mapper.class_, it.class_) for it in mapper.base_mapper.self_and_descendants):
+    if all(fits(mapper.class_, it.class_, _key_names) for it in mapper.base_mapper.self_and_descendants):
         return ()
     discriminator = ClauseAdapter(sqlalchemy.inspect(model).selectable).traverse(mapper.polymorphic_on)
     return (discriminator.in_([it.polymorphic_identity for it in mapper.self_and_descendants]),)
+
+
+def _key_names(model: Any) -> list[str]:
+    """With joined tables, a subclass's own key refers to the key of its base class."""
+    mapper = sqlalchemy.inspect(model)
+    if len(mapper.primary_key) != 1:
+        return []
+    [key] = mapper.primary_key
+    return [name for name, it in mapper.columns.items() if it is key or it.primary_key and it.references(key)]
 
 
 def _describe(session: Any, model: Any) -> Model:
@@ -152,7 +161,8 @@ def _describe(session: Any, model: Any) -> Model:
     else:
         mapper = inspected.mapper
         loaded = inspected.with_polymorphic_mappers
-        require_fitting(mapper.class_, (it.class_ for it in mapper.self_and_descendants if not it.concrete or it in loaded))
+        subclasses = (it.class_ for it in mapper.self_and_descendants if not it.concrete or it in loaded)
+        require_fitting(mapper.class_, subclasses, _key_names)
         name, declared = mapper.class_.__name__, getattr(mapper.class_, "__quorate__", None)
         columns, attributes, bind = mapper.columns, None, {"mapper": mapper}
         key_columns = [mapper.columns[mapper.get_property_by_column(column).key] for column in mapper.primary_key]
