@@ -1,5 +1,6 @@
 """Scenarios for the choice of an endpoint. Relays in front of a healthy node play the slow and the failed nodes."""
 
+import socket
 import time
 import uuid
 from collections.abc import Callable
@@ -92,6 +93,7 @@ def a_name_with_several_addresses_is_several_nodes(store: Store) -> None:
         failed.script(CHECK, then=lose_request)
         resolve("nodes.test", "127.0.0.2", "127.0.0.3")
         client, start = store.connect(endpoints=f"nodes.test:{port}", ca=str(certificate)), time.monotonic()
+        wait_for("the failing address has connected", lambda: client.check(*ANN) or bool(failed.calls))
         for _ in range(12):
             client.check(*ANN)
         assert 1 <= len(failed.calls) <= 1 + (time.monotonic() - start) / 10
@@ -121,6 +123,66 @@ def an_unused_address_family_fails_no_attempt(store: Store) -> None:
     for _ in range(3):
         with raises("QuorateError", effect="none"):
             client.grant("memo:1", "viewer", "user:ann")
+
+
+def a_dead_address_of_a_name_gets_no_write(store: Store) -> None:
+    node, [port] = store.cluster.clients[0], free_ports(1)
+    store.driver.resolve("dead.test", "127.0.0.2", "127.0.0.3", "127.0.0.4")
+
+    def is_refused_without_effect() -> bool:
+        client, effects = store.connect(endpoints=f"http://dead.test:{port}"), set()
+        with Relay(node, f"127.0.0.3:{port}") as stopping:
+            wait_for("each address that listens gets calls", lambda: client.check(*ANN) or bool(stopping.calls))
+        store.client.check(*ANN)
+        for writer in [client, store.connect(endpoints=f"http://dead.test:{port}")] * 3:
+            with raises("QuorateError", reason="UNKNOWN_DEFINITION") as error:
+                writer.grant("memo:1", "viewer", "user:ann")
+            effects.add(error["effect"])
+        return effects == {"none"}
+
+    # On a busy machine, a write can start before its client has seen the connection end.
+    with Relay(node, f"127.0.0.4:{port}"):
+        assert any(is_refused_without_effect() for _ in range(5))
+
+
+def a_write_whose_connection_ends_has_an_unknown_effect(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+        one.script("WriteRelationships", lose_response(lambda: one.server.stop(None)))
+        other.script("WriteRelationships", then=refusal(grpc.StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT"))
+        client = store.connect(one.port, other.port)
+        for _ in range(2):
+            one.calls.clear()
+            with raises("InvalidRequest") as error:
+                client.grant("note:1", "viewer", "user:ann")
+            assert error["effect"] == ("unknown" if one.calls else "none")
+        assert store.client.check(*ANN)
+
+
+def a_silent_address_of_a_name_is_skipped(store: Store) -> None:
+    port, after = store.cluster.clients[0], store.client.grant("note:2", "viewer", "user:ann")["zookie"]
+    store.client.grant("note:1", "viewer", "user:ann")
+    store.driver.resolve("silent.test", "127.0.0.2", "127.0.0.1")
+
+    def ends_before_grpc_gives_up_connecting() -> bool:
+        start = time.monotonic()
+        checker, watcher = (store.connect(endpoints=f"http://silent.test:{port}") for _ in range(2))
+        changes = watcher.watch(after=after)
+        assert checker.check(*ANN) and checker.check(*ANN) and next_updates(changes, 1)
+        changes.close()
+        return time.monotonic() - start < 5
+
+    with socket.create_server(("127.0.0.2", port)):
+        succeeds_once(ends_before_grpc_gives_up_connecting)
+
+
+def a_node_that_was_quick_can_freeze(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+        client = store.connect(one.port, other.port)
+        assert not any(client.check(*ANN) for _ in range(6))
+        one.script("WriteRelationships", freeze)
+        other.script_like(one)
+        client.grant("note:1", "viewer", "user:ann", timeout=10)
+        assert set(one.sent("WriteRelationships", KEY_HEADER)) == set(other.sent("WriteRelationships", KEY_HEADER))
 
 
 def a_node_answers_what_the_key_of_an_edge_may_not_read(store: Store) -> None:
@@ -163,16 +225,16 @@ def a_resume_is_sent_once_if_its_key_is_refused(store: Store) -> None:
             client.resume("user:ann", idempotency_key="job-7")
 
 
-def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
+def a_repeated_suspend_or_resume_leaves_the_subject_suspended(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
         relay.script("Suspend", lose_response(lambda: store.command("subject", "resume", "user:bob")))
-        client.suspend("user:bob", reason="mistake")
+        client.suspend("user:bob", reason="stolen")
         client.suspend("user:ann", reason="leave")
         relay.script("Resume", lose_response(lambda: store.command("subject", "suspend", "user:ann", "--reason", "incident")))
         assert client.resume("user:ann")["ended"] == 1
         listed = store.command("subject", "list")
-        assert "incident" in listed and "mistake" not in listed, listed
+        assert "incident" in listed and "stolen" in listed, listed
 
 
 SCENARIOS = [
@@ -182,8 +244,12 @@ SCENARIOS = [
     a_refusal_beside_a_running_attempt_has_an_unknown_effect,
     a_name_with_several_addresses_is_several_nodes,
     an_unused_address_family_fails_no_attempt,
+    a_dead_address_of_a_name_gets_no_write,
+    a_write_whose_connection_ends_has_an_unknown_effect,
+    a_silent_address_of_a_name_is_skipped,
+    a_node_that_was_quick_can_freeze,
     a_node_answers_what_the_key_of_an_edge_may_not_read,
     an_idle_watch_outlasts_the_resets_of_a_proxy,
     a_resume_is_sent_once_if_its_key_is_refused,
-    a_repeated_suspend_or_resume_changes_nothing,
+    a_repeated_suspend_or_resume_leaves_the_subject_suspended,
 ]

@@ -28,6 +28,7 @@ from quorate_client import (
     Denied,
     InvalidRequest,
     QuorateError,
+    _threads,
     delete,
     everyone,
     matching,
@@ -136,6 +137,37 @@ def test_a_cancelled_call_is_not_retried() -> None:
 
     with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(asyncio.TimeoutError):
         asyncio.run(cancel(listener.getsockname()[1]))
+
+
+def test_a_check_after_a_quick_one_needs_no_other_thread(client: Client) -> None:
+    def is_direct() -> bool:
+        with mock.patch.object(_threads, "spawn", wraps=_threads.spawn) as spawn:
+            return not client.check(*ANN) and not spawn.called
+
+    assert any(is_direct() for _ in range(200))
+
+
+@pytest.mark.parametrize("cancels, closes", [(True, False), (True, True), (False, True)])
+def test_only_the_application_cancels_a_task(client: Client, async_quorate: AsyncClient, cancels: bool, closes: bool) -> None:
+    async def interrupt() -> None:
+        assert [await async_quorate.check(*ANN) for _ in range(3)] == [False] * 3
+        task = asyncio.create_task(async_quorate.check(*ANN))
+        await asyncio.sleep(0)
+        if cancels:
+            task.cancel()
+        if closes:
+            await async_quorate.close()
+        await asyncio.wait([task])
+        assert task.cancelled() if cancels else task.result() is False
+
+    asyncio.run(interrupt())
+
+
+def test_a_closed_client_of_a_store_can_be_pickled(client: Client) -> None:
+    with client.with_store("default") as store:
+        store.grant("note:1", "viewer", "user:ann")
+    with pickle.loads(pickle.dumps(store)) as copied:
+        assert copied.check(*ANN)
 
 
 def test_a_zookie_is_a_string_for_databases_and_errors_can_be_pickled(client: Client) -> None:

@@ -5,7 +5,7 @@ demand a recent protobuf.
 """
 
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from importlib.resources import files
 from typing import Any
 
@@ -42,7 +42,7 @@ class Method:
     streams_requests: bool = False
     streams_responses: bool = False
 
-    @property
+    @cached_property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
 

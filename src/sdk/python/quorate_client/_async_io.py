@@ -6,6 +6,7 @@
 
 import asyncio
 import os
+import sys
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -16,7 +17,7 @@ import grpc
 from . import _blocking_io, _threads
 from ._channels import Channel, Channels
 from ._errors import from_rpc_error
-from ._steps import Attempt, Receive, Step, Subscribe, Wait
+from ._steps import Attempt, Connect, Receive, Step, Subscribe, Wait
 
 _first_pid: int | None = None
 
@@ -33,6 +34,10 @@ class LoopChannels:
     def __init__(self) -> None:
         self._by_loop: dict[asyncio.AbstractEventLoop, tuple[Channels, AsyncGenerator[None, None]]] = {}
         self.after_fork = _blocking_io.ProcessChannels()
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        """A pickled client connects again."""
+        return type(self), ()
 
     async def own(self) -> Channels:
         loop = asyncio.get_running_loop()
@@ -74,6 +79,9 @@ class AsyncIo:
         self._loop, self._pid = asyncio.get_running_loop(), os.getpid()
         if isinstance(step, Wait):
             return await self._wait(step.seconds)
+        if isinstance(step, Connect):
+            channels = await self._channels.own() if _is_aio_usable() else self._channels.after_fork.own()
+            return channels.to(step.endpoint).connect()
         if not isinstance(step, Attempt):
             self._stream = self._stream or (_Stream() if _is_aio_usable() else _ThreadedStream())
             return await self._stream.perform(step)
@@ -82,7 +90,11 @@ class AsyncIo:
         channels = await self._channels.own()
         for outdated in channels.pop_outdated():
             await outdated.close()
-        return step.on_cancel(self._loop.create_task(self._send(step, channels.to(step.endpoint, step.deadline))).cancel)
+        channel = channels.to(step.endpoint, step.deadline)
+        # Before Python 3.11, a task cannot tell its own cancellation from a closed channel.
+        if sys.version_info >= (3, 11) and step.is_direct and (task := asyncio.current_task()):
+            return await _send(step, channel, task)
+        return step.on_cancel(self._loop.create_task(self._send_and_report(step, channel)).cancel)
 
     def stop(self) -> None:
         """Ends the flow, from any thread."""
@@ -118,19 +130,28 @@ class AsyncIo:
         self._ended.append(ended)
         self._wake()
 
-    async def _send(self, attempt: Attempt, channel: Channel) -> None:
-        method = attempt.method
+    async def _send_and_report(self, attempt: Attempt, channel: Channel) -> None:
         try:
-            call = channel.callable(method)(attempt.request, timeout=attempt.seconds, metadata=tuple(attempt.metadata))
-            attempt.response = [response async for response in call] if method.streams_responses else await call
-            attempt.headers = () if method.is_read else list(await call.initial_metadata())
-        except grpc.RpcError as error:
-            attempt.fail(error)
-        except (asyncio.CancelledError, grpc.aio.UsageError):
-            attempt.fail_as_closed()
+            await _send(attempt, channel)
         except Exception as error:  # noqa: BLE001 (the caller's task raises it)
             return self._report(error)
         return None if attempt.is_cancelled else self._report(attempt)
+
+
+async def _send(attempt: Attempt, channel: Channel, caller: Any = None) -> Attempt:
+    """`caller` is the application's task, if the attempt runs in that task."""
+    method, timeout = attempt.method, attempt.timeout(is_serial=caller is not None)
+    try:
+        call = channel.callable(method)(attempt.request, timeout=timeout, metadata=tuple(attempt.metadata))
+        attempt.response = [response async for response in call] if method.streams_responses else await call
+        attempt.headers = () if method.is_read else list(await call.initial_metadata())
+    except grpc.RpcError as error:
+        attempt.fail(error)
+    except (asyncio.CancelledError, grpc.aio.UsageError):
+        if caller and (not channel.is_closed or caller.cancelling()):
+            raise
+        attempt.fail_as_closed()
+    return attempt
 
 
 def _call_in(loop: asyncio.AbstractEventLoop, *callback: Any) -> None:

@@ -13,7 +13,7 @@ import grpc
 from . import _threads
 from ._channels import Channel, Channels
 from ._errors import from_rpc_error, unavailable
-from ._steps import Attempt, Receive, Step, Subscribe, Wait
+from ._steps import Attempt, Connect, Receive, Step, Subscribe, Wait
 
 
 class ProcessChannels:
@@ -21,6 +21,10 @@ class ProcessChannels:
 
     def __init__(self) -> None:
         self._by_pid: dict[int, Channels] = {}
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        """A pickled client connects again."""
+        return type(self), ()
 
     def own(self) -> Channels:
         return self._by_pid.get(os.getpid()) or self._by_pid.setdefault(os.getpid(), Channels(grpc))
@@ -38,7 +42,11 @@ class BlockingIo:
 
     def perform(self, step: Step) -> Any:
         if isinstance(step, Attempt):
+            if step.is_direct:
+                return _run(step, _channel_for(step, self._channels.own()), is_serial=True)
             return start(step, self._channels.own(), self._ended.put)
+        if isinstance(step, Connect):
+            return self._channels.own().to(step.endpoint).connect()
         if not isinstance(step, Wait):
             return self.stream.perform(step)
         try:
@@ -58,29 +66,41 @@ class BlockingIo:
 
 def start(attempt: Attempt, channels: Channels, report: Callable[[Attempt | Exception], None]) -> None:
     """Reports the attempt when it has ended, or an exception that is no failure of the call, such as a TypeError."""
-    for outdated in channels.pop_outdated():
-        outdated.close()
-    channel = channels.to(attempt.endpoint, attempt.deadline)
+    channel = _channel_for(attempt, channels)
 
     def run(is_serial: bool = False) -> None:
         try:
-            _send(attempt, channel, is_serial)
-        except grpc.RpcError as error:
-            attempt.fail(error)
+            _run(attempt, channel, is_serial)
         except Exception as error:  # noqa: BLE001 (the caller's thread raises it)
-            if not channel.is_closed and not attempt.is_cancelled:
-                return report(error)
-            attempt.fail_as_closed()
+            return report(error)
         return None if attempt.is_cancelled else report(attempt)
 
     if not (_threads.can_overlap_calls() and _threads.spawn(run)):
         run(is_serial=True)
 
 
+def _channel_for(attempt: Attempt, channels: Channels) -> Channel:
+    for outdated in channels.pop_outdated():
+        outdated.close()
+    return channels.to(attempt.endpoint, attempt.deadline)
+
+
+def _run(attempt: Attempt, channel: Channel, is_serial: bool) -> Attempt:
+    try:
+        _send(attempt, channel, is_serial)
+    except grpc.RpcError as error:
+        attempt.fail(error)
+    except Exception:
+        if not channel.is_closed and not attempt.is_cancelled:
+            raise
+        attempt.fail_as_closed()
+    return attempt
+
+
 def _send(attempt: Attempt, channel: Channel, is_serial: bool) -> None:
     method, send = attempt.method, channel.callable(attempt.method)
     request = iter(attempt.request) if method.streams_requests else attempt.request
-    arguments = request, min(attempt.seconds, attempt.serial_seconds) if is_serial else attempt.seconds, attempt.metadata
+    arguments = request, attempt.timeout(is_serial), attempt.metadata
     if method.streams_responses:
         responses = send(*arguments)
         # OpenTelemetry's instrumentation turns a stream into a plain generator.

@@ -1,13 +1,18 @@
 """The connections to endpoints."""
 
 import time
-from typing import Any
+from typing import Any, Literal, TypeAlias
 
 import grpc
 
 from ._api import Method
 from ._endpoints import Endpoint, Pems
 
+Connectivity: TypeAlias = Literal["connecting", "ready", "failed"]
+
+# By the numbers of `grpc.ChannelConnectivity`.
+_CONNECTIVITY: tuple[Connectivity, ...] = "connecting", "connecting", "ready", "failed", "failed"
+_POLL_SECONDS, _SWEEP_SECONDS = 0.001, 1
 _OPTIONS: list[tuple[str, object]] = [
     # Unlike the default policy, this one connects again without waiting for a call.
     ("grpc.service_config", '{"loadBalancingConfig": [{"round_robin": {}}]}'),
@@ -51,6 +56,25 @@ class Channel:
             self._callables[method.path] = create(method.path, method.request.SerializeToString, method.response.FromString)
         return self._callables[method.path]
 
+    def connect(self) -> Connectivity:
+        """Starts to connect, unless there is a connection. An unknown state counts as ready, so that a call finds out."""
+        try:
+            state: int = self._grpc.get_state(True).value[0] if hasattr(self._grpc, "get_state") else self._blocking_state()
+        except (AttributeError, ValueError, grpc.aio.UsageError):
+            return "ready"
+        return _CONNECTIVITY[state]
+
+    def _blocking_state(self) -> int:
+        """The public `subscribe` would poll in a thread, which breaks forks. Interceptors wrap the channel once more."""
+        core = self._grpc._channel
+        while not hasattr(core, "check_connectivity_state"):
+            core = core._channel
+        state: int = core.check_connectivity_state(True)
+        if _CONNECTIVITY[state] == "connecting":
+            # Older versions of gRPC connect only while a thread waits in gRPC.
+            core.watch_connectivity_state(state, time.time() + _POLL_SECONDS)
+        return state
+
     def close(self) -> Any:
         """Cancels the channel's calls. With `grpc.aio`, await the result."""
         self.is_closed = True
@@ -63,8 +87,9 @@ class Channels:
     def __init__(self, library: Any) -> None:
         self._library = library
         self._open: dict[tuple[Endpoint, Pems | None], Channel] = {}
+        self._next_sweep_at = 0.0
 
-    def to(self, endpoint: Endpoint, deadline: float) -> Channel:
+    def to(self, endpoint: Endpoint, deadline: float = 0) -> Channel:
         key = endpoint, endpoint.host.pems
         channel = self._open.get(key) or self._open.setdefault(key, Channel(endpoint, self._library))
         channel.needed_until = max(channel.needed_until, deadline)
@@ -72,6 +97,9 @@ class Channels:
 
     def pop_outdated(self) -> list[Channel]:
         """The channels with a former address or former certificates, once their calls have ended."""
+        if time.monotonic() < self._next_sweep_at:
+            return []
+        self._next_sweep_at = time.monotonic() + _SWEEP_SECONDS
         outdated = [
             (endpoint, pems)
             for (endpoint, pems), channel in self._open.copy().items()

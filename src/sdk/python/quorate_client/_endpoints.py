@@ -23,6 +23,7 @@ LOG = logging.getLogger("quorate_client")
 LOG.addHandler(logging.NullHandler())
 
 _AVOID_SECONDS = 10
+_QUICK_SECONDS = 0.1
 # The time between two lookups of a name: after a failure, and otherwise.
 _MIN_LOOKUP_SECONDS, _MAX_LOOKUP_SECONDS = 1, 30
 _FIRST_LOOKUP_SECONDS = 0.5
@@ -50,6 +51,8 @@ class Endpoint:
         self.host, self.ip, self.is_ipv6 = host, ip, ":" in ip
         self.address = f"[{ip}]:{host.port}" if self.is_ipv6 else f"{ip}:{host.port}"
         self.failed_at = -math.inf
+        # The process whose last call here got a quick answer. A fork may break gRPC.
+        self.quick_pid: int | None = None
 
     def __str__(self) -> str:
         where = "" if self.ip == self.host.name else f" at {self.ip}"
@@ -62,13 +65,14 @@ class Endpoint:
         """A name's IPv4 and IPv6 addresses are usually the same nodes, and often only one family works, as with `localhost`."""
         return self.is_ipv6 != self.host.prefers_ipv6
 
-    def record_success(self) -> None:
+    def record_success(self, seconds: float) -> None:
         self.failed_at, self.host.prefers_ipv6 = -math.inf, self.is_ipv6
+        self.quick_pid = os.getpid() if seconds < _QUICK_SECONDS else None
 
     def record_failure(self, cause: str) -> None:
         if not self.is_avoided():
             LOG.warning("avoiding %s for %d s: %s", self, _AVOID_SECONDS, cause.removeprefix(f"{self}: "))
-        self.failed_at = time.monotonic()
+        self.failed_at, self.quick_pid = time.monotonic(), None
         self.host.expire()
         self.host.reload_certificates()
 
@@ -118,6 +122,8 @@ class Host:
         try:
             found = dict.fromkeys(str(it[4][0]) for it in socket.getaddrinfo(self.name, self.port, type=socket.SOCK_STREAM))
             known = {endpoint.ip: endpoint for endpoint in self.endpoints}
+            if all((":" in ip) != self.prefers_ipv6 for ip in found):
+                self.prefers_ipv6 = not self.prefers_ipv6
             self.endpoints, self.lookup_error = [known.get(ip) or Endpoint(self, ip) for ip in found], None
         except Exception as error:  # noqa: BLE001 (whatever the cause, the former addresses are the best there are)
             if not self.lookup_error:
@@ -128,8 +134,7 @@ class Host:
 
     def healthy(self, busy: Collection[Endpoint]) -> list[Endpoint]:
         self.refresh()
-        usable = [endpoint for endpoint in self.endpoints if not endpoint.is_avoided() and endpoint not in busy]
-        return [endpoint for endpoint in usable if not endpoint.is_standby()] or usable
+        return [it for it in self.endpoints if not (it.is_avoided() or it.is_standby() or it in busy)]
 
     def reload_certificates(self) -> None:
         """The cause of a failure may be their rotation."""
@@ -165,15 +170,18 @@ class Endpoints:
     def __init__(self, names: str | Iterable[str], files: TlsFiles, has_key: bool) -> None:
         listed = names.split(",") if isinstance(names, str) else names
         self.hosts = [Host(name.strip(), files, has_key) for name in listed if name.strip()]
-        self._turns = itertools.count()
+        self._turns, self._is_resolved = itertools.count(), False
+
+    def is_resolved(self) -> bool:
+        """Whether each name has an address. A name never loses its last one."""
+        self._is_resolved = self._is_resolved or all(host.endpoints for host in self.hosts)
+        return self._is_resolved
 
     def all(self) -> list[Endpoint]:
         return [endpoint for host in self.hosts for endpoint in host.endpoints]
 
     def healthy(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:
         healthy = [endpoint for host in self.hosts for endpoint in host.healthy(busy)]
-        if busy:
-            healthy = [endpoint for endpoint in healthy if not endpoint.is_standby()] or healthy
         return healthy[next(self._turns) % len(healthy)] if healthy else None
 
     def best(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:

@@ -12,7 +12,7 @@ from ._errors import Denied, InvalidRequest, QuorateError, from_status, is_reset
 from ._references import Id, Name, Reference
 from ._relationships import Context, Match, Relationship, Update, decode_relationship, encode_context, encode_match
 from ._results import Answers, Change, Decision, Everyone, Filter
-from ._retries import Backoff, await_addresses, call_hedged
+from ._retries import Backoff, await_addresses, call_hedged, connected
 from ._steps import Emit, Flow, ItemFlow, Receive, Subscribe, Wait
 
 T = TypeVar("T")
@@ -273,6 +273,7 @@ def watch(
         node, metadata = self._nodes.best(), [*self._metadata, ("x-quorate-watch-history-hash", history_hash)]
         if node is None:
             raise self._nodes.unresolved()
+        node = yield from connected(node, limit)
         if after:
             request.optional_start_cursor.token = after
         else:

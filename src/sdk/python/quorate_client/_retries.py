@@ -2,23 +2,30 @@
 
 Attempts are hedged. With a timeout of 10 seconds and silent nodes, they start after 0, 2 and 6 seconds, and each may run until
 the deadline. The first answer counts. So a frozen node leaves time for the others, and a slow query has the whole timeout.
+
+Waiting for several attempts takes a thread or a task, which adds a third to the CPU time of a check. So the first attempt of the
+most frequent calls is *direct* if the timeout is long and the endpoint has been quick: it ends when a hedge would start.
 """
 
 import math
+import os
 import random
 import time
+from collections.abc import Collection
 from typing import Any
 
 from ._api import HEALTH, Method
-from ._endpoints import LOG, Endpoints
+from ._endpoints import LOG, Endpoint, Endpoints
 from ._errors import NotEnforced, QuorateError, Unavailable, unavailable
-from ._steps import Attempt, Flow, Metadata, Wait
+from ._steps import Attempt, Connect, Flow, Metadata, Wait
 
 _HEDGE_AFTER_SHARE = 0.2
 # The least time for an attempt that cannot be hedged. An awaited write waits 10.5 seconds for a node that is down.
 _MIN_SERIAL_SECONDS, _MIN_AWAITED_SERIAL_SECONDS = 1, 15
 # Nodes may not remember the keys of these writes. A hedge would find the first attempt's work, and give another answer.
 _HEDGED_LATE = ("CreateStore", "UndoRelationships")
+_DIRECT_METHODS = ("CheckPermission", "WriteRelationships")
+_MIN_DIRECT_TIMEOUT_SECONDS, _MAX_DIRECT_SHARE = 10, 0.25
 # An attempt with less time would only replace a telling error by a timeout.
 _USELESS_SECONDS = 0.05
 # gRPC ends each attempt at the deadline. If a fork has broken gRPC, the call ends this much later.
@@ -53,7 +60,40 @@ def await_addresses(nodes: Endpoints, edges: Endpoints | None, timeout: float) -
                 return
         elif waited >= timeout:
             raise nodes.unresolved()
-        yield Wait(min(0.001 + waited / 4, 0.05))
+        yield _poll_after(waited)
+
+
+def connected(chosen: Endpoint, timeout: float, busy: Collection[Endpoint] = ()) -> Flow[Endpoint]:
+    """`chosen`, unless only another address of its name has a connection. Waits for one until a hedge would be due.
+
+    A call would wait for a silent address. And gRPC does not say that a write to a dead address was never sent.
+    """
+    if len(chosen.host.endpoints) == 1 or (yield Connect(chosen)) == "ready":
+        return chosen
+    start, others = time.monotonic(), [it for it in chosen.host.endpoints if it is not chosen]
+    others.sort(key=lambda it: (it.is_standby(), random.random()))
+    # A hedge's standby address is probably the slow node again.
+    last_resorts = [it for it in others if it.is_avoided() or it in busy or busy and it.is_standby()]
+    while True:
+        states = {}
+        for endpoint in chosen, *others:
+            states[endpoint] = yield Connect(endpoint)
+        alive = [it for it in states if states[it] != "failed"]
+        candidates = [it for it in alive if it not in last_resorts] or alive
+        if ready := next((it for it in candidates if states[it] == "ready"), None):
+            if chosen not in alive and not chosen.is_standby():
+                chosen.record_failure("no connection")
+                chosen.host.prefers_ipv6 = ready.is_ipv6
+            return ready
+        waited = time.monotonic() - start
+        # A hedge cannot wait here: it would miss the end of a running attempt.
+        if busy or not candidates or waited >= timeout * _HEDGE_AFTER_SHARE:
+            return candidates[0] if candidates else chosen
+        yield _poll_after(waited)
+
+
+def _poll_after(waited: float) -> Wait:
+    return Wait(min(0.001 + waited / 4, 0.05))
 
 
 def call_hedged(
@@ -89,18 +129,21 @@ class _HedgedCall:
     def __init__(
         self, nodes: Endpoints, edges: Endpoints | None, method: Method, request: Any, metadata: Metadata, timeout: float
     ) -> None:
-        self._nodes, self._edges, self._backoff = nodes, edges, Backoff(nodes)
+        self._nodes, self._edges, self._backoff = nodes, edges if edges and edges.hosts else None, Backoff(nodes)
         self._method, self._request, self._metadata = method, request, metadata
         self._deadline, self._hedge_after = time.monotonic() + timeout, timeout * _HEDGE_AFTER_SHARE
+        self._timeout = timeout
         self._running: list[Attempt] = []
         self._failure: QuorateError | None = None
         # When the next attempt starts, and whether it replaces one that has failed.
         self._next_at, self._is_retry = math.inf, False
 
     def run(self) -> Flow[Attempt]:
-        yield from await_addresses(self._nodes, self._edges, self._deadline - time.monotonic())
+        if not self._nodes.is_resolved() or self._edges and not self._edges.is_resolved():
+            yield from await_addresses(self._nodes, self._edges, self._timeout)
         try:
-            yield from self._start()
+            if (attempt := (yield from self._start())) and self._has_succeeded(attempt):
+                return attempt
             while self._running or self._next_at < math.inf:
                 if attempt := (yield from _next_ended(self._running, self._next_at)):
                     if self._has_succeeded(attempt):
@@ -113,21 +156,31 @@ class _HedgedCall:
             for attempt in self._running:
                 attempt.cancel()
 
-    def _start(self) -> Flow[None]:
+    def _start(self) -> Flow[Attempt | None]:
+        """Returns the attempt if it was direct, and so has ended."""
+        start, busy = time.monotonic(), [attempt.endpoint for attempt in self._running]
         edge = self._edges.healthy() if self._edges else None
-        endpoint = edge or self._nodes.best([attempt.endpoint for attempt in self._running])
+        endpoint = edge or self._nodes.best(busy)
         if endpoint is None:
             self._failure = self._nodes.unresolved()
             self._retry_after(self._backoff.after(self._failure) or 0)
-            return
+            return None
+        endpoint = yield from connected(endpoint, self._deadline - start, busy)
         is_awaited = not self._method.is_read and "quorate-await" in dict(self._metadata)
         least = 0 if edge else _MIN_AWAITED_SERIAL_SECONDS if is_awaited else _MIN_SERIAL_SECONDS
         attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)
-        attempt.serial_seconds, attempt.is_hedge = max(self._hedge_after, least), bool(self._running)
+        attempt.serial_seconds, attempt.is_hedge = max(start + self._hedge_after - attempt.started_at, least), bool(busy)
+        attempt.is_direct = (
+            not (busy or self._is_retry)
+            and self._method.name in _DIRECT_METHODS
+            and self._timeout >= max(_MIN_DIRECT_TIMEOUT_SECONDS, least / _MAX_DIRECT_SHARE)
+            and endpoint.quick_pid == os.getpid()
+        )
         self._running.append(attempt)
-        hedge_at = time.monotonic() + (attempt.serial_seconds if self._method.name in _HEDGED_LATE else self._hedge_after)
+        hedge_at = attempt.started_at + attempt.serial_seconds if self._method.name in _HEDGED_LATE else start + self._hedge_after
         self._next_at, self._is_retry = hedge_at if hedge_at < self._deadline else math.inf, False
-        yield attempt
+        ended: Attempt | None = yield attempt
+        return ended
 
     def _prepare_next(self) -> None:
         if self._is_retry:
@@ -151,7 +204,7 @@ class _HedgedCall:
         if self._method is HEALTH and not isinstance(error, Unavailable):
             error = None
         if error is None:
-            attempt.endpoint.record_success()
+            attempt.endpoint.record_success(time.monotonic() - attempt.started_at)
         else:
             _record(attempt, error)
             self._failure = _combined(self._failure, error)

@@ -28,17 +28,22 @@ class Attempt:
     deadline: float
     serial_seconds: float = math.inf
     """The attempt's timeout where no other attempt can run beside it."""
+    is_direct: bool = False
+    """Whether the attempt may run in the caller's thread or task. If it does, the step's result is the ended attempt."""
     is_hedge: bool = False
     is_cancelled: bool = False
     error: QuorateError | None = None
     response: Any = None
     """A list if the method streams its responses."""
     headers: Metadata = ()
-    seconds: float = field(init=False)
+    started_at: float = field(init=False)
     _cancel: Callable[[], object] | None = None
 
     def __post_init__(self) -> None:
-        self.seconds = self.deadline - time.monotonic()
+        self.started_at = time.monotonic()
+
+    def timeout(self, is_serial: bool) -> float:
+        return min(self.deadline - self.started_at, self.serial_seconds if is_serial else math.inf)
 
     def fail(self, rpc_error: Exception) -> None:
         self.error = from_rpc_error(rpc_error, self.method.is_read, str(self.endpoint), self.request)
@@ -55,6 +60,13 @@ class Attempt:
         self.is_cancelled = True
         if self._cancel:
             self._cancel()
+
+
+@dataclass(slots=True)
+class Connect:
+    """Starts to connect, unless there is a connection. The result is the `Connectivity`."""
+
+    endpoint: Endpoint
 
 
 @dataclass(slots=True)
@@ -88,6 +100,6 @@ class Emit(Generic[T]):
     item: T
 
 
-Step: TypeAlias = Attempt | Wait | Subscribe | Receive
-Flow: TypeAlias = Generator[Attempt | Wait, Any, T]
+Step: TypeAlias = Attempt | Connect | Wait | Subscribe | Receive
+Flow: TypeAlias = Generator[Attempt | Connect | Wait, Any, T]
 ItemFlow: TypeAlias = Generator[Step | Emit[T], Any, None]

@@ -36,14 +36,16 @@ export interface Server {
   credentials(): grpc.ChannelCredentials;
 }
 
+type OnConnect = (socket: Socket) => void;
+
 export class Connection {
   readonly client: grpc.Client;
   readonly openedAt = performance.now();
   #socket: Socket | undefined;
   #isInHandshake = false;
 
-  /** Connects when it is first used. `onConnect` is called before anything is sent. */
-  constructor(address: string, server: Server, onConnect: () => void) {
+  /** Connects when it is first used. `onConnect` is called before any request is sent. */
+  constructor(address: string, server: Server, onConnect: OnConnect) {
     const original = server.credentials();
     // grpc-js sends the target as the server name. TLS forbids an IP address there, and proxies refuse a name that they lack.
     const target = { scheme: 'dns', path: isIP(server.name) ? '' : server.name };
@@ -76,19 +78,19 @@ export class Connection {
     if (isSilent) this.#socket?.destroy();
   }
 
-  #observe(connector: grpc.experimental.SecureConnector, onConnect: () => void): grpc.experimental.SecureConnector {
+  #observe(connector: grpc.experimental.SecureConnector, onConnect: OnConnect): grpc.experimental.SecureConnector {
     const connect = connector.connect.bind(connector);
     connector.connect = async (socket) => {
       if (this.client.getChannel().getConnectivityState(false) === grpc.connectivityState.SHUTDOWN) {
         throw new Error('the channel is closed');
       }
-      onConnect();
       // A frozen node never ends the handshake.
       this.#socket = socket.unref();
       this.#isInHandshake = true;
       const secured = await connect(socket);
       this.#socket = secured.socket;
       this.#isInHandshake = false;
+      onConnect(secured.socket);
       return secured;
     };
     return connector;

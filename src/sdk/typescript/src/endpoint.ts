@@ -109,8 +109,8 @@ export class Host implements Server {
 export class Endpoint {
   /** When the endpoint last failed, unless it has answered since. */
   failedAt: number | undefined;
-  /** If not, no request can have reached the endpoint. */
-  hasEverConnected = false;
+  #openSockets = 0;
+  #lastSocketClosedAt = -Infinity;
   #connection: Connection | undefined;
 
   constructor(
@@ -132,7 +132,18 @@ export class Endpoint {
   /** A new connection, which the caller closes. */
   openConnection(): Connection {
     const address = `${isIPv4(this.ip) ? this.ip : `[${this.ip}]`}:${this.host.port}`;
-    return new Connection(address, this.host, () => (this.hasEverConnected = true));
+    return new Connection(address, this.host, (socket) => {
+      this.#openSockets++;
+      socket.once('close', () => {
+        this.#openSockets--;
+        this.#lastSocketClosedAt = performance.now();
+      });
+    });
+  }
+
+  /** If not, no request can have reached the endpoint since then. */
+  wasConnectedSince(time: number): boolean {
+    return this.#openSockets > 0 || this.#lastSocketClosedAt >= time;
   }
 
   /** Whether calls should prefer other endpoints. Calls return to an endpoint only once it has a connection again. */

@@ -56,6 +56,7 @@ export interface Actions<T> {
 interface Attempt {
   readonly endpoint: Endpoint;
   readonly action: 'send' | 'probe';
+  readonly startedAt: number;
   /** Undefined while the name is looked up. */
   pending?: Pending<unknown>;
   outcome?: { result: unknown } | { error: unknown };
@@ -182,7 +183,7 @@ export class Failover<T> {
   }
 
   #start(endpoint: Endpoint, action: Attempt['action']): Attempt {
-    const attempt: Attempt = { endpoint, action };
+    const attempt: Attempt = { endpoint, action, startedAt: performance.now() };
     const settle = (outcome: Attempt['outcome']): void => {
       attempt.outcome ??= outcome;
       this.#wake();
@@ -294,8 +295,8 @@ class History {
   }
 
   /** Once the write is stored, nothing that follows changes that. A refusal says nothing about another attempt. */
-  addEffect({ action, pending, endpoint }: Attempt, effect: Effect): void {
-    const isSent = action === 'send' && pending !== undefined && endpoint.hasEverConnected;
+  addEffect({ action, pending, endpoint, startedAt }: Attempt, effect: Effect): void {
+    const isSent = action === 'send' && pending !== undefined && endpoint.wasConnectedSince(startedAt);
     if (isSent && this.call.kind.endsWith('write') && effect !== 'none' && this.effect !== 'stored') this.effect = effect;
   }
 
