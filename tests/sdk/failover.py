@@ -225,16 +225,16 @@ def a_resume_is_sent_once_if_its_key_is_refused(store: Store) -> None:
             client.resume("user:ann", idempotency_key="job-7")
 
 
-def a_repeated_suspend_or_resume_leaves_the_subject_suspended(store: Store) -> None:
+def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
         relay.script("Suspend", lose_response(lambda: store.command("subject", "resume", "user:bob")))
-        client.suspend("user:bob", reason="stolen")
+        client.suspend("user:bob", reason="mistake")
         client.suspend("user:ann", reason="leave")
         relay.script("Resume", lose_response(lambda: store.command("subject", "suspend", "user:ann", "--reason", "incident")))
         assert client.resume("user:ann")["ended"] == 1
         listed = store.command("subject", "list")
-        assert "incident" in listed and "stolen" in listed, listed
+        assert "incident" in listed and "mistake" not in listed, listed
 
 
 SCENARIOS = [
@@ -251,5 +251,5 @@ SCENARIOS = [
     a_node_answers_what_the_key_of_an_edge_may_not_read,
     an_idle_watch_outlasts_the_resets_of_a_proxy,
     a_resume_is_sent_once_if_its_key_is_refused,
-    a_repeated_suspend_or_resume_leaves_the_subject_suspended,
+    a_repeated_suspend_or_resume_changes_nothing,
 ]
