@@ -1,7 +1,11 @@
 """Control groups (v1 or v2) for benchmarked processes, and one that limits their CPU time. Needs root."""
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
+
+from harness import Cluster
 
 ROOT = Path("/sys/fs/cgroup")
 # Short, so that a limited process is slow, and not frozen for long.
@@ -44,3 +48,18 @@ class CpuLimit(Cgroup):
             self.write("cpu.cfs_quota_us", quota)
         else:
             self.write("cpu.max", f"{quota} {CPU_PERIOD_US}")
+
+
+class LimitedCluster(Cluster):
+    """The first node runs under `limit`. It starts with one CPU, by which a node sizes its thread pools."""
+
+    def __init__(self, folder: Path, binary: str, size: int = 3, name: str = "quorate") -> None:
+        super().__init__(folder, os.path.abspath(binary), size, name=name)
+        self.limit = CpuLimit(name)
+
+    def spawn(self, key: int | str, command: Sequence[str], **options: Any) -> None:
+        super().spawn(key, self.limit.around(list(command)) if key == 0 else command, **options)
+
+    def end(self) -> None:
+        super().end()
+        self.limit.folder.rmdir()

@@ -83,21 +83,18 @@ def overload(page: Path) -> None:
         if not row["title"].endswith("×"):
             workloads.append([])
         workloads[-1].append(row)
-    title = "A node with one CPU under rising load, with the latency of its answers"
+    title = "A slowed node under rising load, with the latency of its answers"
     with chart(page, "overload", title, len(workloads), 3.5) as panels:
         for axes, (first, *loads) in zip(panels, workloads):
             titles = [row["title"] for row in loads]
-            requested, sent, answered, refused = (
-                [float(row[f"{column} per second"]) for row in loads] for column in ("requested", "sent", "answered", "errors")
-            )
+            sent, answered, refused = ([float(row[f"{column} per second"]) for row in loads] for column in ("sent", "answered", "errors"))
             # Each bar covers the lower part of the one before.
-            whole = axes.bar(titles, requested, color="white", edgecolor=GREY, linestyle=":", label="never sent: too many calls open")
-            axes.bar(titles, sent, color=GREY, label="still waiting at the end")
-            axes.bar(titles, [sum(both) for both in zip(answered, refused)], color=ORANGE, label="refused")
+            whole = axes.bar(titles, sent, color=GREY, label="still waiting at the end")
+            axes.bar(titles, [sum(both) for both in zip(answered, refused)], color=ORANGE, label="refused or expired")
             axes.bar(titles, answered, color=BLUE, label="answered")
             axes.bar_label(whole, [f"p99\n{row['p99']}" for row in loads], padding=2, fontsize=8)
-            axes.set(title=first["title"], xlabel="requested load, in capacities", ylabel="calls a second")
-            axes.set_ylim(0, 1.2 * max(requested))
+            axes.set(title=first["title"], xlabel="load, in capacities", ylabel="calls a second")
+            axes.set_ylim(0, 1.2 * max(sent))
         handles, labels = panels[0].get_legend_handles_labels()
         panels[0].figure.legend(handles[::-1], labels[::-1], frameon=False, loc="outside lower center", ncols=len(labels))
 

@@ -1,5 +1,5 @@
-"""Compares the CPU time of checks and lookups with that of an earlier build, in alternating rounds. The earlier build loads the
-data. Each build then serves a copy of the same files on one node, and the same load generator drives both.
+"""Compares the CPU time of checks, lookups and writes with that of an earlier build, in alternating rounds. The earlier build loads
+the data. Each build then serves a copy of the same files on one node, and the same load generator drives both.
 
 With --block-cache-mib, the nodes hold no relationship in memory, as with more data than memory. Their files are in the system's
 page cache, unless --cold keeps evicting them.
@@ -25,6 +25,8 @@ from side_by_side import CHECKS, fits
 from size import bench
 
 PATIENCE_S = 3600
+# Writes come last, since they change the data.
+ROWS = [*CHECKS, ("write of 1 relationship", "--workload write")]
 
 
 def main() -> None:
@@ -68,7 +70,7 @@ def main() -> None:
             node.start(0)
             node.await_ready(0)
         calm(nodes, patience_s=PATIENCE_S, pause_s=1)
-        for title, words in CHECKS:
+        for title, words in ROWS:
             if fits(words, size) and re.search(arguments.only, title):
                 words += f" --clients {arguments.clients}" if arguments.clients and "--clients" not in words else ""
                 levels = rounds.alternate(partial(level, this, words), partial(level, earlier, words), arguments.rounds)

@@ -14,21 +14,18 @@ Usage: benches/run goodput QUORATE EARLIER-QUORATE [--only REGEX] [--seconds 14]
 import argparse
 import gc
 import math
-import os
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
 
 import messages
 import tables
 from authzed.api import v1
-from cgroups import CpuLimit
+from cgroups import LimitedCluster
 from expiring import say
-from harness import Cluster, calm, end_on_signals, scratch_folder
+from harness import calm, end_on_signals, scratch_folder
 from open_loop import Client, Request
 from overload import cpu_of_its_own
 
@@ -100,20 +97,7 @@ ROWS = {
 COLUMNS = ("in time", "of capacity", "median", "recovery")
 
 
-class Node(Cluster):
-    """Starts with the limit of one CPU, by which a node sizes its thread pools."""
-
-    def __init__(self, folder: Path, binary: str, name: str) -> None:
-        super().__init__(folder, os.path.abspath(binary), 1, name=name)
-        self.limit = CpuLimit(name)
-
-    def spawn(self, key: int | str, command: Sequence[str], **options: Any) -> None:
-        super().spawn(key, self.limit.around(list(command)), **options)
-
-    def end(self) -> None:
-        super().end()
-        self.limit.folder.rmdir()
-
+class Node(LimitedCluster):
     def set_up(self) -> None:
         self.form()
         for command, text in ("schema write", SCHEMA), ("relationship import", "\n".join(RELATIONSHIPS)):
@@ -196,8 +180,8 @@ def main() -> None:
     capacities: dict[Workload, list[float]] = {}
     with (
         scratch_folder(arguments.quorate) as folder,
-        Node(folder, arguments.quorate, "this") as this,
-        Node(folder, arguments.earlier, "earlier") as earlier,
+        Node(folder, arguments.quorate, 1, "this") as this,
+        Node(folder, arguments.earlier, 1, "earlier") as earlier,
     ):
         this.set_up()
         earlier.set_up()

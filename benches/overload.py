@@ -3,12 +3,12 @@ one node gets thousands of silent connections, a storm of short-lived watchers, 
 responses, and requests that never end. Throughout, one client writes ten times a second, and the nodes' Raft terms,
 memory and open files are sampled.
 
-The requirements: excess requests are refused with RESOURCE_EXHAUSTED, and excess writes may also expire with DEADLINE_EXCEEDED;
+The requirements: excess requests are refused with RESOURCE_EXHAUSTED, and excess single checks and writes may also time out;
 accepted requests are answered soon; the writes go on, though some may be refused too; the leader stays; memory stays bounded.
-If the leader changed, a request failed in another way, or a node grew by 1 GiB, the program says so and exits with 1.
+If the leader changed, a request failed in another way, a node grew by 1 GiB, or a load was not sent, the program exits with 1.
 
-The node under load has one CPU to itself, so that the generator is not the limit. The generator and the other nodes share the
-other CPUs. Figures of different machines do not compare, the ratios do.
+The node under load gets only `--cpus` of its own CPU, so that the generator can send three times the capacity; that needs root. The
+generator and the other nodes share the other CPUs. Figures of different machines do not compare, the ratios do.
 
 Usage: benches/run overload QUORATE [--seconds 10] [--only load|silent|storm|slow|huge] [--scale 1.0] [--json FILE] [--write
 FILE.md]. Standard library only, and the program openssl for a certificate. `--scale` makes the numbers of connections smaller
@@ -32,6 +32,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from cgroups import LimitedCluster
 from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
 from harness.http2 import ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, SETTINGS, WINDOW_UPDATE, frame
 from harness.http2 import RST_STREAM as RST
@@ -48,8 +49,10 @@ WORKLOADS = [
     ("a write", "--workload write"),
 ]
 FACTORS = (0.5, 1, 2, 3)
-# So many operations of the generator can be open at once: enough for a second at the highest rate that it manages.
-AT_ONCE = 8192
+TIMEOUT_S = 2
+# The most open calls that the generator allows. Its rate times the timeout must stay below that.
+AT_ONCE = 10_000
+MIN_SHARE_SENT = 0.95
 # What becomes of a watcher: it is told that it watches, or that it does not, or its connection ends, or nothing comes for 30 s.
 OUTCOMES = ("served", "refused", "ended", "late")
 SILENT, WATCHERS, AT_A_TIME, READERS, WRITERS = 3000, 20_000, 500, 400, 100
@@ -134,6 +137,10 @@ class Nodes(Cluster):
         updates = {"updates": [{"operation": "OPERATION_TOUCH", "relationship": relationship}]}
         status, answer = self.post(number, "/v1/relationships/write", updates, timeout)
         return status, answer.get("message", "")
+
+
+class LimitedNodes(LimitedCluster, Nodes):
+    """Three nodes, the first of which can be slowed."""
 
 
 def certificate(folder):
@@ -241,17 +248,24 @@ def cpu_of_its_own(cluster: Cluster, number: int) -> Iterator[None]:
         pin(cpus, cpus)
 
 
-def overload(cluster, title, words, seconds):
+def overload(cluster: LimitedNodes, title: str, words: str, seconds: int, cpus: float) -> list[dict]:
     """The first node's capacity, and what becomes of more than that."""
-    capacity = cluster.bench(f"{words} --clients 64 --seconds {seconds} --warm-up 2s", [0])[-1]["operations_per_second"]
-    rows = [{"title": title, "capacity": capacity}]
+
+    def capacity_with(share: float) -> float:
+        cluster.limit.allow(share)
+        return cluster.bench(f"{words} --clients 64 --seconds {seconds} --warm-up 2s", [0])[-1]["operations_per_second"]
+
+    with_one_cpu, capacity = capacity_with(1), capacity_with(cpus)
+    rows = [{"title": title, "capacity": capacity, "with_one_cpu": with_one_cpu}]
     for factor in FACTORS:
         rate = max(1, round(capacity * factor))
         with Watch(cluster) as watch:
             # The shortest warm-up, since its backlog would be answered, but not sent, in the measured time.
-            load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout 5s --seconds {seconds} --warm-up 1ms"
+            load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout {TIMEOUT_S}s --seconds {seconds} --warm-up 1ms"
             level = cluster.bench(f"{words} {load}", [0])[-1]
-        rows.append({"factor": factor, "rate": rate, "level": level, "may_expire": "--workload write" in words} | watch.found())
+        # A small call is refused in its connection's turn, which a slowed node can reach only after the deadline.
+        may_expire = factor >= 1 and "bulk-check" not in words
+        rows.append({"factor": factor, "rate": rate, "level": level, "may_expire": may_expire} | watch.found())
         say(f"{title} {factor}", rows[-1])
     return rows
 
@@ -488,10 +502,14 @@ def text(results):
     setting = results["setting"]
     parts = [
         (f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
-        "for each row. The node under load has one CPU to itself. p50 and p99 are those of answered "
-        "operations, from when they were sent. The generator sends fewer than requested once it is the limit itself.")
+        "for each row.")
     ]
     if results["load"]:
+        capacities = "; ".join(f"{row['title']} {row['with_one_cpu']:.0f}" for row in results["load"] if "capacity" in row)
+        parts[0] += (
+            f" The node under load has {setting['cpus']:.0%} of a CPU, and calls have a timeout of {TIMEOUT_S} s. p50 and p99 are those "
+            f"of answered operations, from when they were sent. With a whole CPU, the capacities are: {capacities}."
+        )
         parts.append(load_table(results["load"], results["setting"]["seconds"]))
     if results["hostile"]:
         parts.append(hostile_table([(title_of(kind, found), found) for kind, found in results["hostile"]]))
@@ -503,6 +521,8 @@ def complaints(results):
     for found in results["load"][:] + [found for _, found in results["hostile"]]:
         if found.get("new_terms"):
             yield f"the leader changed: {found}"
+        if "rate" in found and (sent := found["level"]["sent_per_second"]) < MIN_SHARE_SENT * found["rate"]:
+            yield f"the generator sent {sent:.0f} of {found['rate']} calls a second: lower --cpus"
         if found.get("writes_failed"):
             yield f"{found['writes_failed']} of {found['writes']} writes failed: {found['write_failures']}"
         if found.get("memory_most", 0) - found.get("memory_before", 0) > MOST_MEMORY:
@@ -511,7 +531,7 @@ def complaints(results):
         others = set(found.get("level", {}).get("errors", {})) - {"ResourceExhausted"}
         if found.get("may_expire"):
             faults.discard("DEADLINE_EXCEEDED")
-            others.discard("DeadlineExceeded")
+            others -= {"DeadlineExceeded", "Cancelled"}  # tonic reports its own timeout as Cancelled
         if faults:
             yield f"a node answered with {faults}: {found['codes']}"
         if others:
@@ -530,11 +550,12 @@ def run(folder, arguments):
             cluster.bench("--workload flat --seconds 1")
             work(cluster)
 
+    def limited(cluster: LimitedNodes) -> None:
+        with cpu_of_its_own(cluster, 0):
+            for title, words in WORKLOADS:
+                results["load"] += overload(cluster, title, words, arguments.seconds, arguments.cpus)
+
     def plain(cluster):
-        if wanted("load"):
-            with cpu_of_its_own(cluster, 0):
-                for title, words in WORKLOADS:
-                    results["load"] += overload(cluster, title, words, arguments.seconds)
         for kind, work, count in (("storm", storm, WATCHERS), ("slow", slow, READERS), ("huge", huge, WRITERS)):
             if wanted(kind):
                 found = during(cluster, lambda work=work, count=count: work(cluster, number(count)), 10)
@@ -545,7 +566,10 @@ def run(folder, arguments):
         found = during(cluster, lambda: silent(cluster, number(SILENT)), 30)
         results["hostile"].insert(0, ("silent", found))
         say("silent", found)
-    if arguments.only != "silent":
+    if wanted("load"):
+        (folder / "limited").mkdir()
+        on(LimitedNodes(folder / "limited", binary), limited)
+    if arguments.only not in ("load", "silent"):
         (folder / "plain").mkdir()
         on(Nodes(folder / "plain", binary), plain)
     if wanted("silent"):
@@ -570,6 +594,7 @@ def main():
     parser.add_argument("--seconds", type=int, default=10)
     parser.add_argument("--only", choices=["load", "silent", "storm", "slow", "huge"])
     parser.add_argument("--scale", type=float, default=1.0)
+    parser.add_argument("--cpus", type=float, default=0.15, help="for the node under load; at least 0.1")
     parser.add_argument("--json")
     parser.add_argument("--write")
     arguments = parser.parse_args()
@@ -580,7 +605,7 @@ def main():
         results = run(folder, arguments)
     results["setting"] = {
         "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "tuples": TUPLES,
-        "seconds": arguments.seconds, "scale": arguments.scale,
+        "seconds": arguments.seconds, "scale": arguments.scale, "cpus": arguments.cpus,
     }
     if arguments.write:
         write_into(Path(arguments.write), text(results), MARK)
