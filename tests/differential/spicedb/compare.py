@@ -10,8 +10,9 @@ from compare import Comparison, Pair
 
 from .ask import ask
 from .cycles import has_cycle
-from .known_differences import excuse
+from .expired import ExpiredRelationships
 from .generate import generate
+from .known_differences import excuse
 from .servers import Quorate, Spicedb
 
 LOST = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED")
@@ -36,11 +37,22 @@ class SpicedbComparison(Comparison):
     def __init__(self, case: Case, pair: SpicedbPair):
         super().__init__(case, pair)
         self.cyclic = has_cycle(case)
+        self.expired = ExpiredRelationships()
 
     def ask(self, side, query):
         return ask(side, query)
 
+    def agree(self, query, expected, got):
+        agrees = super().agree(query, expected, got)
+        if query["ask"] in self.changes and not is_refused(expected) and not is_refused(got):
+            self.apart |= query["ask"] == "delete" and self.expired.exceed_limit(query, got[1])
+            self.expired.apply(query)
+        return agrees
+
     def excuse(self, query, expected, got):
+        is_deletion = query["ask"] == "delete" and not is_refused(expected) and not is_refused(got)
+        if is_deletion and self.expired.explain(query, expected, got):
+            return "expired relationships counted in a deletion"
         return excuse(self.case, query, expected, got, self.pair.real)
 
     def gave_up(self, answer):

@@ -3,13 +3,13 @@ applies only where SpiceDB's answer is the weaker one.
 """
 
 import re
-import time
 
 from answer import is_refused
 from case import identity, parts
 
 from .ask import ask
 from .cycles import has_cycle
+from .expired import is_expired
 
 
 def _out_of_depth(case, _query, expected, got, _spicedb):
@@ -100,8 +100,7 @@ def _created_over_expired(case, query, expected, got, _spicedb):
     if not is_refused(expected) or is_refused(got) or not expected["reason"].endswith("ATTEMPT_TO_RECREATE_RELATIONSHIP"):
         return False
     refused = re.search(r"`([^`]+)`", expected["message"])[1]
-    now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    return any(identity(text) == refused and (parts(text)["expires"] or now) < now for text in case.relationships)
+    return any(identity(text) == refused and is_expired(text) for text in case.relationships)
 
 
 def _ids(case, kind, asked):
