@@ -146,16 +146,21 @@ def a_dead_address_of_a_name_gets_no_write(store: Store) -> None:
 
 
 def a_write_whose_connection_ends_has_an_unknown_effect(store: Store) -> None:
-    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
-        one.script("WriteRelationships", lose_response(lambda: one.server.stop(None)))
+    node, [port] = store.cluster.clients[0], free_ports(1)
+    store.driver.resolve("dying.test", "127.0.0.2", "127.0.0.3")
+    with Relay(node, f"127.0.0.2:{port}") as dying, Relay(node, f"127.0.0.3:{port}") as other:
+        dying.script("WriteRelationships", lose_response(lambda: dying.server.stop(None)))
         other.script("WriteRelationships", then=refusal(grpc.StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT"))
-        client = store.connect(one.port, other.port)
-        for _ in range(2):
-            one.calls.clear()
+        client, effects = store.connect(endpoints=f"http://dying.test:{port}"), []
+
+        def is_stored() -> bool:
             with raises("InvalidRequest") as error:
                 client.grant("note:1", "viewer", "user:ann")
-            assert error["effect"] == ("unknown" if one.calls else "none")
-        assert store.client.check(*ANN)
+            effects.append(error["effect"])
+            return bool(store.client.check(*ANN))
+
+        wait_for("a write reaches the dying address", is_stored)
+        assert effects[-1] == "unknown" and "unknown" not in effects[:-1]
 
 
 def a_silent_address_of_a_name_is_skipped(store: Store) -> None:
@@ -171,7 +176,7 @@ def a_silent_address_of_a_name_is_skipped(store: Store) -> None:
         changes.close()
         return time.monotonic() - start < 5
 
-    with socket.create_server(("127.0.0.2", port)):
+    with socket.create_server(("127.0.0.2", port), reuse_port=True):
         succeeds_once(ends_before_grpc_gives_up_connecting)
 
 

@@ -29,6 +29,8 @@ def _grpc_yields_to_gevent() -> bool:
 
 def is_green() -> bool:
     """Whether the application runs in greenlets."""
+    if "gevent" not in sys.modules and "eventlet" not in sys.modules:
+        return False
     has_eventlet = "eventlet.patcher" in sys.modules and sys.modules["eventlet.patcher"].is_monkey_patched("thread")
     return has_eventlet or any(map(_is_patched_by_gevent, ("threading", "queue"))) or _grpc_yields_to_gevent()
 

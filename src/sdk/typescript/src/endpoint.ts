@@ -141,9 +141,10 @@ export class Endpoint {
     });
   }
 
-  /** If not, no request can have reached the endpoint since then. */
-  wasConnectedSince(time: number): boolean {
-    return this.#openSockets > 0 || this.#lastSocketClosedAt >= time;
+  /** Whether an attempt may have arrived. Among several nodes of a name, one that has stopped must not put a write in doubt. */
+  mayHaveReceived(startedAt: number): boolean {
+    const isOneOfSeveral = this.host.endpoints.some((it) => it !== this && !it.isFallback);
+    return this.#openSockets > 0 || this.#lastSocketClosedAt >= (isOneOfSeveral ? startedAt : 0);
   }
 
   /** Whether calls should prefer other endpoints. Calls return to an endpoint only once it has a connection again. */

@@ -296,7 +296,7 @@ class History {
 
   /** Once the write is stored, nothing that follows changes that. A refusal says nothing about another attempt. */
   addEffect({ action, pending, endpoint, startedAt }: Attempt, effect: Effect): void {
-    const isSent = action === 'send' && pending !== undefined && endpoint.wasConnectedSince(startedAt);
+    const isSent = action === 'send' && pending !== undefined && endpoint.mayHaveReceived(startedAt);
     if (isSent && this.call.kind.endsWith('write') && effect !== 'none' && this.effect !== 'stored') this.effect = effect;
   }
 
