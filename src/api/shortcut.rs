@@ -75,6 +75,10 @@ impl Shortcut {
         whole: Option<Bytes>,
     ) -> AnswerFuture<Infallible> {
         let is_of_openfga = method.service == open_fga_service_server::SERVICE_NAME;
+        if method.has(Property::TupleWrite) {
+            // The answer is tiny. gzip would make the answer longer, and add much to the cost of a small write.
+            request.headers_mut().remove(ACCEPTED);
+        }
         if let Some(whole) = whole {
             let names_gzip = accepts_gzip(request.headers());
             // The answer with an explanation can be large enough to compress.

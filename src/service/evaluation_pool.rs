@@ -216,10 +216,15 @@ impl EvaluationPool {
         Err(error)
     }
 
-    /// Decides now whether a new list is refused if it turns out to be long. The future is that refusal, with its delay.
-    pub(crate) fn list_refusal(&self, work: Work, deadline: Instant) -> Option<impl Future<Output = Error> + use<>> {
+    /// Decides now whether a new list is refused if it needs the line of `work`. The future is that refusal, with its delay.
+    pub(crate) fn list_refusal(
+        &self,
+        work: Work,
+        deadline: Option<Instant>,
+    ) -> Option<impl Future<Output = Error> + use<>> {
         let (queue, client, now) = (self.queue.clone()?, Client::current(), Instant::now());
         let admits = queue.0.waiting.lock().jobs.admits_list(&client, work, now, deadline);
+        let deadline = deadline.unwrap_or(now + queue.0.max_wait);
         let delay = (!admits).then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))?;
         Some(async move {
             let error = queue.shed(&client);
@@ -228,10 +233,10 @@ impl EvaluationPool {
         })
     }
 
-    /// Counts a long list that is complete.
-    pub(crate) fn count_list(&self, work: Work) {
+    /// Counts a list that is complete, or has missed its deadline.
+    pub(crate) fn count_list(&self, work: Work, is_complete: bool) {
         if let Some(queue) = &self.queue {
-            queue.0.waiting.lock().jobs.count_list(&Client::current(), work);
+            queue.0.waiting.lock().jobs.count_list(&Client::current(), work, is_complete, Instant::now());
         }
     }
 

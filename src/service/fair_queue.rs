@@ -35,10 +35,12 @@ type LineName = (Arc<str>, Work);
 /// The kinds of work that wait apart, so that too much of one kind gets no other refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Work {
-    /// New calls, and the first steps of streams.
+    /// New calls, and the steps of streams that have no result yet.
     Call,
     /// Exports, and the later steps of watches and of reads of relationships.
     Stream,
+    /// The first batch of lookups that have found results inline.
+    ShortList,
     /// The later batches of lookups without a limit.
     LongList,
     /// The later batches of lookups with a limit.
@@ -47,7 +49,7 @@ pub(crate) enum Work {
 
 /// A standing line of new calls keeps their wait at this fraction of the longest.
 const CALL_WAIT_DIVISOR: u32 = 20;
-/// Long lists take a quarter of their timeout, but at most this multiple of the longest wait: each of their steps has a time limit too.
+/// Under overload, lists take a quarter of their timeout, but at most this multiple of the longest wait: each step has a time limit too.
 const LIST_WAIT_FACTOR: u32 = 15;
 
 pub(crate) struct FairQueue<J> {
@@ -103,17 +105,20 @@ impl<J> FairQueue<J> {
         self.line(client, Work::Call).is_none_or(|line| line.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
     }
 
-    /// Whether a list may go on if it turns out to be long. Lists take turns, so it ends when about all that are waiting have ended.
-    pub(crate) fn admits_list(&mut self, client: &Client, work: Work, now: Instant, deadline: Instant) -> bool {
+    /// Whether a new list may enter the line of `work`. Lists take turns, so the list ends when about all that are waiting have ended.
+    pub(crate) fn admits_list(&mut self, client: &Client, work: Work, now: Instant, deadline: Option<Instant>) -> bool {
         let max_wait = self.max_wait;
-        let target = (max_wait * LIST_WAIT_FACTOR).min(deadline.saturating_duration_since(now) / 4);
-        self.line(client, work).is_none_or(|line| line.admits(now, max_wait, target))
+        let time_left = deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
+        let target = (max_wait * LIST_WAIT_FACTOR).min(time_left / 4);
+        self.line(client, work).is_none_or(|line| line.admits_until_missed(now, max_wait, target))
     }
 
-    /// Counts a long list that is complete. Its steps say nothing about how many lists the node can make.
-    pub(crate) fn count_list(&mut self, client: &Client, work: Work) {
-        if let Some(line) = self.line(client, work) {
-            line.count_served();
+    /// Counts a list that is complete, or has missed its deadline. Its steps say nothing about how many lists the node can make.
+    pub(crate) fn count_list(&mut self, client: &Client, work: Work, is_complete: bool, now: Instant) {
+        match self.line(client, work) {
+            Some(line) if is_complete => line.count_served(),
+            Some(line) => line.count_missed(now),
+            None => {}
         }
     }
 

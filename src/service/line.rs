@@ -5,7 +5,8 @@
 //! the excess is refused after 800 ms. Quicker refusals would only bring their clients back sooner.
 //!
 //! Refusing a bulk check or a list after its work has begun wastes that work. So once a line *stands* (has not emptied for long), it
-//! admits only as many calls as it has lately served within a short wait (Little's law).
+//! admits only as many calls as it has lately served within a short wait (Little's law). A job with 100 workers keeps a line of lists
+//! standing too, and loses nothing. So such a line refuses only after its lists have missed their deadlines.
 //!
 //! Invariant: changes leave a line in their order. A line reads no clock.
 
@@ -13,6 +14,13 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use quorate_core::mutant::Mutant;
+
+/// A missed deadline outweighs so many served calls, so misses add up only if over a quarter of the calls are late.
+const MISS_WEIGHT: u32 = 3;
+/// So many misses in a row show an overload.
+const OVERLOAD_MISSES: u32 = 8;
+/// An overload ends after this multiple of the target wait without a refusal. A line needs some of that time to fill again.
+const OVERLOAD_MEMORY_FACTOR: u32 = 4;
 
 /// How long a call may wait in a [`Line`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +84,23 @@ pub(crate) struct Line<T> {
     /// The recent pace: so many calls were served since then.
     served: f64,
     served_since: Option<Instant>,
+    /// The weight of recent misses, less the calls served since.
+    miss_balance: u32,
+    /// The last sign of an overload that began with missed deadlines.
+    overloaded_at: Option<Instant>,
 }
 
 impl<T> Default for Line<T> {
     fn default() -> Self {
-        Self { items: VecDeque::new(), since: None, refused_at: None, served: 0.0, served_since: None }
+        Self {
+            items: VecDeque::new(),
+            since: None,
+            refused_at: None,
+            served: 0.0,
+            served_since: None,
+            miss_balance: 0,
+            overloaded_at: None,
+        }
     }
 }
 
@@ -134,8 +154,30 @@ impl<T> Line<T> {
         admits
     }
 
+    /// Like [`Self::admits`], but admits every call until calls have missed their deadlines.
+    pub(crate) fn admits_until_missed(&mut self, now: Instant, max_wait: Duration, target: Duration) -> bool {
+        let memory = max_wait.max(target) * OVERLOAD_MEMORY_FACTOR;
+        if self.overloaded_at.is_none_or(|at| now.saturating_duration_since(at) > memory) {
+            self.refused_at = None;
+            return true;
+        }
+        let admits = self.admits(now, max_wait, target);
+        if !admits {
+            self.overloaded_at = Some(now);
+        }
+        admits
+    }
+
+    pub(crate) fn count_missed(&mut self, now: Instant) {
+        self.miss_balance += MISS_WEIGHT;
+        if self.miss_balance >= OVERLOAD_MISSES * MISS_WEIGHT {
+            (self.miss_balance, self.overloaded_at) = (0, Some(now));
+        }
+    }
+
     pub(crate) fn count_served(&mut self) {
         self.served += 1.0;
+        self.miss_balance = self.miss_balance.saturating_sub(1);
     }
 }
 

@@ -41,8 +41,9 @@ pub(crate) struct StreamSender<T> {
     unread: UnreadAnswer,
     /// The size of the last item; the next will probably be as large.
     last_bytes: AtomicUsize,
-    /// The line of its steps. By default, the steps before its first item are those of a new call.
-    pub(crate) line: Option<Work>,
+    /// The line of the steps before the first item, and that of later steps.
+    pub(crate) first_line: Work,
+    pub(crate) later_line: Work,
 }
 
 /// The reading end of a stream. It ends after the last item, or after an error.
@@ -106,7 +107,8 @@ impl<T: StreamItem> StreamSender<T> {
         let (reader, unread) = (Arc::new(Mutex::new(reader)), limits.unread.of_call());
         let queue = Arc::downgrade(&reader);
         let receiver = StreamReceiver { items: reader, unread: unread.clone(), sending: None };
-        (Self { items, queue, final_error, limits, unread, last_bytes: AtomicUsize::new(0), line: None }, receiver)
+        let (last_bytes, first_line, later_line) = (AtomicUsize::new(0), Work::Call, Work::Stream);
+        (Self { items, queue, final_error, limits, unread, last_bytes, first_line, later_line }, receiver)
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
@@ -214,8 +216,8 @@ impl<T: StreamItem> StreamSender<T> {
     {
         let end = monotonic() + timeout;
         let deadline = self.limits.deadline.map_or(end, |deadline| deadline.min(end));
-        let usual = if self.last_bytes.load(Ordering::Relaxed) > 0 { Work::Stream } else { Work::Call };
-        self.while_read(pool.resume_evaluation(deadline, self.line.unwrap_or(usual), work)).await
+        let line = if self.last_bytes.load(Ordering::Relaxed) > 0 { self.later_line } else { self.first_line };
+        self.while_read(pool.resume_evaluation(deadline, line, work)).await
     }
 
     /// Waits for `work`, but only as long as there is a reader.

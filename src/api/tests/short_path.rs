@@ -290,3 +290,17 @@ async fn the_answer_to_a_short_check_is_not_compressed() {
         assert_eq!(response.into_body().collect().await.expect("whole").to_bytes()[0], is_compressed, "{timeout}");
     }
 }
+
+#[tokio::test]
+async fn the_answer_to_a_write_is_not_compressed() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node = Node::start(directory.path().join("audit.log"), "1H").await;
+    let message = message("WriteRelationships", "document:new", "viewer", "user:a");
+    let case = Case {
+        path: "/authzed.api.v1.PermissionsService/WriteRelationships".to_owned(),
+        metadata: vec![("grpc-accept-encoding", "gzip")],
+        body: [&[0, 0, 0, 0, u8::try_from(message.len()).expect("short")], &message[..]].concat(),
+    };
+    let response = node.server.channel.clone().oneshot(case.request(0, "1H")).await.expect("an answer");
+    assert_eq!(response.into_body().collect().await.expect("whole").to_bytes()[0], 0);
+}

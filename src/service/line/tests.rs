@@ -73,11 +73,14 @@ fn overloaded_clients(seed: u64) -> Result<(), Violation> {
         (flood(Kind::Write, 2.0), SECOND),
         (lists(Some(SECOND)), SECOND),
         (lists(Some(SECOND * 3)), SECOND * 2),
-        (lists(None), SECOND * 2),
     ] {
         let (part, median) = goodput(flow, random)?;
         ensure(part >= 0.7, "a flood gets most of the capacity")?;
         ensure(median <= max_median, "a flood's answers are quick")?;
+    }
+    for timeout in [None, Some(SECOND * 12)] {
+        let job = run(&[Flow { timeout, ..flood(Kind::List, 2.0) }], random)?;
+        ensure(are_answered(&job[0]), "lists that all meet their deadlines are not refused")?;
     }
     let lists = Flow { timeout: None, duration: Duration::ZERO, ..flood(Kind::List, 0.5) };
     let outcomes = run(&[lists, Flow { timeout: None, ..flood(Kind::Bulk, 0.05) }], random)?;
@@ -101,6 +104,21 @@ fn each_mutant_breaks_a_rule() {
         let violation = mutant.during(first_violation);
         assert!(violation.is_some(), "{mutant:?}");
     }
+}
+
+#[test]
+fn a_line_of_lists_refuses_only_after_many_misses_and_not_for_ever() {
+    let (mut line, start) = (Line::default(), Instant::now());
+    let at = |seconds: u32| start + SECOND * seconds;
+    for _ in 0..100 {
+        line.push((), Wait::UNLIMITED, start);
+        line.count_missed(at(60));
+        (0..4).for_each(|_| line.count_served());
+    }
+    assert!(line.admits_until_missed(at(60), SECOND, SECOND), "every fifth list is too long for its timeout");
+    (0..OVERLOAD_MISSES).for_each(|_| line.count_missed(at(60)));
+    let admitted = [60, 63, 66, 71].map(|seconds| line.admits_until_missed(at(seconds), SECOND, SECOND));
+    assert_eq!(admitted, [false, false, false, true]);
 }
 
 #[test]

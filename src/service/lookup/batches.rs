@@ -2,7 +2,7 @@
 //! request, and the rest on the evaluation pool.
 //!
 //! A list that is not complete after its first batch on the pool is *long*. Long lists wait in a line of their own, which may refuse a
-//! new one before it has sent anything.
+//! new one before it has sent anything. Until its first result, a list waits among its client's new calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_consistency::ViewSource;
 use quorate_core::engine::{BatchContext, CancelToken, LookupBudget, LookupError};
-use quorate_core::model::{Error, TimestampMs};
+use quorate_core::model::{Error, ErrorCode, TimestampMs};
 use quorate_runtime::clock::{monotonic, thread_cpu_time};
 use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::part_of_trace;
@@ -95,7 +95,7 @@ impl LookupService {
                 (progress, Vec::new(), previous.into_iter().fold(lookup, L::continuing), next)
             }
         };
-        progress.admission_deadline = progress.admission_deadline.filter(|_| cursor.is_none());
+        progress.is_new = cursor.is_none();
         if limit > 0 {
             progress.line = Work::LongPage;
         }
@@ -156,7 +156,8 @@ impl LookupService {
         Ok(BatchRunner {
             pool: self.backend.pool.clone(),
             line: Work::LongList,
-            admission_deadline: Some(call.deadline),
+            is_new: true,
+            deadline: call.stream_deadline,
             batch_timeout: self.backend.limits.request_timeout,
             views: Arc::clone(self.backend.views()?),
             at: call.past.at,
@@ -171,8 +172,10 @@ pub(crate) struct BatchRunner {
     pool: EvaluationPool,
     /// Where the batches after the first one wait.
     line: Work,
-    /// The deadline of a new list. A later page has none, since its list has begun, and is not refused.
-    admission_deadline: Option<Instant>,
+    /// A later page belongs to a list that has begun, and is not refused.
+    is_new: bool,
+    /// The client's deadline for the whole list.
+    deadline: Option<Instant>,
     batch_timeout: Duration,
     /// Provides the time. What has expired when a batch is made does not count in it.
     views: Arc<dyn ViewSource>,
@@ -208,13 +211,28 @@ impl BatchRunner {
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
+        let refusal_by = |line| self.is_new.then(|| self.pool.list_refusal(line, self.deadline)).flatten();
+        let has_results = !found.is_empty();
+        if has_results {
+            batches.first_line = Work::ShortList;
+            if let Some(refusal) = refusal_by(Work::ShortList) {
+                return Err(refusal.await);
+            }
+        }
         // Decided first, so that a burst is not refused for the line that it makes.
-        let refusal = self.admission_deadline.and_then(|deadline| self.pool.list_refusal(self.line, deadline));
+        let refusal = refusal_by(self.line);
+        // The walk of an earlier page can be large.
+        let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
+        memory.worked(&lookup, Duration::ZERO);
         let until_seen = lookup.objects() + FREE_OBJECTS;
         let left = self.run_batch(&batches, lookup, next, until_seen).await.map(|(more, left)| {
             found.extend(more);
             left
         });
+        drop(memory);
+        if has_results {
+            self.count(Work::ShortList, left.as_ref().err());
+        }
         if let Some(refusal) = refusal.filter(|_| matches!(left, Ok(Some(_)))) {
             drop((self, found, left));
             return Err(refusal.await);
@@ -222,11 +240,12 @@ impl BatchRunner {
         if !found.is_empty() {
             batches.send_first(found);
         }
-        batches.line = Some(self.line);
+        batches.later_line = self.line;
         match left {
             Ok(Some(left)) => {
                 tokio::spawn(Client::current().serve(async move {
                     let ended = self.look_up(&batches, left).await;
+                    self.count(self.line, ended.as_ref().err());
                     batches.end(ended);
                 }));
             }
@@ -254,8 +273,18 @@ impl BatchRunner {
             }
             under_way = left;
         }
-        self.pool.count_list(self.line);
         Ok(())
+    }
+
+    /// Tells `line` how a list has left it. A cancellation or another error says nothing about the load.
+    fn count(&self, line: Work, failure: Option<&StreamError>) {
+        let is_late = |failure: &StreamError| match failure {
+            Some(error) => error.code == ErrorCode::DeadlineExceeded,
+            None => self.deadline.is_some_and(|deadline| deadline <= monotonic()),
+        };
+        if failure.is_none_or(is_late) {
+            self.pool.count_list(line, failure.is_none());
+        }
     }
 
     async fn run_batch<T, L, N>(

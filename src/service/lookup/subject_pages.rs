@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_standing_line_of_long_lists_refuses_only_new_long_lists() {
+    async fn an_overloaded_line_of_long_lists_refuses_only_new_long_lists() {
         use crate::fair_queue::Work;
 
         let evaluation_wait = std::time::Duration::from_secs(1);
@@ -212,7 +212,8 @@ mod tests {
         let mut running = Box::pin(pool.resume_evaluation(call().deadline, Work::LongList, move |_| Ok(held.recv())));
         assert!(futures::poll!(&mut running).is_pending());
         let later_lists = async {
-            while pool.list_refusal(Work::LongList, std::time::Instant::now()).is_none() {
+            while pool.list_refusal(Work::LongList, Some(std::time::Instant::now())).is_none() {
+                pool.count_list(Work::LongList, false);
                 tokio::time::sleep(evaluation_wait / 10).await;
             }
             let lengths = [length(0, 0).await, length(1, 0).await, length(0, 900).await];

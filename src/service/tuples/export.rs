@@ -73,7 +73,7 @@ impl TupleService {
             };
             let (mut sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
             // Even the first page is long, so that a burst of exports would get new calls refused.
-            sender.line = Some(Work::Stream);
+            sender.first_line = Work::Stream;
             let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
             tokio::spawn(Client::current().serve(pager.run(
                 sender,

@@ -177,7 +177,7 @@ impl Node<'_> {
         }
         self.now += kind.costs().0 - READ;
         if kind == Kind::List {
-            call.may_be_long = self.pool.admits_list(client, Work::LongList, self.now, self.deadline(&call));
+            call.may_be_long = self.pool.admits_list(client, Work::LongList, self.now, call.deadline);
         }
         self.next_step(call);
     }
@@ -191,7 +191,7 @@ impl Node<'_> {
         let (work, wait) = match (kind, call.steps) {
             (_, steps) if steps == kind.costs().1 => {
                 if kind == Kind::List {
-                    self.pool.count_list(client, Work::LongList);
+                    self.pool.count_list(client, Work::LongList, true, self.now);
                 }
                 return self.end(&call, true);
             }
@@ -210,6 +210,9 @@ impl Node<'_> {
                 ensure(!is_late || call.steps == 0, "a begun stream is never shed")?;
                 if is_late || self.deadline(&call) <= self.now {
                     self.pool.finish(running, Duration::ZERO);
+                    if call.steps > 0 {
+                        self.pool.count_list(&self.clients[call.flow], Work::LongList, false, self.now);
+                    }
                     self.refuse(&call);
                 } else {
                     let step = self.flows[call.flow].kind.costs().2;
