@@ -98,6 +98,8 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
             store.client.grant("note:1", "owner", "user:bob", timeout=1)
         with raises("Unavailable", effect="none"):
             store.client.call("DeleteStore", {"store": "absent"}, timeout=1)
+        with raises("Unavailable", effect="none"):
+            store.client.resume("user:ann", timeout=1)
 
     cluster = stores[0].cluster
     together(stores, lambda store: store.client.grant("note:1", "viewer", "user:ann"))

@@ -103,11 +103,16 @@ def call_hedged(
     return _HedgedCall(nodes, edges, method, request, metadata, timeout).run()
 
 
+def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
+    """A node that responds."""
+    return (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), timeout)).endpoint
+
+
 def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
     """For a write without a key. gRPC does not say whether a failed call was sent, so this picks a node that responds."""
     deadline, backoff = time.monotonic() + timeout, Backoff(nodes)
     while True:
-        node = (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), deadline - time.monotonic())).endpoint
+        node = yield from probe(nodes, deadline - time.monotonic())
         attempt = Attempt(node, method, request, metadata, deadline)
         try:
             yield attempt
