@@ -24,7 +24,7 @@ use super::late_rows::{LateRows, QUIET_TIME_MS};
 use super::message::{DecodedMessage, Decoder, RowEvent, SnapshotMarker};
 use super::position::{Epochs, NO_EPOCH};
 use super::relation_effects::RelationEffects;
-use super::reload::{Impact, Reload};
+use super::reload::Reload;
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
 use crate::change::{Change, RowVersion, State};
@@ -38,7 +38,8 @@ use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
 use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, row_change};
 
-/// Older deletions are stored only if the cluster has their row. After a crash, Debezium repeats only minutes.
+/// Older deletions are stored only if they are unread and the cluster has their row. After a crash,
+/// Debezium repeats only minutes.
 const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
 /// The version, within the generation before a reload, of a row that an unfinished snapshot has not reached: later than all
 /// changes, with room for those of looked up rows.
@@ -278,11 +279,7 @@ pub(super) async fn read<C: ConnectorApi>(
         let mut load =
             TopicLoad { topic: &name, table, newest: &newest, replays_since, builder, ingester, reload: &mut reload };
         let loaded = load.read_all(span, stop).await;
-        if matches!(loaded, Err(ConnectorError::Setup(_) | ConnectorError::Stuck(_))) {
-            // The revocations so far need not wait until somebody has corrected this table.
-            ingester.store_deferred(&mut reload, |impact| impact <= Impact::MixedWrite).await?;
-        }
-        loaded?;
+        ingester.revoke_if_stuck(&mut reload, loaded).await?;
         if stop.is_cancelled() {
             return Ok(None);
         }
@@ -338,7 +335,8 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
             }
             self.ingester.send_heartbeat().await?;
         }
-        self.store(&mut rows).await
+        self.store(&mut rows).await?;
+        self.ingester.store_denials(self.reload, &self.table).await
     }
 
     async fn store(&mut self, rows: &mut u64) -> Result<(), ConnectorError> {
@@ -350,7 +348,8 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     /// Handles the newest message of a row. `stored` is the cluster's copy of that row.
     async fn read(&mut self, message: &Message, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
         let is_consumed = Some(message.offset) < self.ingester.position.next(self.topic, message.partition);
-        self.builder.forgets_before = if stored.is_some() { i64::MIN } else { self.replays_since };
+        // A row that has outlasted a consumed deletion may have come back with another encoding of its key.
+        self.builder.forgets_before = if stored.is_some() && !is_consumed { i64::MIN } else { self.replays_since };
         if Mutant::DeletedRowsAreHeld.is_on() {
             self.builder.forgets_before = self.replays_since;
         }

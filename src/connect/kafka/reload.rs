@@ -6,13 +6,16 @@
 //! So only the rows that the cluster already has are stored as they are read. Rows that differ are *deferred*, and are stored
 //! in one call at the end, together with the deletion of the rows that the reload has not seen. If one call is too small,
 //! the changes that take access away go first. The first load has nothing to compare with, and defers nothing.
+//!
+//! A change that only takes access away is safe at any time, so it usually waits only for the end of its table.
 
 use std::collections::{HashMap, HashSet};
 
 use prost::Message as _;
 use quorate_core::model::{SourceFindings, may_remove_rows};
 use quorate_core::mutant::Mutant;
-use quorate_wire::quorate::v1 as wire;
+use quorate_wire::authzed::v1::{ObjectReference, Relationship};
+use quorate_wire::quorate::v1::{self as wire, row_change::Change as Outcome};
 
 use super::change_batches::Batch;
 use super::held_rows::{HeldRows, Loss, Losses, RowId, add_loss, deletion};
@@ -25,8 +28,9 @@ use crate::change::State;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::ingest::Position;
+use crate::mapping::TableName;
 use crate::row_comparison::RowMatch;
-use crate::row_relationships::{is_too_large, relationships_of, row_change};
+use crate::row_relationships::{PREFERRED_CALL_ROWS, is_too_large, relationships_of, row_change};
 
 /// Deferred rows are stored early once they take this much memory. Deletions that can give access still wait for the end.
 const MAX_DEFERRED_BYTES: usize = 64 << 20;
@@ -35,7 +39,7 @@ const DEFERRED_ROW_BYTES: usize = 256;
 
 /// What a change can do to access. Deferred changes are stored in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Impact {
+enum Impact {
     /// A new ban, or a deleted grant.
     Denies,
     /// Such as a new member of a team that can be banned.
@@ -55,7 +59,7 @@ impl Impact {
         }
     }
 
-    /// `None` if the row keeps its relationships.
+    /// `None` if the change need not be deferred.
     fn of_write(effects: &RelationEffects, wanted: &wire::RowChange, stored: Option<&wire::SourceRow>) -> Option<Self> {
         if RowMatch::compare(wanted, stored) == RowMatch::Same {
             return None;
@@ -65,6 +69,10 @@ impl Impact {
         let removed =
             effects.of_relationships(before.iter().filter(|old| relationships_of(wanted).all(|new| new != *old)));
         match (added.grants || removed.restricts, added.restricts || removed.grants) {
+            // The cluster limits failed and waiting rows, so new ones must not overtake the corrections of others.
+            (false, false) if matches!(wanted.change, Some(Outcome::Fails(_) | Outcome::Waits(_))) => {
+                Some(Self::Grants)
+            }
             (false, false) => None,
             (false, true) => Some(Self::Denies),
             (true, true) => Some(Self::MixedWrite),
@@ -75,6 +83,23 @@ impl Impact {
     fn waits_for_the_end(self) -> bool {
         matches!(self, Self::MixedDeletion | Self::LiftsBan)
     }
+}
+
+struct Deferred {
+    impact: Impact,
+    /// The order in which the changes were read.
+    sequence: u64,
+    update: RowUpdate,
+    /// The objects of the relationships that a denial removes, or that another change adds.
+    objects: Vec<ObjectPair>,
+}
+
+/// The digests of a relationship's resource and subject.
+type ObjectPair = [u128; 2];
+
+fn object_pair(relationship: &Relationship) -> Option<ObjectPair> {
+    let digest = |object: &ObjectReference| row_digest(&object.object_type, &object.object_id);
+    Some([digest(relationship.resource.as_ref()?), digest(relationship.subject.as_ref()?.object.as_ref()?)])
 }
 
 /// The state of a running reload. Rows are identified by [`row_digest`].
@@ -89,8 +114,7 @@ pub(super) struct Reload {
     /// The topics whose last snapshot is incomplete, and the stored rows that only such a snapshot suggests to be deleted.
     pub(super) snapshot_losses: Losses,
     pub(super) doubtful: HashSet<u128>,
-    /// Each change has a sequence number, which keeps the order of the tables.
-    deferred: HashMap<u128, (Impact, u64, RowUpdate)>,
+    deferred: HashMap<u128, Deferred>,
     sequence: u64,
     deferred_bytes: usize,
     held: HeldRows,
@@ -108,9 +132,13 @@ impl Reload {
         }
     }
 
-    fn defer(&mut self, impact: Impact, update: RowUpdate) {
-        self.sequence += 1;
-        self.deferred.insert(row_digest(&update.0.to_string(), update.1.as_str()), (impact, self.sequence, update));
+    fn defer(&mut self, impact: Impact, update: RowUpdate, objects: Vec<ObjectPair>) {
+        let row = row_digest(&update.0.to_string(), update.1.as_str());
+        // A row comes twice if the encoding of its key has changed.
+        if self.deferred.get(&row).is_none_or(|known| known.update.2.version <= update.2.version) {
+            self.sequence += 1;
+            self.deferred.insert(row, Deferred { impact, sequence: self.sequence, update, objects });
+        }
     }
 }
 
@@ -174,30 +202,96 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 self.lookups.offer(name, key, change);
             }
         }
-        reload.defer(impact, update);
+        let before = stored.map(|row| row.relationships.as_slice()).unwrap_or_default();
+        let objects = if impact == Impact::Denies {
+            before
+                .iter()
+                .filter(|old| relationships_of(&wanted).all(|new| new != *old))
+                .filter_map(object_pair)
+                .collect()
+        } else {
+            relationships_of(&wanted).filter(|new| !before.contains(new)).filter_map(object_pair).collect()
+        };
+        reload.defer(impact, update, objects);
         None
     }
 
     /// Stores the deferred changes whose impact `is_due`, in as few calls as possible.
-    pub(super) async fn store_deferred(
-        &mut self,
-        reload: &mut Reload,
-        is_due: fn(Impact) -> bool,
-    ) -> Result<(), ConnectorError> {
-        let mut due: Vec<_> = reload.deferred.extract_if(|_, (impact, ..)| is_due(*impact)).map(|(_, it)| it).collect();
+    async fn store_deferred(&mut self, reload: &mut Reload, is_due: fn(Impact) -> bool) -> Result<(), ConnectorError> {
+        let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change.impact)).collect();
         if due.is_empty() {
             return Ok(());
         }
-        due.sort_by_key(|(impact, sequence, _)| (*impact, *sequence));
-        let denials: Vec<RowUpdate> =
-            due.iter().filter(|(impact, ..)| *impact == Impact::Denies).map(|(.., update)| update.clone()).collect();
-        let updates: Vec<RowUpdate> = due.into_iter().map(|(.., update)| update).collect();
-        let stored = self.changes(updates, Position::next_step).await;
-        if matches!(stored, Err(ConnectorError::Stuck(_))) {
-            // Bans and revocations need not wait until somebody has corrected other rows.
-            self.changes(denials, Position::next_step).await?;
+        due.sort_by_key(|change| (change.impact, change.sequence));
+        let updates: Vec<RowUpdate> = due.into_iter().map(|change| change.update.clone()).collect();
+        self.changes(updates, Position::next_step).await?;
+        reload.deferred.retain(|_, change| !is_due(change.impact));
+        Ok(())
+    }
+
+    /// Stores the bans and revocations of a table that has been read. A revocation stays deferred if a deferred grant may
+    /// replace it: Bob keeps his access when the database deletes his row, and inserts it again with a new key.
+    pub(super) async fn store_denials(&mut self, reload: &mut Reload, table: &TableName) -> Result<(), ConnectorError> {
+        let granted: HashSet<u128> = reload
+            .deferred
+            .values()
+            .filter(|change| change.impact != Impact::Denies)
+            .flat_map(|change| change.objects.iter().flatten().copied())
+            .collect();
+        let is_due = |change: &Deferred| {
+            // Such a row may have been compared before the rows that it looks up were read.
+            let is_uncertain = matches!(&change.update.2.state, State::Present { table, .. }
+                if table.is_looked_up() && !table.lookups().is_empty());
+            let is_replaced = change.objects.iter().flatten().any(|object| granted.contains(object));
+            change.impact == Impact::Denies && change.update.0 == *table && !is_uncertain && !is_replaced
+        };
+        self.store_early(reload, is_due).await
+    }
+
+    /// Returns `result`. If the reload cannot end until somebody corrects rows, first stores the revocations so far, and the
+    /// grants that replace them.
+    pub(super) async fn revoke_if_stuck(
+        &mut self,
+        reload: &mut Reload,
+        result: Result<(), ConnectorError>,
+    ) -> Result<(), ConnectorError> {
+        if matches!(result, Err(ConnectorError::Setup(_) | ConnectorError::Stuck(_))) {
+            let revoked: HashSet<ObjectPair> = reload
+                .deferred
+                .values()
+                .filter(|change| change.impact == Impact::Denies)
+                .flat_map(|change| change.objects.iter().copied())
+                .collect();
+            let is_due = |change: &Deferred| {
+                let replaces = !change.objects.is_empty() && change.objects.iter().all(|pair| revoked.contains(pair));
+                change.impact <= Impact::MixedWrite || replaces
+            };
+            self.store_early(reload, is_due).await?;
         }
-        stored
+        result
+    }
+
+    /// Stores deferred changes table by table, until the cluster refuses some. The others stay deferred.
+    async fn store_early(
+        &mut self,
+        reload: &mut Reload,
+        is_due: impl Fn(&Deferred) -> bool,
+    ) -> Result<(), ConnectorError> {
+        let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change)).collect();
+        due.sort_by_key(|change| change.sequence);
+        let parts: Vec<&[&Deferred]> =
+            due.chunk_by(|a, b| a.update.0 == b.update.0).flat_map(|table| table.chunks(PREFERRED_CALL_ROWS)).collect();
+        let mut stored: HashSet<u64> = HashSet::new();
+        for part in parts {
+            let updates: Vec<RowUpdate> = part.iter().map(|change| change.update.clone()).collect();
+            match self.changes(updates, Position::next_step).await {
+                Err(ConnectorError::Stuck(_)) => break,
+                result => result?,
+            }
+            stored.extend(part.iter().map(|change| change.sequence));
+        }
+        reload.deferred.retain(|_, change| !stored.contains(&change.sequence));
+        Ok(())
     }
 
     /// Ends a reload at `position`: stores the deferred changes, and removes or holds the unseen rows.
@@ -223,7 +317,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.source.restrictions_in(losses.filter(|(_, loss)| **loss != Loss::Unknown).map(|(topic, _)| topic));
         let (removed, can_resume) =
             if reload.unseen_rows > 0 { self.find_unseen(&mut reload).await? } else { (0, true) };
-        self.store_deferred(&mut reload, |_| true).await?;
+        let stored = self.store_deferred(&mut reload, |_| true).await;
+        self.revoke_if_stuck(&mut reload, stored).await?;
         self.lease.findings = SourceFindings {
             compared_at: now(),
             compared_rows: self.row_count() + removed,
@@ -280,7 +375,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             let may_be_late = self.source.late.removals.contains_key(&row.0);
             match deletion(&row, since).filter(|_| are_few && !may_be_late) {
                 Some(update) => {
-                    reload.defer(impact, update);
+                    reload.defer(impact, update, Vec::new());
                     removed += 1;
                 }
                 None => _ = reload.held.others.insert(row),
@@ -296,7 +391,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let wanted = row_change(&update.0, &update.1, &update.2, &self.lookups);
         match Impact::of_write(&self.source.effects, &wanted, Some(row)) {
             Some(impact) if relationships_of(&wanted).count() >= row.relationships.len() => {
-                reload.defer(impact, update)
+                reload.defer(impact, update, Vec::new())
             }
             Some(_) | None => _ = self.lookups.apply(vec![update]),
         }

@@ -71,8 +71,10 @@ impl SourceService {
 
 /// What has to happen before the source has all changes up to `version`.
 fn lacks(state: &SourceState, version: u64, position_only: bool) -> Option<String> {
-    let is_removing = state.counts.unsent > 0 && !position_only;
     let unconfirmed = state.findings().unconfirmed;
+    // A connector that keeps rows reports trouble. A kept row counts as sent once a row that it joins has changed.
+    let keeps_rows = unconfirmed > 0 && !state.progress.trouble.is_empty();
+    let is_removing = (state.counts.unsent > 0 || keeps_rows) && !position_only;
     match state.phase {
         Phase::Sending if is_removing && unconfirmed > 0 => Some(format!(
             "{unconfirmed} rows that it has no longer keep their relationships until somebody runs `quorate connect sources \

@@ -428,3 +428,135 @@ async fn a_reload_that_stops_at_a_missing_column_stores_a_change_that_revokes_an
     assert_eq!(bench.users("viewer").await, ["bob"], "{}", bench.log());
     connector.kill().await.expect("a child");
 }
+
+fn keyed(topic: &str, id: u32, who: &str) -> Record {
+    Record::new(topic, format!(r#"{{"who":"{who}"}}"#)).key(id.to_string()).partition(0)
+}
+
+/// An event of Debezium at a position of the database's log.
+fn inserted(topic: &str, who: &str, position: u32) -> Record {
+    let value = format!(r#"{{"op":"c","after":{{"who":"{who}"}},"source":{{"lsn":{position}}}}}"#);
+    Record::new(topic, value).key(format!(r#"{{"who":"{who}"}}"#)).partition(0)
+}
+
+impl Bench {
+    async fn with_notes() -> Self {
+        let mapping = format!("{MAPPING}[tables.notes]\nrelationships = [\"doc:note#viewer@user:{{who}}\"]");
+        Self::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "notes"]).await
+    }
+
+    async fn run_once(&self, flags: &[&str]) {
+        let ran = self.run(&[&["run", "--once"], flags].concat(), "").await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    }
+
+    /// Runs the connector once. Returns the users that each revision changes, up to the revision with the user `last`.
+    async fn revisions(&self, flags: &[&str]) -> Vec<String> {
+        let since = self.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
+        self.run_once(flags).await;
+        let request = WatchRequest { optional_start_cursor: Some(since), ..Default::default() };
+        let mut states = self.cluster.client(0).clone().watches.watch(request).await.expect("it answers").into_inner();
+        let mut revisions: Vec<String> = Vec::new();
+        while !revisions.iter().any(|users| users.contains("last")) {
+            let state = tokio::time::timeout(SETTLE_LIMIT, states.message()).await.expect("all is stored");
+            let updates = state.expect("the node runs").expect("the watch goes on").updates;
+            let users: BTreeSet<String> = updates
+                .into_iter()
+                .filter_map(|update| Some(update.relationship?.subject?.object?.object_id))
+                .collect();
+            revisions.push(Vec::from_iter(users).join(" "));
+        }
+        revisions.retain(|users| !users.is_empty());
+        revisions
+    }
+
+    async fn send_notes(&self, ids: std::ops::Range<u32>, who: &str) {
+        join_all(ids.map(|id| self.send(keyed("notes", id, who)))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_stores_denials_after_each_table_but_keeps_a_grant_that_gets_a_new_key() {
+    let bench = Bench::with_notes().await;
+    bench.send(keyed("grants", 1, "bob")).await;
+    bench.send(keyed("notes", 1, "tom")).await;
+    bench.run_once(&[]).await;
+    bench.send(row("vetoes", "eve")).await;
+    bench.send(Record::tombstone("grants", "1").partition(0)).await;
+    bench.send(Record::tombstone("notes", "1").partition(0)).await;
+    bench.send(keyed("notes", 2, "tom")).await;
+    bench.send(keyed("notes", 3, "last")).await;
+    assert_eq!(bench.revisions(&["--reconcile"]).await, ["eve", "bob", "last"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_many_failed_rows_hold_up_neither_revocations_nor_their_own_correction() {
+    let bench = Bench::with_notes().await;
+    bench.send(keyed("grants", 1, "ann")).await;
+    bench.send(keyed("grants", 2, "tom")).await;
+    bench.send_notes(0..10_000, "not valid").await;
+    bench.send_notes(10_000..10_001, "joe").await;
+    bench.run_once(&[]).await;
+
+    bench.send(keyed("grants", 1, "bob")).await;
+    bench.send(Record::tombstone("grants", "2").partition(0)).await;
+    bench.send(keyed("grants", 3, "tom")).await;
+    bench.send_notes(10_000..10_001, "not valid").await;
+    let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], ""));
+    bench.await_log("rows have failed").await;
+    stop(&mut connector).await;
+    assert_eq!(bench.users("viewer").await, ["bob", "tom"]);
+
+    bench.send_notes(0..2, "joe").await;
+    bench.send_notes(10_001..10_002, "not valid").await;
+    bench.run_once(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_tombstone_with_another_encoding_of_the_key_lifts_no_ban() {
+    let bench = Bench::with_notes().await;
+    bench.send(inserted("vetoes", "bob", 100)).await;
+    // After the ban in the order of reading, as from another partition.
+    bench.send(Record::tombstone("vetoes", r#"{"who": "bob"}"#).partition(0).timestamp(1_700_000_000_000)).await;
+    for _ in 0..2 {
+        bench.run_once(&["--reconcile"]).await;
+        assert_eq!(bench.users("banned").await, ["bob"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_grant_overtakes_a_truncation() {
+    let bench = Bench::with_notes().await;
+    bench.send(inserted("grants", "bob", 100)).await;
+    bench.send(inserted("grants", "tom", 200)).await;
+    bench.run_once(&[]).await;
+    bench.send(Record::new("grants", r#"{"op":"t","source":{"lsn":300}}"#).partition(0)).await;
+    bench.send(inserted("grants", "tom", 400)).await;
+    bench.send(inserted("grants", "last", 500)).await;
+    assert!(bench.revisions(&[]).await[0].contains("bob"));
+    assert_eq!(bench.users("viewer").await, ["last", "tom"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wait_fails_during_a_hold_even_if_the_held_row_has_followed_its_join() {
+    let mapping = MAPPING.replace("banned@user:{who}", "banned@user:{who -> users.who}");
+    let bench = Bench::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "users"]).await;
+    bench.send(keyed("users", 7, "bob")).await;
+    bench.send(row("vetoes", "7")).await;
+    bench.run_once(&[]).await;
+    bench.expire("vetoes");
+    bench.send(keyed("users", 7, "rob")).await;
+    bench.send(keyed("users", 8, "eve")).await;
+    bench.send(row("vetoes", "8")).await;
+    let mut connector = bench.spawn(bench.command(&["run", "--reconcile", "--full"], ""));
+    assert_eq!(bench.bans_at(&["1 rows that were not seen"]).await, ["eve", "rob"]);
+    eventually("wait asks for the confirmation", SETTLE_LIMIT, async || {
+        let ran = run_at(&bench.cluster, 0, &["connect", "wait", "crm", "--time", "now", "--timeout", "2s"]).await;
+        assert_ne!(ran.code, Some(0), "{ran:?}");
+        if ran.err.contains("keep their relationships") { Ok(()) } else { Err(ran) }
+    })
+    .await;
+    bench.confirm().await;
+    bench.await_stored().await;
+    stop(&mut connector).await;
+}

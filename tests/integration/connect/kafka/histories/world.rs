@@ -388,7 +388,9 @@ impl World {
             }
             let (user, renames) = split_login(kept.split_once('@').expect("a relationship").1);
             let is_renamed = |other: &String| split_login(other).0.ends_with(user) && split_login(other).1 > renames;
-            if restricts && self.stored.contains(kept) && self.stored.iter().any(is_renamed) {
+            // A new ban gives no access, so it may be the first relationship with the new login.
+            let mut grants = self.stored.iter().filter(|other| !other.contains("#banned"));
+            if restricts && self.stored.contains(kept) && grants.any(is_renamed) {
                 return Err((Rule::KeepsBans, format!("{kept} has not followed the new login")));
             }
         }
