@@ -104,7 +104,7 @@ impl VersionService {
             let entries: Vec<_> =
                 latest.releases().iter().flat_map(|it| &it.kept).map(|it| (it.id, it.kept_at)).collect();
             for (id, kept_at) in entries {
-                if !is_copy || kept_at == id.written_at() || self.is_own(call, &latest, id).await? {
+                if !is_copy || kept_at == id.written_at() || self.is_own(call, &latest, id, kept_at).await? {
                     own.insert(id);
                 }
             }
@@ -130,7 +130,10 @@ impl VersionService {
                 if is_copy && versions.last().is_some_and(|last| last.id == id) {
                     continue;
                 }
-                if !is_copy || stored.revision == stored.written_at || self.is_own(call, &latest, id).await? {
+                if !is_copy
+                    || stored.revision == stored.written_at
+                    || self.is_own(call, &latest, id, stored.revision).await?
+                {
                     own.insert(id);
                 }
                 let known = kept.iter().find(|kept| kept.id == id).cloned();
@@ -193,18 +196,31 @@ impl VersionService {
         self.backend.pool.run(call.deadline, read).await
     }
 
-    /// Whether a copy's version is known to be written in the copy, so that its number is an index of this cluster's log.
-    async fn is_own(&self, call: Call, latest: &ReadContext, id: SchemaVersionId) -> Result<bool, Error> {
+    /// Whether a copy's version was written in the copy, so that its number is an index of this cluster's log. The entry
+    /// `stored_at` has kept or activated the version. In doubt, the version counts as the copy's own, and so keeps its author.
+    async fn is_own(
+        &self,
+        call: Call,
+        latest: &ReadContext,
+        id: SchemaVersionId,
+        stored_at: Revision,
+    ) -> Result<bool, Error> {
         let (views, at) = (Arc::clone(self.backend.views()?), id.written_at());
-        if at > latest.zookie.revision {
+        let read = move || {
+            let state = views.key_values();
+            Ok((RestoredStore::has_copied_version(state, call.store, id)?, RestoredStore::read(state, call.store)?))
+        };
+        let (is_copied, restored) = self.backend.pool.run(call.deadline, read).await?;
+        if is_copied || at > stored_at {
             return Ok(false);
         }
-        let is_recorded = move || Ok(RestoredStore::has_own_version(views.key_values(), call.store, id)?);
-        if self.backend.pool.run(call.deadline, is_recorded).await? {
-            return Ok(true);
-        }
-        // Earlier feature levels record nothing, so only history can tell.
-        let Some(then) = self.backend.earlier_read_context(call, latest, at).await? else { return Ok(false) };
+        // A copy from an earlier feature level has no records. History can tell, or else the first known entry with the version.
+        let Some(then) = self.backend.earlier_read_context(call, latest, at).await? else {
+            let active = self.stored_schema(call, latest).await?.filter(|it| it.id() == id).map(|it| it.revision);
+            let kept = latest.releases().and_then(|it| it.kept(id)).map(|it| it.kept_at);
+            let first = [active, kept].into_iter().flatten().fold(stored_at, Revision::min);
+            return Ok(first == at || restored.is_some_and(|it| first > at.max(it.completed_at)));
+        };
         let active = self.stored_schema(call, &then).await?;
         Ok(active.is_some_and(|stored| stored.revision == at && stored.id() == id)
             || matches!(then.kept(id), Some(SchemaChoice::Kept(kept_at)) if kept_at == at))

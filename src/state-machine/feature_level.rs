@@ -104,8 +104,8 @@ impl FeatureLevel {
     pub const MOVED_STATE: Self = Self(15);
     /// The idempotency keys of changes to suspensions, and of undos, are remembered.
     pub const KEYED_SUSPENSIONS_AND_UNDOS: Self = Self(16);
-    /// A moved or restored store records which schema versions were written in that store.
-    pub const OWN_SCHEMA_VERSIONS: Self = Self(16);
+    /// A moved or restored store records which schema versions came from the original.
+    pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
 
     /// The highest level that this binary implements.
     pub const NEWEST: Self = Self(16);

@@ -17,7 +17,7 @@ use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, St
 
 use super::command_context::CommandContext;
 use super::intents::IntentSearch;
-use super::{RestoredStore, tuples};
+use super::tuples;
 use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, codec};
 
 const TIMES: u8 = b'w';
@@ -101,15 +101,7 @@ impl CommandContext<'_> {
     }
 
     /// Keeps the record of the command, which writes a version of the schema.
-    pub(super) fn date_schema<B: StateBatch>(
-        self,
-        batch: &mut B,
-        store: StoreId,
-        text: &str,
-    ) -> Result<(), StoreError> {
-        if self.level >= FeatureLevel::OWN_SCHEMA_VERSIONS {
-            RestoredStore::note_own_version(batch, store, self.at, text)?;
-        }
+    pub(super) fn date_schema<B: StateBatch>(self, batch: &mut B, store: StoreId) -> Result<(), StoreError> {
         let Some(author) = self.author.cloned() else { return Ok(()) };
         batch.put_write_record(store, self.at, &WriteRecord { time: self.now, author })
     }

@@ -57,7 +57,7 @@ fn write_model<B: StateBatch>(
         return Ok(Outcome::Refused(Refusal::ModelExists));
     }
     batch.put_model(*store, context.at, context.at, *id, text)?;
-    context.date_schema(batch, *store, text)?;
+    context.date_schema(batch, *store)?;
     batch.put_change(*store, context.at, &context.schema_change(metadata_of(context.now)))?;
     Ok(Outcome::Done)
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! C                      in the key-value table of a restored store: its origin, and when it was complete
 //! c | origin | its id    in the table of the default store: a restored store that was deleted with suspensions of its own
-//! V | version id         in the table of a restored store: nothing; that schema version was written in this store
+//! V | version id         in the table of a restored store: nothing; that schema version came from the original
 //! ```
 //!
 //! The second record outlives the history of the deleted store, so it names no subject.
@@ -19,12 +19,12 @@ use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
+use crate::{FeatureLevel, codec};
 
 const RESTORED: &[u8] = b"C";
 const DELETED: u8 = b'c';
 
-fn own_version_key(version: SchemaVersionId) -> Vec<u8> {
+fn copied_version_key(version: SchemaVersionId) -> Vec<u8> {
     format!("V{version}").into_bytes()
 }
 
@@ -52,27 +52,26 @@ impl RestoredStore {
         batch.put_value(store, RESTORED, Some(&codec::encode(self)))
     }
 
-    /// Whether `version` is recorded as written in `store`, and so is not from the original. Versions from before
-    /// [`FeatureLevel::OWN_SCHEMA_VERSIONS`](crate::FeatureLevel) have no such record.
-    pub fn has_own_version(
+    /// Whether `version` is recorded as a version of the original.
+    pub fn has_copied_version(
         state: &dyn KeyValues,
         store: StoreId,
         version: SchemaVersionId,
     ) -> Result<bool, StoreError> {
-        Ok(state.stored_value(store, &own_version_key(version))?.is_some())
+        Ok(state.stored_value(store, &copied_version_key(version))?.is_some())
     }
 
-    /// Records that the entry at `at` writes the schema `text`, if `store` is a restored store.
-    pub(super) fn note_own_version<B: StateBatch>(
+    /// Records that `version` comes from the original, if the feature level has such records.
+    pub(super) fn note_copied_version<B: StateBatch>(
         batch: &mut B,
         store: StoreId,
-        at: Revision,
-        text: &str,
+        level: FeatureLevel,
+        version: SchemaVersionId,
     ) -> Result<(), StoreError> {
-        if batch.value(store, RESTORED)?.is_none() {
+        if level < FeatureLevel::COPIED_SCHEMA_VERSIONS {
             return Ok(());
         }
-        batch.put_value(store, &own_version_key(SchemaVersionId::new(at, text)), Some(&[]))
+        batch.put_value(store, &copied_version_key(version), Some(&[]))
     }
 }
 

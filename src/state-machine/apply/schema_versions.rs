@@ -10,6 +10,7 @@ use quorate_core::model::{
 };
 use quorate_storage::store::{StateBatch, StateStore, StoreError, StoredSchema};
 
+use super::RestoredStore;
 use super::command_context::CommandContext;
 use super::preconditions::{self, OrphanGuards};
 use crate::{ChangeReleases, FeatureLevel, Outcome, Refusal, ReleaseChange, StartRollout, StoreState, StoreStatus};
@@ -35,7 +36,7 @@ pub(super) fn change<S: StateStore>(
             if let Some(refusal) = keep(batch, id, &mut releases, context, version, text, false)? {
                 return Ok(Outcome::Refused(refusal));
             }
-            context.date_schema(batch, id, text)?;
+            context.date_schema(batch, id)?;
             outcome = Outcome::SchemaKept { version };
             false
         }
@@ -46,6 +47,9 @@ pub(super) fn change<S: StateStore>(
                     if let Some(refusal) = keep(batch, id, &mut releases, context, *version, text, true)? {
                         return Ok(Outcome::Refused(refusal));
                     }
+                    if is_being_filled(store, id, context.level)? {
+                        RestoredStore::note_copied_version(batch, id, context.level, *version)?;
+                    }
                 }
                 (None, _) => return Ok(Outcome::Refused(Refusal::UnknownVersion)),
             }
@@ -53,9 +57,7 @@ pub(super) fn change<S: StateStore>(
             false
         }
         ReleaseChange::Restore { written_at, text, is_active } => {
-            let is_receiving = context.level >= FeatureLevel::MOVED_STATE
-                && StoreStatus::read(store, id)?.state == StoreState::Receiving;
-            if !is_receiving && !store.store(id)?.is_some_and(|record| record.is_incomplete()) {
+            if !is_being_filled(store, id, context.level)? {
                 return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             }
             let version = SchemaVersionId::new(*written_at, text);
@@ -66,6 +68,7 @@ pub(super) fn change<S: StateStore>(
             {
                 return Ok(Outcome::Refused(refusal));
             }
+            RestoredStore::note_copied_version(batch, id, context.level, version)?;
             *is_active
         }
         ReleaseChange::Retire { version } => {
@@ -126,6 +129,13 @@ pub(super) fn change<S: StateStore>(
         batch.put_change(id, at, &context.schema_change(String::new()))?;
     }
     Ok(outcome)
+}
+
+/// Whether a move or a restore may bring the store `id` the versions of its original.
+fn is_being_filled<S: StateStore>(store: &S, id: StoreId, level: FeatureLevel) -> Result<bool, StoreError> {
+    let is_receiving =
+        level >= FeatureLevel::MOVED_STATE && StoreStatus::read(store, id)?.state == StoreState::Receiving;
+    Ok(is_receiving || store.store(id)?.is_some_and(|record| record.is_incomplete()))
 }
 
 /// Activates a version, be it a schema or a model.

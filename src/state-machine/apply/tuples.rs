@@ -300,7 +300,7 @@ pub(super) fn write_schema<S: StateStore>(
         }
     }
     batch.put_schema(write.store, at, &write.text)?;
-    context.date_schema(batch, write.store, &write.text)?;
+    context.date_schema(batch, write.store)?;
     batch.put_change(write.store, at, &context.schema_change(String::new()))?;
     Ok(Outcome::Done)
 }

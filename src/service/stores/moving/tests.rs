@@ -251,7 +251,7 @@ async fn below_the_reserve_a_copy_takes_only_deletions_until_it_is_complete() {
 async fn moved_versions_stay_readable_and_only_own_versions_have_authors() {
     let by = |key: &str| Author { key: key.into(), ..Author::default() };
     let text = |name: &str| format!("{SCHEMA} definition {name} {{}}");
-    for level in [FeatureLevel::MOVED_STATE, FeatureLevel::OWN_SCHEMA_VERSIONS] {
+    for level in [FeatureLevel::MOVED_STATE, FeatureLevel::COPIED_SCHEMA_VERSIONS] {
         let (node, services) = TestNode::start();
         node.raise(level);
         let target = Side { node, services };
@@ -287,7 +287,26 @@ async fn moved_versions_stay_readable_and_only_own_versions_have_authors() {
         assert_eq!((author(own).await, author(moved).await), (Some(by("owner")), None));
         assert_eq!(list(None).await.kept[0].id, own, "the newest comes first");
         node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
-        let lasting = (level == FeatureLevel::OWN_SCHEMA_VERSIONS).then(|| by("owner"));
-        assert_eq!((author(own).await, author(moved).await), (lasting, None));
+        assert_eq!(author(own).await, Some(by("owner")));
+        // Below that level, nothing tells these two versions apart any more.
+        if level == FeatureLevel::COPIED_SCHEMA_VERSIONS {
+            assert_eq!(author(moved).await, None);
+        }
     }
+}
+
+#[tokio::test]
+async fn a_version_that_was_kept_since_its_move_gets_no_author_when_history_expires() {
+    let target = Side::receiving().await;
+    let (node, services) = (&target.node, &target.services);
+    let written_at = Revision::new(node.applied().index() + 3);
+    let schema = Records::Schema { written_at, text: SCHEMA.to_owned(), role: SchemaRole::Released };
+    target.import(schema.exported().records).await.expect("imported");
+    target.set_state(StoreState::Open).await;
+    let text = format!("{SCHEMA} definition other {{}}");
+    let written = with_author(Author::default(), services.schemas.write_schema(call(), text)).await.expect("valid");
+    assert_eq!(written.zookie.revision, written_at);
+    node.apply(CommandBody::AnnounceMemberChange);
+    node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
+    assert_eq!(services.versions.schema_versions(call(), None, 0).await.expect("listed").kept[0].record, None);
 }
