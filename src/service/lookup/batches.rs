@@ -313,3 +313,51 @@ impl BatchRunner {
         batches.step(&self.pool, self.batch_timeout, work).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_consistency::Requirement;
+    use quorate_core::engine::Plan;
+
+    use super::*;
+    use crate::testing::{TestNode, call, limits};
+    use crate::{ServiceLimits, Services};
+
+    struct EmptyWalk;
+
+    impl Walk for EmptyWalk {
+        fn objects(&self) -> usize {
+            0
+        }
+
+        fn bytes(&self) -> usize {
+            0
+        }
+
+        fn forget(&mut self, _: &Plan) {}
+
+        fn continuing(self, previous: Self) -> Self {
+            previous
+        }
+    }
+
+    #[tokio::test]
+    async fn a_list_with_inline_results_waits_apart_from_new_calls() {
+        let (_, services) =
+            TestNode::start_with(Services::new(ServiceLimits { concurrent_evaluations: 1, ..limits() }));
+        services.schemas.write_schema(call(), "definition user {}".to_owned()).await.expect("valid");
+        let backend = &services.lookups.backend;
+        let context = backend.read_context(call(), Requirement::FullyConsistent).await.expect("a state");
+        let begun = services.lookups.begin_lookup(call(), context, SchemaChoice::Active, |_| Ok(EmptyWalk));
+        let (runner, walk) = begun.await.expect("admitted");
+        let (release, held) = std::sync::mpsc::channel::<()>();
+        let mut other_call = Box::pin(backend.pool.run(call().deadline, move || Ok(held.recv())));
+        assert!(futures::poll!(&mut other_call).is_pending());
+        let (sender, mut results) = StreamSender::new(BATCHES_AHEAD, backend.stream_limits(call(), "ask again"));
+        let started = runner
+            .start(sender, vec!["inline".to_owned()], walk, |_, _, _, _| Ok(Some((vec!["pool".to_owned()], None))));
+        started.await.expect("admitted");
+        assert_eq!(results.recv().await.expect("a batch").expect("in time"), ["inline", "pool"]);
+        drop(release);
+    }
+}
