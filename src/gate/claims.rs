@@ -192,15 +192,8 @@ fn check_cookie_spelling(name: &str, token: &str, headers: &HeaderMap) -> Result
     let after_commas = cookies.split(';').flat_map(|cookie| cookie.split(',').skip(1)).filter(|it| it.contains('='));
     let names = cookies.split(';').chain(after_commas).filter_map(|cookie| cookie.split('=').next());
     let namesakes = names.filter(|found| found.trim().eq_ignore_ascii_case(name)).count();
-    // HAProxy does not end a cookie within quotes, wherever in a value they begin.
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    let ends_cookie = |c: char| {
-        is_quoted ^= c == '"' && !is_escaped;
-        is_escaped = is_quoted && c == '\\' && !is_escaped;
-        c == ';' && !is_quoted
-    };
     let exact = [format!("{name}={token}"), format!("{name}=\"{token}\"")];
-    let is_exact = cookies.split(ends_cookie).any(|cookie| exact.iter().any(|it| it == cookie.trim_matches(' ')));
+    let is_exact = cookies.split(';').any(|cookie| exact.iter().any(|it| it == cookie.trim_matches(' ')));
     if namesakes == 1 && is_exact {
         return Ok(());
     }

@@ -527,10 +527,12 @@ open = true
         assert_eq!(grant("Delete /users", &host).await, None, "{host}");
         assert_eq!(grant("patch /users", &host).await, Some(Grant::Open), "{host}");
     }
-    for host in ["H:x", "H:+80", "H:80:80", "H:80.", "H: 80", "a:b@H", "[::1]x", "[::1"].map(spelled) {
+    for host in ["H:x", "H:+80", "H:80:80", "H:80.", "H: 80", "a:b@H", "[::1]x", "[::1", "a:1,H:x"].map(spelled) {
         assert_eq!((grant("DELETE /users", &host).await, grant("GET /", &host).await), (None, None), "{host}");
     }
-    for host in ["[H]:80", "H..", ".H", "ann@H", "H,shop", "H shop", "H/", "H%2e", ":80", "a|b"].map(spelled) {
+    for host in
+        ["[H]:80", "H..", ".H", "ann@H", "H,shop", "H shop", "H/", "H%2e", ":80", "a|b", "H:1,[::1]:2"].map(spelled)
+    {
         assert_eq!(grant("DELETE /users", &host).await, None, "{host}");
         assert_eq!(grant("GET /", &host).await, Some(Grant::Open), "no rule for this path reads {host}");
     }
@@ -569,7 +571,7 @@ async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
         ("cookie", "token; token=$", [true, false]),
         ("cookie", "TOKEN=x; token=$", [true, false]),
         ("cookie", "a=b, token=x; token=$", [true, false]),
-        ("cookie", r#"a="\"; token=$; b=""#, [true, false]),
+        ("cookie", r#"screen=15"; token=$"#, [true, true]),
     ] {
         let header = if name == "cookie" { "authorization" } else { name };
         let text = format!(

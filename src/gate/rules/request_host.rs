@@ -4,7 +4,14 @@
 use std::net::Ipv6Addr;
 
 /// The name in the value of a header `Host`: without the port, and without the dot that can end it. `None` if the port is malformed.
+///
+/// A gRPC client may send a list of addresses, such as `10.0.0.1:80,10.0.0.2:80`. The whole list is a name that is not well formed.
 pub(super) fn host_name(host: &str) -> Option<&str> {
+    let is_list = || host.split(',').all(|address| without_port(address).is_some_and(is_well_formed));
+    without_port(host).or_else(|| is_list().then_some(host))
+}
+
+fn without_port(host: &str) -> Option<&str> {
     let end = if host.starts_with('[') { host.find(']')? + 1 } else { host.find(':').unwrap_or(host.len()) };
     let (name, rest) = host.split_at(end);
     let is_valid = rest.is_empty() || rest.strip_prefix(':')?.bytes().all(|b| b.is_ascii_digit());
