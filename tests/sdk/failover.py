@@ -3,7 +3,7 @@
 import socket
 import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 import grpc
@@ -11,7 +11,7 @@ from calls import ANN, KEY_HEADER, Store, next_updates
 from drivers import Failure, fn, raises
 from faults import self_signed
 from harness import free_ports, wait_for
-from relay import Relay, answer_after, freeze, lose_request, lose_response, refusal, reset_when_idle
+from relay import Call, Relay, answer_after, freeze, lose_request, lose_response, refusal, reset_when_idle
 
 CHECK = "CheckPermission"
 
@@ -56,6 +56,21 @@ def a_slow_call_has_its_whole_timeout(store: Store) -> None:
             client.check(*ANN, timeout=2)
 
         succeeds_once(slow_everywhere)
+
+
+def a_slow_call_after_quick_ones_has_most_of_its_timeout(store: Store) -> None:
+    limits: list[float] = []
+
+    def record_limit(call: Call) -> Iterator[bytes]:
+        limits.append(call.context.time_remaining())
+        return call.forward()
+
+    with Relay(store.cluster.clients[0]) as relay:
+        relay.script(CHECK, then=record_limit)
+        client = store.connect(relay.port)
+        assert not any(client.check(*ANN, timeout=1000) for _ in range(6))
+        # Either the first attempt or the second has time for a call of 800 seconds.
+        assert all(max(limit, 1000 - limit) > 810 for limit in limits), limits
 
 
 def a_slow_creation_does_not_collide_with_itself(store: Store) -> None:
@@ -245,6 +260,7 @@ def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
 SCENARIOS = [
     a_short_timeout_reaches_a_second_node,
     a_slow_call_has_its_whole_timeout,
+    a_slow_call_after_quick_ones_has_most_of_its_timeout,
     a_slow_creation_does_not_collide_with_itself,
     a_refusal_beside_a_running_attempt_has_an_unknown_effect,
     a_name_with_several_addresses_is_several_nodes,

@@ -4,7 +4,8 @@ Attempts are hedged. With a timeout of 10 seconds and silent nodes, they start a
 the deadline. The first answer counts. So a frozen node leaves time for the others, and a slow query has the whole timeout.
 
 Waiting for several attempts takes a thread or a task, which adds a third to the CPU time of a check. So the first attempt of the
-most frequent calls is *direct* if the timeout is long and the endpoint has been quick: it ends when a hedge would start.
+most frequent calls is *direct* if the timeout is long and the endpoint has been quick: it ends shortly before a hedge
+would start, so that a call that needs 80% of its timeout succeeds with the second attempt.
 """
 
 import math
@@ -25,7 +26,7 @@ _MIN_SERIAL_SECONDS, _MIN_AWAITED_SERIAL_SECONDS = 1, 15
 # Nodes may not remember the keys of these writes. A hedge would find the first attempt's work, and give another answer.
 _HEDGED_LATE = ("CreateStore", "UndoRelationships")
 _DIRECT_METHODS = ("CheckPermission", "WriteRelationships")
-_MIN_DIRECT_TIMEOUT_SECONDS, _MAX_DIRECT_SHARE = 10, 0.25
+_MIN_DIRECT_TIMEOUT_SECONDS, _DIRECT_SHARE, _MAX_DIRECT_SHARE = 10, 0.18, 0.25
 # An attempt with less time would only replace a telling error by a timeout.
 _USELESS_SECONDS = 0.05
 # gRPC ends each attempt at the deadline. If a fork has broken gRPC, the call ends this much later.
@@ -174,13 +175,14 @@ class _HedgedCall:
         is_awaited = not self._method.is_read and "quorate-await" in dict(self._metadata)
         least = 0 if edge else _MIN_AWAITED_SERIAL_SECONDS if is_awaited else _MIN_SERIAL_SECONDS
         attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)
-        attempt.serial_seconds, attempt.is_hedge = max(start + self._hedge_after - attempt.started_at, least), bool(busy)
         attempt.is_direct = (
             not (busy or self._is_retry)
             and self._method.name in _DIRECT_METHODS
             and self._timeout >= max(_MIN_DIRECT_TIMEOUT_SECONDS, least / _MAX_DIRECT_SHARE)
             and endpoint.quick_pid == os.getpid()
         )
+        seconds = self._timeout * _DIRECT_SHARE if attempt.is_direct else self._hedge_after
+        attempt.serial_seconds, attempt.is_hedge = max(start + seconds - attempt.started_at, least), bool(busy)
         self._running.append(attempt)
         hedge_at = attempt.started_at + attempt.serial_seconds if self._method.name in _HEDGED_LATE else start + self._hedge_after
         self._next_at, self._is_retry = hedge_at if hedge_at < self._deadline else math.inf, False
