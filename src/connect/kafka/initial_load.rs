@@ -348,8 +348,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     /// Handles the newest message of a row. `stored` is the cluster's copy of that row.
     async fn read(&mut self, message: &Message, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
         let is_consumed = Some(message.offset) < self.ingester.position.next(self.topic, message.partition);
-        // A row that has outlasted a consumed deletion may have come back with another encoding of its key.
-        self.builder.forgets_before = if stored.is_some() && !is_consumed { i64::MIN } else { self.replays_since };
+        self.builder.forgets_before = if stored.is_some() { i64::MIN } else { self.replays_since };
         if Mutant::DeletedRowsAreHeld.is_on() {
             self.builder.forgets_before = self.replays_since;
         }
@@ -367,6 +366,12 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
             )));
             return self.builder.learn(message).map_err(ConnectorError::Setup);
         }
+        let is_old = !is_consumed && stored.is_some() && message.time < self.replays_since;
+        if is_old && matches!(self.builder.row_state(message), Some(State::Gone)) {
+            // The deletion gets an old version, since the row may have come back with another encoding of its key.
+            self.read_void(message, stored, is_consumed);
+        }
+        self.builder.forgets_before = self.replays_since;
         self.reload.stored.extend(stored.map(|row| (row.key.clone(), row.clone())));
         self.builder.read(message).map_err(ConnectorError::Setup)
     }
