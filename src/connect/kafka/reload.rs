@@ -157,7 +157,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             reload.deferred_bytes = usize::MAX;
         }
         if reload.deferred_bytes > MAX_DEFERRED_BYTES {
-            self.store_deferred(reload, |impact| !impact.waits_for_the_end()).await?;
+            self.store_deferred(reload, |change| !change.impact.waits_for_the_end()).await?;
             reload.deferred_bytes = 0;
         }
         Ok(rows)
@@ -216,33 +216,37 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         None
     }
 
-    /// Stores the deferred changes whose impact `is_due`, in as few calls as possible.
-    async fn store_deferred(&mut self, reload: &mut Reload, is_due: fn(Impact) -> bool) -> Result<(), ConnectorError> {
-        let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change.impact)).collect();
+    /// Stores the deferred changes that are due, in as few calls as possible.
+    async fn store_deferred(
+        &mut self,
+        reload: &mut Reload,
+        is_due: impl Fn(&Deferred) -> bool,
+    ) -> Result<(), ConnectorError> {
+        let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change)).collect();
         if due.is_empty() {
             return Ok(());
         }
         due.sort_by_key(|change| (change.impact, change.sequence));
         let updates: Vec<RowUpdate> = due.into_iter().map(|change| change.update.clone()).collect();
         self.changes(updates, Position::next_step).await?;
-        reload.deferred.retain(|_, change| !is_due(change.impact));
+        reload.deferred.retain(|_, change| !is_due(change));
         Ok(())
     }
 
-    /// Stores the bans and revocations of a table that has been read. A revocation stays deferred if a deferred grant may
-    /// replace it: Bob keeps his access when the database deletes his row, and inserts it again with a new key.
+    /// Stores the bans and revocations of a table that has been read. A revocation stays deferred if its subject has a
+    /// deferred grant: Bob keeps his access when the database deletes his row, and inserts it again with a new key.
     pub(super) async fn store_denials(&mut self, reload: &mut Reload, table: &TableName) -> Result<(), ConnectorError> {
         let granted: HashSet<u128> = reload
             .deferred
             .values()
             .filter(|change| change.impact != Impact::Denies)
-            .flat_map(|change| change.objects.iter().flatten().copied())
+            .flat_map(|change| change.objects.iter().map(|[_, subject]| *subject))
             .collect();
         let is_due = |change: &Deferred| {
             // Such a row may have been compared before the rows that it looks up were read.
             let is_uncertain = matches!(&change.update.2.state, State::Present { table, .. }
                 if table.is_looked_up() && !table.lookups().is_empty());
-            let is_replaced = change.objects.iter().flatten().any(|object| granted.contains(object));
+            let is_replaced = change.objects.iter().any(|[_, subject]| granted.contains(subject));
             change.impact == Impact::Denies && change.update.0 == *table && !is_uncertain && !is_replaced
         };
         self.store_early(reload, is_due).await
@@ -266,7 +270,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 let replaces = !change.objects.is_empty() && change.objects.iter().all(|pair| revoked.contains(pair));
                 change.impact <= Impact::MixedWrite || replaces
             };
-            self.store_early(reload, is_due).await?;
+            match self.store_deferred(reload, is_due).await {
+                Err(ConnectorError::Stuck(_)) => self.store_early(reload, is_due).await?,
+                stored => stored?,
+            }
         }
         result
     }

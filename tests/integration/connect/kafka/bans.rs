@@ -450,10 +450,11 @@ impl Bench {
         assert_eq!(ran.code, Some(0), "{ran:?}");
     }
 
-    /// Runs the connector once. Returns the users that each revision changes, up to the revision with the user `last`.
-    async fn revisions(&self, flags: &[&str]) -> Vec<String> {
+    /// Reloads once. Returns the users that each revision changes, up to the revision with the user `last`.
+    async fn revisions_of_reload(&self, exit_code: i32) -> Vec<String> {
         let since = self.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
-        self.run_once(flags).await;
+        let ran = self.run(&["run", "--once", "--reconcile"], "").await;
+        assert_eq!(ran.code, Some(exit_code), "{ran:?}");
         let request = WatchRequest { optional_start_cursor: Some(since), ..Default::default() };
         let mut states = self.cluster.client(0).clone().watches.watch(request).await.expect("it answers").into_inner();
         let mut revisions: Vec<String> = Vec::new();
@@ -486,7 +487,8 @@ async fn a_reload_stores_denials_after_each_table_but_keeps_a_grant_that_gets_a_
     bench.send(Record::tombstone("notes", "1").partition(0)).await;
     bench.send(keyed("notes", 2, "tom")).await;
     bench.send(keyed("notes", 3, "last")).await;
-    assert_eq!(bench.revisions(&["--reconcile"]).await, ["eve", "bob", "last"]);
+    bench.send(keyed("grants", 2, "carl")).await;
+    assert_eq!(bench.revisions_of_reload(0).await, ["eve", "bob", "carl last"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -516,6 +518,7 @@ async fn too_many_failed_rows_hold_up_neither_revocations_nor_their_own_correcti
 async fn an_old_tombstone_with_another_encoding_of_the_key_lifts_no_ban() {
     let bench = Bench::with_notes().await;
     bench.send(inserted("vetoes", "bob", 100)).await;
+    bench.run_once(&[]).await;
     // After the ban in the order of reading, as from another partition.
     bench.send(Record::tombstone("vetoes", r#"{"who": "bob"}"#).partition(0).timestamp(1_700_000_000_000)).await;
     for _ in 0..2 {
@@ -525,16 +528,15 @@ async fn an_old_tombstone_with_another_encoding_of_the_key_lifts_no_ban() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_grant_overtakes_a_truncation() {
+async fn a_reload_that_stops_moves_no_ban_ahead_of_a_revocation() {
     let bench = Bench::with_notes().await;
-    bench.send(inserted("grants", "bob", 100)).await;
-    bench.send(inserted("grants", "tom", 200)).await;
+    bench.send(keyed("vetoes", 1, "bob")).await;
+    bench.send(keyed("grants", 1, "bob")).await;
     bench.run_once(&[]).await;
-    bench.send(Record::new("grants", r#"{"op":"t","source":{"lsn":300}}"#).partition(0)).await;
-    bench.send(inserted("grants", "tom", 400)).await;
-    bench.send(inserted("grants", "last", 500)).await;
-    assert!(bench.revisions(&[]).await[0].contains("bob"));
-    assert_eq!(bench.users("viewer").await, ["last", "tom"]);
+    bench.send(keyed("grants", 1, "last")).await;
+    bench.send(keyed("vetoes", 1, "eve")).await;
+    bench.send(Record::new("notes", r#"{"op":"u","after":{"renamed":"joe"},"source":{}}"#).key("1")).await;
+    assert_eq!(bench.revisions_of_reload(2).await, ["bob eve last"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
