@@ -13,7 +13,7 @@ use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -235,15 +235,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if batch.renewed.iter().any(|(table, _)| batch.unseen.contains(table) || batch.in_snapshot.contains(table)) {
             self.refresh_effects().await?;
         }
-        let mut changes = self.prepare(&mut batch).await?;
+        let changes = self.prepare(&mut batch).await?;
         let Batch { beside, renewed, unseen, in_snapshot, old_deletions, position, .. } = batch;
         let rows = changes.len();
         beside.iter().for_each(|row| self.source.note_seen(&row.table, &row.key));
-        for (table, version) in &renewed {
-            if !unseen.contains(table) && !in_snapshot.contains(table) {
-                self.add_outdated(table, *version, &mut changes).await?;
-            }
-        }
         changes.iter().for_each(|(table, key, _)| self.source.note_seen(&table.to_string(), key.as_str()));
         if renewed.is_empty() && old_deletions.is_empty() {
             self.changes(changes, |_| position.clone()).await?;
@@ -259,27 +254,6 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         }
         if rows > 0 {
             (self.listener)(ConnectorEvent::Stored { position: time_text(&self.position), rows, behind: 0 });
-        }
-        Ok(())
-    }
-
-    /// Adds the first page of the deletions of [`Self::renew`] to `changes`, so that the members of a truncated table do not
-    /// get a later grant of the same batch.
-    async fn add_outdated(
-        &self,
-        table: &TableName,
-        version: RowVersion,
-        changes: &mut Vec<RowUpdate>,
-    ) -> Result<(), ConnectorError> {
-        let mut rows = self.page(&table.to_string(), Vec::new()).await?.rows;
-        let changed: BTreeSet<&str> =
-            changes.iter().filter(|(name, ..)| name == table).map(|(_, key, _)| key.as_str()).collect();
-        rows.retain(|row| {
-            let stored = RowVersion { commit: row.version, part: row.part };
-            stored < version && !changed.contains(row.key.as_str()) && !self.source.needs_confirmation(row)
-        });
-        for row in rows {
-            changes.push((table.clone(), RowKey::stored(&row.key), Change { version, state: State::Gone }));
         }
         Ok(())
     }
