@@ -364,6 +364,47 @@ async fn a_refusal_by_the_second_node_says_nothing_about_the_attempt_that_still_
     assert_eq!((error.kind(), error.effect()), (ErrorKind::DeadlineExceeded, Effect::Unknown), "{error:?}");
 }
 
+#[tokio::test]
+async fn a_node_that_answers_its_probe_late_is_asked_before_all_others_were_probed() {
+    let ((distant, first), (frozen, second)) = (frozen_node().await, frozen_node().await);
+    let last = MockNode::start([Reply::Succeed]).await;
+    let client = client([&first, &second, &second, &second, &second, &last.endpoint], LONG);
+    let call = tokio::spawn(async move { client.check(&check()).await });
+    let _second_probe = frozen.accept().await.unwrap();
+    let distant = MockNode::start_at(distant, [Reply::Succeed]);
+    assert_eq!((call.await.unwrap().unwrap(), distant.received("host").len()), (Decision::Allowed, 1));
+}
+
+/// A proxy that fails every probe.
+#[derive(Clone)]
+struct BadGateway;
+
+impl NamedService for BadGateway {
+    const NAME: &'static str = "grpc.health.v1.Health";
+}
+
+impl tower::Service<http::Request<Body>> for BadGateway {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = std::future::Ready<Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+        std::future::ready(Ok(Status::unavailable("no healthy upstream").into_http()))
+    }
+}
+
+#[tokio::test]
+async fn a_frozen_node_leaves_time_for_a_proxy_that_has_failed_its_probe() {
+    let ((listener, proxy), (_frozen, frozen)) = (frozen_node().await, frozen_node().await);
+    let router = Server::builder().add_service(BadGateway).add_service(MockNode::start([Reply::Succeed]).await);
+    tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
+    assert_eq!(client([&proxy, &frozen], Duration::from_secs(6)).write(&write()).await.unwrap(), ZOOKIE);
+}
+
 /// Other systems have only one loopback address.
 #[cfg(target_os = "linux")]
 #[tokio::test]

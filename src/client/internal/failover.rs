@@ -404,20 +404,14 @@ impl Failover {
         Box::pin(async move {
             let (kind, timeout, deadline) = (call.kind, call.timeout, call.deadline);
             loop {
-                for position in call.unprobed.by_ref() {
-                    let at = position % self.nodes.len();
-                    match self.nodes[at].probe(kind, self.probe_timeout(timeout, deadline)).await {
-                        Ok(()) => return Ok(at),
-                        Err(ProbeError::Unreachable(error)) => {
-                            call.unsent.push((self.nodes[at].endpoint.clone(), error))
-                        }
-                        Err(ProbeError::Silent) => call.silent.push(at),
-                        Err(ProbeError::BadGateway) => call.bad_gateways.push(at),
-                    }
+                if let Some(at) = self.probe_in_order(call).await {
+                    return Ok(at);
                 }
+                // A proxy that has failed a probe may still serve the call, and needs time for that.
+                let until = if call.bad_gateways.is_empty() { deadline } else { deadline - timeout.retry_window() / 2 };
                 // The silent nodes may be far away, or busy.
                 while !call.silent.is_empty() && call.unknown.is_none() {
-                    let (at, probed) = self.first_to_react(&call.silent, kind, deadline).await;
+                    let (at, probed) = self.first_to_react(&call.silent, kind, until).await;
                     if matches!(probed, Err(ProbeError::Silent)) {
                         break;
                     }
@@ -429,8 +423,8 @@ impl Failover {
                     let Err(ProbeError::Unreachable(error)) = probed else { return Ok(at) };
                     call.unsent.push((self.nodes[at].endpoint.clone(), error));
                 }
-                if let Some(at) = call.bad_gateways.pop() {
-                    return Ok(at);
+                if !call.bad_gateways.is_empty() {
+                    return Ok(call.bad_gateways.remove(0));
                 }
                 let silent = std::mem::take(&mut call.silent);
                 // With its key, the write takes effect once. So a leader that fell silent is no reason to give up.
@@ -443,6 +437,37 @@ impl Failover {
                 call.unprobed = self.round();
             }
         })
+    }
+
+    /// The first of the round's remaining nodes that answers its probe. An overdue probe goes on beside the next ones: if a name has
+    /// many addresses, the share of each can be shorter than a round trip.
+    async fn probe_in_order(&self, call: &mut CallState) -> Option<usize> {
+        let mut overdue: FuturesUnordered<BoxFuture<'_, Option<usize>>> = FuturesUnordered::new();
+        while !call.unprobed.is_empty() {
+            let at = call.unprobed.start % self.nodes.len();
+            let share = self.probe_timeout(call.timeout, call.deadline);
+            let mut probe = self.nodes[at].probe(call.kind, call.timeout.for_attempt(call.deadline));
+            let probed = tokio::select! {
+                biased;
+                probed = &mut probe => probed,
+                Some(Some(earlier)) = overdue.next() => {
+                    call.silent.retain(|other| *other != earlier);
+                    return Some(earlier);
+                }
+                () = tokio::time::sleep(share) => {
+                    overdue.push(Box::pin(async move { probe.await.is_ok().then_some(at) }));
+                    Err(ProbeError::Silent)
+                }
+            };
+            call.unprobed.start += 1;
+            match probed {
+                Ok(()) => return Some(at),
+                Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
+                Err(ProbeError::Silent) => call.silent.push(at),
+                Err(ProbeError::BadGateway) => call.bad_gateways.push(at),
+            }
+        }
+        None
     }
 
     fn probe_timeout(&self, timeout: Timeout, deadline: Instant) -> Duration {
