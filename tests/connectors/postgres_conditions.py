@@ -198,6 +198,11 @@ def behind_pgbouncer(pool: str, settings: str = "") -> Callable[[Database], str]
     return lambda database: f"{poolers.pgbouncer(database, settings)}/{pool}"
 
 
+def without_monitoring_views(database: Database) -> str:
+    database.sql("REVOKE SELECT ON pg_locks, pg_stat_activity FROM PUBLIC")
+    return behind_pgbouncer("shared")(database)
+
+
 def two_sessions_in_turn(database: Database) -> str:
     """Two clients that alternate each keep getting the same session, as if sessions were not shared."""
     url = behind_pgbouncer("shared", "server_round_robin=1")(database)
@@ -225,6 +230,7 @@ CONDITIONS = {
     "pooler-for-one-client": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("session", "max_client_conn=1")),
     "round-robin-pooler": Condition(sources=(), outputs=["pages"], target=two_sessions_in_turn),
     "transaction-pooler": Condition(busy_pool_with_a_second_process, sources=(), target=behind_pgbouncer("shared")),
+    "revoked-monitoring-views": Condition(sources=(), outputs=["pages"], target=without_monitoring_views),
     "pgpool": Condition(sources=(), target=poolers.pgpool),
     "full-pgpool": Condition(full_pgpool, sources=(), outputs=["pages"], target=poolers.pgpool),
     "primary-restarts": Condition(

@@ -72,9 +72,10 @@ impl OutputLease {
     /// Returns whether this session had any. Such locks would admit this transaction, but none in another session: the process
     /// would open its tables, and then become a standby. A lock that was taken twice takes two attempts to release.
     async fn release_abandoned_locks(&self, connection: &mut Connection) -> Result<bool, PostgresError> {
+        // Some administrators revoke access to the view `pg_locks`.
         let Self { session_key, writer_key, .. } = self;
         let sql = format!(
-            "SELECT pg_advisory_unlock({writer_key}), pg_advisory_unlock({session_key}) FROM pg_locks \
+            "SELECT pg_advisory_unlock({writer_key}), pg_advisory_unlock({session_key}) FROM pg_lock_status() \
              WHERE pid = pg_backend_pid() AND locktype = 'advisory' AND objsubid = 1 \
              AND ((classid::bigint << 32) | objid::bigint) = {writer_key}"
         );
