@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_convert::{to_stored_tuple, to_suspension_update};
-use quorate_core::model::{ObjectRef, Revision, SuspensionUpdateKind, TimestampMs, TupleKey};
+use quorate_core::model::{ObjectRef, Revision, SuspendedSubjects, SuspensionUpdateKind, TimestampMs, TupleKey};
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Question, Schema};
 use quorate_edge::{PartialReplica, PartialReplicaState};
@@ -99,6 +99,10 @@ struct UnappliedChanges {
     expiring: BTreeMap<TupleKey, TimestampMs>,
     /// The subjects that were suspended or resumed.
     subjects: BTreeSet<ObjectRef>,
+    /// Whether a stream has sent all suspensions again. A node of another version may list other spellings of their ids.
+    has_repeated_suspensions: bool,
+    /// The suspensions that the tables have.
+    written_suspensions: Option<SuspendedSubjects>,
     /// Whether all rows must be compared with the tables.
     is_whole: bool,
     /// Whether the relationships in memory are being replaced.
@@ -134,7 +138,7 @@ impl UnappliedChanges {
             }
             Message::Suspensions(suspensions) => {
                 let update = to_suspension_update(suspensions).map_err(|error| ConnectorError::Setup(error.message))?;
-                // A stream that continues repeats pages of suspensions that are already known.
+                self.has_repeated_suspensions |= update.kind == SuspensionUpdateKind::LastPage;
                 if update.kind == SuspensionUpdateKind::Change {
                     self.subjects.extend(update.subjects.into_iter().map(|(subject, _)| subject));
                 }
@@ -149,6 +153,18 @@ impl UnappliedChanges {
             | Message::Fenced(_) => {}
         }
         Ok(())
+    }
+
+    /// Takes the subjects whose rows must be written, so that the tables have the suspensions `current`.
+    fn take_subjects(&mut self, current: &SuspendedSubjects) -> BTreeSet<ObjectRef> {
+        let written = self.written_suspensions.replace(current.clone());
+        if std::mem::take(&mut self.has_repeated_suspensions)
+            && let Some(written) = written
+        {
+            let differs = |subject: &&ObjectRef| written.status(subject).is_some() != current.status(subject).is_some();
+            self.subjects.extend(written.subjects().chain(current.subjects()).filter(differs).cloned());
+        }
+        std::mem::take(&mut self.subjects)
     }
 
     /// Records when a relationship expires, if it does. Returns its key.
@@ -339,7 +355,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
     async fn write(&mut self, state: Arc<PartialReplicaState>) -> Result<bool, ConnectorError> {
         let is_whole = std::mem::take(&mut self.heard.is_whole) || self.tables.is_none();
         let touched = std::mem::take(&mut self.heard.touched);
-        let subjects = std::mem::take(&mut self.heard.subjects);
+        let subjects = self.heard.take_subjects(state.suspended());
         if is_whole {
             (self.run.listener)(ConnectorEvent::Note("all rows are computed and compared".to_owned()));
             self.run.metrics.snapshots.inc();

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_convert::from_tuple;
+use quorate_convert::{from_suspension_update, from_tuple};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{Budget, CheckContext, check};
 use quorate_core::model::{
-    CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, SubjectRef, TimestampMs, Tuple, TupleKey,
+    CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, Revision, SubjectMap, SubjectRef, SuspendedSubjects,
+    SuspensionStart, SuspensionUpdate, TimestampMs, Tuple, TupleKey,
 };
 use quorate_edge::{PartialReplica, PartialReplicaState};
 use quorate_wire::authzed::v1::RelationshipUpdate;
@@ -353,4 +354,22 @@ fn a_permission_that_cannot_be_a_table_is_refused_with_the_reason() {
         assert!(why.contains(question) && why.contains(message), "{why}");
     }
     assert_eq!(super::plan_tables(&schema, &["doc#view".parse().expect("valid")]).expect("it can").len(), 1);
+}
+
+#[test]
+fn repeated_pages_of_suspensions_change_only_the_rows_that_differ() {
+    let user = |id: &str| ObjectRef::new("user", id).expect("valid");
+    let start = SuspensionStart { index: Revision::new(1), time: TimestampMs(1) };
+    let mut heard = super::UnappliedChanges::default();
+    let mut repeat = |ids: [&str; 2]| {
+        let subjects: SubjectMap<SuspensionStart> = ids.into_iter().map(|id| (user(id), start)).collect();
+        let suspended = SuspendedSubjects::new(subjects);
+        for page in SuspensionUpdate::pages(start.index, &suspended) {
+            heard.note(&Message::Suspensions(from_suspension_update(&page))).expect("valid");
+        }
+        heard.take_subjects(&suspended)
+    };
+    repeat(["ann", "bob"]);
+    assert_eq!(repeat(["ann", "eve"]), BTreeSet::from([user("bob"), user("eve")]));
+    assert!(repeat(["ann", "eve"]).is_empty());
 }
