@@ -9,7 +9,6 @@ use std::time::Duration;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::Failure;
-use quorate_cli_common::idempotency_key::{KeyUse, WriteKey};
 use quorate_connect::cluster_api::{ClusterError, ClusterResult};
 use quorate_connect::mapping::ScimSettings;
 use quorate_connect::scim::{AdoptionApi, BearerTokens, RevocationApi, ScimEndpoint};
@@ -88,6 +87,7 @@ impl AdoptionApi for ConnectorClient {
     }
 }
 
+// Each of these calls can be repeated, whatever its outcome was: the connector compares the suspensions with its users.
 impl RevocationApi for ConnectorClient {
     async fn suspended(&self, source: &str) -> ClusterResult<Vec<ObjectRef>> {
         let mut request = ListSuspensionsRequest::default();
@@ -112,24 +112,14 @@ impl RevocationApi for ConnectorClient {
             origin: source.to_owned(),
             ..SuspendRequest::default()
         };
-        let answer = self
-            .0
-            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
-                node.suspensions().suspend(request.clone()).await
-            })
-            .await;
+        let answer = self.0.write_repeatable(async |node| node.suspensions().suspend(request.clone()).await).await;
         Ok(answer.map_err(explain)?.zookie)
     }
 
     async fn resume(&self, source: &str, subjects: &[ObjectRef]) -> ClusterResult<String> {
         let subjects = subjects.iter().map(object_to_wire).collect();
         let request = ResumeRequest { subjects, all_stores: false, origin: source.to_owned() };
-        let answer = self
-            .0
-            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
-                node.suspensions().resume(request.clone()).await
-            })
-            .await;
+        let answer = self.0.write_repeatable(async |node| node.suspensions().resume(request.clone()).await).await;
         Ok(answer.map_err(explain)?.zookie)
     }
 

@@ -488,6 +488,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.add_changes(&mut batch).await?;
         }
         self.store(batch).await?;
+        self.leavers.note_deletion(&self.directory, &subjects);
         Ok(self.follow(subjects).await.map_or_else(Suspensions::Failed, |()| Suspensions::Stored))
     }
 
@@ -508,6 +509,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.position.version += u64::from(at > 0);
             self.position.peer = Some(self.holder.server.peer());
             self.position.peer_epoch = Some(self.lease.epoch());
+            self.position.peer_listen = Some(self.holder.server.listen_address());
             let progress = wire::SourceProgress { position: format!("change {version}"), ..Default::default() };
             let mark =
                 PositionUpdate { position: self.position.to_bytes(), settled_below: version, progress, complete_to: 0 };

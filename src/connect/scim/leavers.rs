@@ -87,6 +87,15 @@ impl<'l, R: RevocationApi> Leavers<'l, R> {
         }
     }
 
+    /// Notes that users with `subjects` are about to be deleted. An active user with the other spelling then overrules their
+    /// suspension, so a comparison becomes due.
+    pub(super) fn note_deletion(&mut self, directory: &Directory, subjects: &BTreeSet<String>) {
+        let mut others = subjects.iter().filter_map(|subject| other_spelling(subject));
+        if others.any(|other| !directory.users_of(&other).is_empty()) {
+            self.next_comparison = Instant::now();
+        }
+    }
+
     /// If a comparison is due: the subjects whose suspension is not as it should be.
     pub(super) async fn compare(&mut self, directory: &mut Directory) -> ClusterResult<Vec<String>> {
         if Instant::now() < self.next_comparison {

@@ -30,6 +30,8 @@ pub(super) struct ScimPosition {
     pub(super) peer: Option<Peer>,
     /// The epoch of the lease under which `peer` was stored. A connector that has just taken over has not stored its own yet.
     pub(super) peer_epoch: Option<u64>,
+    /// The local address on which `peer` listens.
+    pub(super) peer_listen: Option<std::net::SocketAddr>,
     pub(super) last_call: Option<String>,
     pub(super) last_failure: Option<String>,
     /// When the connector that holds the source last got a wrong token.

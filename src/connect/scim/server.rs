@@ -148,6 +148,7 @@ pub(super) struct Server<C> {
     /// The address for other connectors, and the one for the provider.
     address: String,
     base: String,
+    listens_since: Timestamp,
     claim: SourceClaim,
     awaits: bool,
     /// Whether this connector holds the source, and has read it.
@@ -189,6 +190,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 endpoint,
                 address,
                 base,
+                listens_since: Timestamp::now(),
                 claim,
                 awaits,
                 is_holder,
@@ -203,6 +205,10 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
 
     pub(super) fn base(&self) -> &str {
         &self.base
+    }
+
+    pub(super) fn listen_address(&self) -> std::net::SocketAddr {
+        self.endpoint.listen
     }
 
     pub(super) fn peer(&self) -> Peer {
@@ -290,8 +296,13 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
 
     /// Whether another connector holds `source`, and advertises this connector's address, so that nothing can be forwarded.
     fn shares_address_with_holder(&self, source: &Source) -> bool {
-        let ScimPosition { peer, peer_epoch, .. } = ScimPosition::read(&source.position);
+        let ScimPosition { peer, peer_epoch, peer_listen, .. } = ScimPosition::read(&source.position);
+        // After a crash, the holder is this connector's former process, and requests only wait until that lease lapses.
+        let start = (self.listens_since.as_second(), self.listens_since.subsec_nanosecond());
+        let may_be_predecessor = peer_listen.is_none_or(|listen| listen == self.endpoint.listen)
+            && source.heard_at.as_ref().is_some_and(|heard| (heard.seconds, heard.nanos) < start);
         source.holder != self.claim.holder
+            && !may_be_predecessor
             && peer_epoch.is_none_or(|epoch| epoch == source.epoch)
             && peer.is_some_and(|peer| peer.address == self.address)
     }

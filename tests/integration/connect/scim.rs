@@ -18,6 +18,7 @@ use crate::harness::{
     run, run_at, touch, within,
 };
 
+mod interruptions;
 mod large;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -184,6 +185,18 @@ async fn a_leaver_passes_no_gate_once_the_provider_has_its_answer() {
     assert_eq!(edge.gate("eve").await, 200);
     provider.call(&idp, &format!("DELETE /Users/{eve}"), Value::Null).await;
     assert_eq!(edge.gate("eve").await, 403);
+
+    // An active user overrules a deleted user with the other spelling of the id.
+    provider.user(&idp, "YWI=").await;
+    let twin = provider.user(&idp, "YWI=3D").await;
+    provider.call(&idp, &format!("DELETE /Users/{twin}"), Value::Null).await;
+    cluster.client(0).write([touch("document:plan#viewer@user:YWI=")]).await.expect("valid");
+    eventually("the active user is resumed", SETTLE_LIMIT, async || {
+        let check = ["permission", "check", "document:plan", "viewer", "user:YWI=", "--consistency", "full"];
+        let ran = run_at(&cluster, 0, &check).await;
+        if ran.out.starts_with("allowed") { Ok(()) } else { Err(ran) }
+    })
+    .await;
 
     let (status, _) = provider.call_with(TOKEN, &idp, "POST /Users", &json!({ "userName": "TOM@example.com" })).await;
     assert_eq!(status, 409);

@@ -127,6 +127,20 @@ impl Connection {
         self.send(CallKind::Write, None, &call).await
     }
 
+    /// Makes a write that is retried like a read, since the caller repairs what a late repetition does. Sends a new idempotency
+    /// key, unless the cluster refuses the key.
+    pub async fn write_repeatable<T, F, Answer>(&self, call: F) -> Result<T, CallError>
+    where
+        F: Fn(NodeClient) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        match self.send(CallKind::Read, Some(&WriteKey::random()), &call).await {
+            Err(error) if error.detail("metadata").as_deref() == Some(IDEMPOTENCY_KEY_HEADER) => {}
+            answer => return answer,
+        }
+        self.send(CallKind::Read, None, &call).await
+    }
+
     /// Makes a call whose `kind` decides when another node is asked.
     pub async fn call<T, F, Answer>(&self, kind: CallKind, call: F) -> Result<T, CallError>
     where

@@ -88,15 +88,22 @@ async fn a_returner_gets_back_in_unless_an_inactive_user_has_the_other_spelling(
             } else if let Some(person) = people.get_mut(&id) {
                 person.is_active &= is_active;
             }
-            let subjects = provider.directory.get(&id).into_iter().flat_map(|user| user.subjects()).cloned().collect();
+            let subjects: BTreeSet<String> =
+                provider.directory.get(&id).into_iter().flat_map(|user| user.subjects()).cloned().collect();
+            if deletes {
+                leavers.note_deletion(&provider.directory, &subjects);
+            }
             leavers.follow(&provider.directory, subjects).await;
             assert_eq!(cluster.denies(), must_be_denied(&people), "seed {seed}, step {step}: {people:?}");
             if deletes {
                 provider.send(&format!("DELETE /Users/{id}"), "", &Value::Null);
                 people.entry(id).or_default().is_deleted = true;
             }
-            if deletes || random.random_bool(0.3) {
+            let restarts = random.random_bool(0.3);
+            if restarts {
                 leavers = Leavers::new(&cluster, "idp");
+            }
+            if deletes || restarts {
                 let differing = leavers.compare(&mut provider.directory).await.expect("readable");
                 leavers.follow(&provider.directory, differing.into_iter().collect()).await;
                 assert_eq!(cluster.denies(), must_be_denied(&people), "seed {seed}, after step {step}: {people:?}");
