@@ -216,11 +216,10 @@ pub fn find_problems(
     found
 }
 
-/// How many voters of `asked` do not answer, cannot vote, or are too far behind to stand in for another voter.
+/// How many voters of `asked` do not answer, or answer that they cannot vote.
 pub(crate) fn voters_down(asked: &StatusResponse, reports: &[MemberReport]) -> usize {
     let is_up = |node_status: &StatusResponse| {
         matches!(node_status.state(), State::Leader | State::Follower | State::Candidate)
-            && node_status.state_age_ms.is_some_and(|age| age < LATE_MS)
     };
     asked
         .members
@@ -495,12 +494,13 @@ mod tests {
         }
     }
 
+    /// Without a quorum, the state of every node becomes old.
     #[test]
-    fn a_voter_that_is_behind_counts_as_down() {
-        for (state_age_ms, down) in [(Some(LATE_MS - 1), 0), (Some(LATE_MS), 1), (None, 1)] {
-            let members = vec![Member { node_id: 3, voter: true, ..Member::default() }];
+    fn a_voter_that_answers_is_not_down_however_old_its_state_is() {
+        for state_age_ms in [Some(0), Some(LATE_MS), None] {
+            let members = (1..=3).map(|node_id| Member { node_id, voter: true, ..Member::default() }).collect();
             let asked = StatusResponse { members, state_age_ms, ..node_status(3, State::Follower) };
-            assert_eq!(voters_down(&asked, &[]), down, "{state_age_ms:?}");
+            assert_eq!(voters_down(&asked, &[]), 2, "{state_age_ms:?}");
         }
     }
 

@@ -159,7 +159,7 @@ metrics! {
         pub problems: Family<ProblemLabels, Gauge>, "problems";
         /// Voters in the membership that this node knows.
         pub voters: Gauge, "voters";
-        /// Voters that were down or behind at the last poll of the members.
+        /// Voters that were down at the last poll of the members.
         pub voters_down: Gauge, "voters_down";
         /// 1 for the current role of the node.
         pub role: Family<RoleLabels, Gauge>, "role";

@@ -34,7 +34,7 @@ impl Health {
 pub(super) struct Membership {
     /// Their current number. Nodes of 1.0 do not report it.
     voters: Option<f64>,
-    /// Whether a voter was down or behind when the node last polled the members, which is some seconds ago.
+    /// Whether a voter was down when the node last polled the members, which is some seconds ago.
     has_voter_down: bool,
 }
 
@@ -137,7 +137,7 @@ pub(super) fn decide(pods: &[PodState], voters: usize) -> Decision {
     if witnesses.iter().any(|pod| pod.membership.has_voter_down) {
         return wait(
             "a voter is down that may have no pod in this StatefulSet: raise the number of replicas again, or remove the voter \
-             with `quorate cluster remove`. If the voter is only catching up, wait"
+             with `quorate cluster remove`"
                 .to_owned(),
         );
     }
