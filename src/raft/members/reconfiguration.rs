@@ -49,14 +49,18 @@ impl MemberChanges {
             return Ok(unchanged(&membership));
         }
         self.check_members(|membership, _| safety_rules::answers(membership, node_id)).await?;
-        let asked = self.may_vote(node_id, monotonic() + CATCH_UP_LIMIT).await?;
+        let deadline = monotonic() + CATCH_UP_LIMIT;
+        self.await_log(node_id, deadline).await?;
+        let asked = self.may_vote(node_id, deadline).await?;
         self.give_vote(node_id, asked).await
     }
 
     /// Waits until a member may get a vote. Returns the time since which the voters needed for it have answered.
     pub(super) async fn may_vote(&self, node_id: NodeId, deadline: Instant) -> Result<Instant, MemberChangeError> {
-        let rule =
-            |membership: &MembershipView, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked);
+        let committed = self.commit_index();
+        let rule = |membership: &MembershipView, asked| {
+            safety_rules::may_promote(membership, node_id, asked, committed).map(|()| asked)
+        };
         self.check_with_catch_up(deadline, rule).await.map(|(_, asked)| asked)
     }
 
@@ -224,10 +228,10 @@ impl MemberChanges {
     /// Waits until a member has all that was committed before this call. That is enough for a learner, however distant.
     pub(super) async fn await_log(&self, node_id: NodeId, deadline: Instant) -> Result<(), MemberChangeError> {
         let timeout = election_timeout(&self.raft);
-        let recent_commit = self.commit_index();
+        let committed = self.commit_index();
         let reached = move |metrics: &RaftMetrics<TypeConfig>| {
-            let membership = MembershipView { recent_commit, ..MembershipView::new(metrics, timeout) };
-            !membership.leads || safety_rules::caught_up(&membership, node_id).is_ok()
+            let membership = MembershipView::new(metrics, timeout);
+            !membership.leads || safety_rules::has_log(&membership, node_id, committed).is_ok()
         };
         let left = deadline.saturating_duration_since(monotonic());
         // The result is checked below, whether or not the wait succeeded.
@@ -236,7 +240,7 @@ impl MemberChanges {
         if !membership.leads {
             return Err(self.not_leader());
         }
-        safety_rules::caught_up(&MembershipView { recent_commit, ..membership }, node_id)
+        safety_rules::has_log(&membership, node_id, committed)
     }
 
     /// Whether `node_id` is a member now; an error if it was removed, since its id is never used again.

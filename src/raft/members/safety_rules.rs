@@ -79,12 +79,17 @@ pub(super) fn answers(membership: &MembershipView, node_id: NodeId) -> Result<()
 }
 
 /// Refuses unless the member has what the leader had committed a moment ago.
-pub(super) fn caught_up(membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
+fn caught_up(membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
+    has_log(membership, node_id, membership.recent_commit)
+}
+
+/// Refuses unless the member has the log up to `index`.
+pub(super) fn has_log(membership: &MembershipView, node_id: NodeId, index: u64) -> Result<(), MemberChangeError> {
     let entries = membership.behind(node_id);
     if Mutant::LagCountsEntries.is_on() && entries <= 1_000 {
         return Ok(());
     }
-    if membership.matched(node_id) < membership.recent_commit {
+    if membership.matched(node_id) < index {
         return Err(MemberChangeError::Behind { node_id, entries });
     }
     Ok(())
@@ -125,8 +130,19 @@ pub(super) fn may_vote(membership: &MembershipView, node_id: NodeId, since: Inst
     if !answers_since(membership, node_id, since) {
         return Err(MemberChangeError::NotAnswering { node_id });
     }
-    keeps_quorum(membership, &next, since)?;
-    caught_up(membership, node_id)
+    keeps_quorum(membership, &next, since)
+}
+
+/// Like [`may_vote`], but a learner also needs what was `committed` before the request. It may lack later entries, unless the
+/// next quorum needs it.
+pub(super) fn may_promote(
+    membership: &MembershipView,
+    node_id: NodeId,
+    since: Instant,
+    committed: u64,
+) -> Result<(), MemberChangeError> {
+    may_vote(membership, node_id, since)?;
+    if membership.voters.contains(&node_id) { Ok(()) } else { has_log(membership, node_id, committed) }
 }
 
 /// Refuses unless every member supports `level`, according to its answer to a message sent at `since` or later.
@@ -465,6 +481,19 @@ mod tests {
         assert_eq!(verdict(END - 5_000, END - 5_000), Ok(()), "a distant member of a busy cluster");
         assert_eq!(verdict(END - 1, END), Err(MemberChangeError::Behind { node_id, entries: 1 }));
         assert_eq!(Mutant::LagCountsEntries.during(|| verdict(END - 1, END)), Ok(()));
+    }
+
+    #[test]
+    fn a_slow_learner_with_the_data_gets_a_vote_unless_writes_would_wait_for_it() {
+        let (asked, node_id, matched) = (Instant::now(), NodeId(4), END - 100);
+        let verdict = |third_answers, committed| {
+            let others = [(2, true, END, true), (3, true, END, third_answers), (4, false, matched, true)];
+            may_promote(&roster_at(asked, &others), node_id, asked, committed)
+        };
+        let behind = Err(MemberChangeError::Behind { node_id, entries: 100 });
+        assert_eq!(verdict(true, matched), Ok(()));
+        assert_eq!(verdict(true, matched + 1), behind, "it lacks data from before the request");
+        assert_eq!(verdict(false, matched), behind, "the quorum would need it");
     }
 
     #[test]

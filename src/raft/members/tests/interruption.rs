@@ -34,6 +34,8 @@ struct Net {
     muffled: Mutex<Option<(u64, String)>>,
     /// The node at this address reports that it has not applied the entries that it is asked about.
     applying: Mutex<Option<String>>,
+    /// Whether log entries are lost. Heartbeats still arrive.
+    loses_entries: Mutex<bool>,
     /// For a test without a failure, in which a busy machine must cause no election.
     election_timeout: Option<(Duration, Duration)>,
 }
@@ -44,10 +46,11 @@ impl Transport for Arc<Net> {
         let server = self.servers.lock().get(&address).cloned();
         let muffled = self.muffled.lock().clone().filter(|(from, _)| *from == envelope.from);
         let is_applying = self.applying.lock().as_ref() == Some(&address);
+        let is_lost = *self.loses_entries.lock() && matches!(rpc, Rpc::Raft);
         async move {
             let gone = |why: &str| CallError::NotSent { address: address.clone(), reason: why.to_owned() };
             let server = server.ok_or_else(|| gone("nobody is there"))?;
-            if muffled.as_ref().is_some_and(|(_, only)| *only != address) {
+            if is_lost || muffled.as_ref().is_some_and(|(_, only)| *only != address) {
                 return Err(gone("it was lost"));
             }
             let request = Request::new(envelope);
@@ -179,6 +182,30 @@ async fn leadership_passes_over_a_voter_that_is_still_applying_its_log() {
     for replica in others.into_iter().chain([first]) {
         replica.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_waits_for_a_learner_that_falls_silent_while_it_catches_up() {
+    let timeout = Duration::from_secs(2);
+    let net = Arc::new(Net { election_timeout: Some((timeout, 2 * timeout)), ..Net::default() });
+    let dir = tempfile::tempdir().unwrap();
+    let (leader, learner, node_id) = (start(&net, &dir, 1).await, start(&net, &dir, 2).await, NodeId(2));
+    leader.bootstrap(address(1)).await.unwrap();
+    until("the first leads", || leader.members.membership().leads).await;
+    let joining = JoinRequest { node_id, address: address(2), voter: false, levels: SupportedLevels::OURS };
+    leader.members.promote_here(joining).await.unwrap();
+    *net.loses_entries.lock() = true;
+    leader.members.commit(ChangeMembers::AddNodes([(NodeId(3), address(3))].into())).await.unwrap();
+    until("the learner answers", || leader.members.membership().members[&node_id].answers).await;
+
+    let server = net.servers.lock().remove(&address(2).peer).unwrap();
+    let mut promotion = Box::pin(leader.members.promote_member(node_id));
+    tokio::time::timeout(timeout * 3 / 2, &mut promotion).await.expect_err("the promotion still waits");
+    *net.loses_entries.lock() = false;
+    net.servers.lock().insert(address(2).peer, server);
+    assert!(promotion.await.unwrap().changed);
+    learner.shutdown().await;
+    leader.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
