@@ -135,10 +135,6 @@ impl Compactor {
         if let Some(damage) = self.snapshots.directory.damage().get() {
             return Err(io::Error::other(damage.to_string()));
         }
-        // The transfer keeps the old files, and after an interruption it would start over with the new ones.
-        if let Some(receiver) = self.snapshots.peers.snapshot_receiver() {
-            return Err(io::Error::other(format!("this node is sending a snapshot to node {receiver}; repeat later")));
-        }
         // The snapshot keeps the old files until all new ones are written.
         let (disk, state) = (space_of(&self.dir)?, self.snapshots.checkpoints.footprint());
         let needed = state.files + state.memtables + reserve_bytes(disk.total_bytes, self.options.reserve_percent);

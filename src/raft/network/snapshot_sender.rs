@@ -70,14 +70,6 @@ impl SnapshotStreams {
     }
 }
 
-impl Peers {
-    /// A node to which this node is sending a snapshot.
-    pub(crate) fn snapshot_receiver(&self) -> Option<NodeId> {
-        let streams = self.snapshot_streams.0.lock();
-        streams.iter().find(|(_, holders)| Arc::strong_count(holders) > 1).map(|(receiver, _)| *receiver)
-    }
-}
-
 /// Whether a snapshot has entries that the leader of `vote` cannot have. That happens if a member sends for a leader that has just
 /// been replaced. openraft would end the receiver.
 pub(super) fn is_of_later_term(snapshot: &SnapshotMeta, vote: Vote) -> bool {
@@ -267,7 +259,27 @@ async fn stalled(mut progress: watch::Receiver<u64>, installing: Duration) -> St
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{Lineage, NodeIdentity};
+    use quorate_state_machine::NodeAddress;
+
     use super::*;
+    use crate::testing::quick_replica;
+    use crate::{Connections, Replica};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_transfer_that_keeps_no_old_files_does_not_fail_the_compaction_of_its_sender() {
+        let dir = tempfile::tempdir().unwrap();
+        let identity = NodeIdentity { lineage: Lineage(7), node_id: NodeId::FIRST };
+        let mut options = quick_replica(dir.path(), identity);
+        options.disk.reserve_percent = 0;
+        Replica::format(dir.path(), identity, &options.store).await.unwrap();
+        let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
+        replica.bootstrap(NodeAddress::default()).await.unwrap();
+        assert!(replica.applied().wait_for(|mark| mark.revision.index() >= 1).await.is_ok());
+        let _transfer = replica.peers.snapshot_streams.begin(NodeId(2));
+        replica.compact().await.unwrap();
+        replica.shutdown().await;
+    }
 
     #[test]
     fn the_end_of_a_replaced_transfer_does_not_hide_its_replacement() {
