@@ -83,6 +83,17 @@ class Contract(Paper):
         app_label = "notes"
 
 
+class Ticket(Model):
+    __quorate__ = Resource("note", id="id")
+
+
+class NumberedTicket(Ticket):
+    number: Any = models.IntegerField(primary_key=True)
+
+    class Meta:
+        app_label = "notes"
+
+
 class Drafts(models.Manager):  # type: ignore[type-arg]
     pass
 
@@ -182,6 +193,15 @@ def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> N
         permitted(client, Letter, "view", "user:ann")
     with pytest.raises(InvalidRequest, match="Comment declares another"):
         Comment.objects.filter(permitted(client, Note, "view", "user:ann"))
+
+
+def test_a_subclass_with_its_own_primary_key_must_keep_the_id(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    NumberedTicket.objects.filter(permitted(client, Ticket, "view", "user:ann"))
+    for base_id, own_id in ("id", "number"), ("id", None), (None, "number"), (None, None):
+        monkeypatch.setattr(Ticket, "__quorate__", Resource("note", id=base_id))
+        monkeypatch.setattr(NumberedTicket, "__quorate__", Resource("note", id=own_id))
+        with pytest.raises(InvalidRequest, match="NumberedTicket declares another"):
+            permitted(client, Ticket, "view", "user:ann")
 
 
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:

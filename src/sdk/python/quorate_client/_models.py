@@ -45,12 +45,17 @@ def require_dialect(made_for: Dialect, database: str) -> None:
 def fits(model: type, other: type, key_names: Callable[[Any], list[str]]) -> bool:
     """Whether a filter for `model` is right for the rows of `other`, a class of the same hierarchy.
 
-    key_names: a class's names for its primary key. As the id, each means the same as the default.
+    key_names: a class's names for its primary key. If both classes share that key, each name means the default id.
     """
     ours, theirs = (getattr(it, "__quorate__", None) for it in (model, other))
-    if not isinstance(ours, Resource) or not isinstance(theirs, Resource):
+    if ours is theirs or not isinstance(ours, Resource) or not isinstance(theirs, Resource):
         return True
-    our_id, their_id = ("" if it in key_names(owner) else it or "" for it, owner in ((ours.id, model), (theirs.id, other)))
+    our_id, their_id = ours.id or "", theirs.id or ""
+    our_keys, their_keys = key_names(model), key_names(other)
+    if our_keys and their_keys and set(our_keys).isdisjoint(their_keys):
+        our_id, their_id = our_id or our_keys[0], their_id or their_keys[0]
+    elif our_id != their_id:
+        our_id, their_id = "" if our_id in our_keys else our_id, "" if their_id in their_keys else their_id
     columns = [(our_id, their_id), *((it, theirs.columns.get(name, it)) for name, it in ours.columns.items())]
     return ours.type == theirs.type and all(as_column(one) == as_column(another) for one, another in columns)
 
