@@ -195,6 +195,20 @@ def a_silent_address_of_a_name_is_skipped(store: Store) -> None:
         succeeds_once(ends_before_grpc_gives_up_connecting)
 
 
+def a_retry_does_not_wait_for_a_silent_address(store: Store) -> None:
+    node, [port] = store.cluster.clients[0], free_ports(1)
+    store.driver.resolve("retry.test", "127.0.0.2", "127.0.0.3")
+
+    def ends_before_grpc_gives_up_connecting() -> bool:
+        start = time.monotonic()
+        relay.script(CHECK, lose_request)
+        store.connect(endpoints=f"http://retry.test:{port}").check(*ANN, timeout=30)
+        return time.monotonic() - start < 4
+
+    with Relay(node, f"127.0.0.2:{port}") as relay, socket.create_server(("127.0.0.3", port)):
+        succeeds_once(ends_before_grpc_gives_up_connecting)
+
+
 def a_node_that_was_quick_can_freeze(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
         client = store.connect(one.port, other.port)
@@ -245,6 +259,17 @@ def a_resume_is_sent_once_if_its_key_is_refused(store: Store) -> None:
             client.resume("user:ann", idempotency_key="job-7")
 
 
+def a_refused_resume_beside_a_dead_node_has_no_effect(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as alive, Relay(store.cluster.clients[0]) as dead:
+        alive.script("Resume", then=refusal(grpc.StatusCode.PERMISSION_DENIED, "SCOPE_MISSING", effect="none"))
+        clients = [store.connect(*ports) for ports in [(alive.port, dead.port), (dead.port, alive.port)] * 4]
+        assert not any(client.check(*ANN) for client in clients * 2)
+        dead.server.stop(None).wait()
+        for client in clients:
+            with raises("KeyRefused", effect="none"):
+                client.resume("user:ann")
+
+
 def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
@@ -268,9 +293,11 @@ SCENARIOS = [
     a_dead_address_of_a_name_gets_no_write,
     a_write_whose_connection_ends_has_an_unknown_effect,
     a_silent_address_of_a_name_is_skipped,
+    a_retry_does_not_wait_for_a_silent_address,
     a_node_that_was_quick_can_freeze,
     a_node_answers_what_the_key_of_an_edge_may_not_read,
     an_idle_watch_outlasts_the_resets_of_a_proxy,
     a_resume_is_sent_once_if_its_key_is_refused,
+    a_refused_resume_beside_a_dead_node_has_no_effect,
     a_repeated_suspend_or_resume_changes_nothing,
 ]

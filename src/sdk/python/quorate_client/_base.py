@@ -16,7 +16,7 @@ from ._endpoints import Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
-from ._retries import call_hedged, call_once, probe
+from ._retries import call_after_probe, call_hedged, call_once
 from ._steps import Attempt, Flow, Metadata
 
 if TYPE_CHECKING:
@@ -140,12 +140,10 @@ class BaseClient:
 def _call_with_key(nodes: Endpoints, called: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
     deadline, given = time.monotonic() + timeout, dict(metadata).get(_KEY_HEADER)
     key = str(uuid.uuid4()) if given is None else given
-    if called.name == "Resume" and given is None:
-        # An outage then has the effect "none". Below feature level 16, the caller could not repeat the call with our key.
-        yield from probe(nodes, timeout)
-        timeout = deadline - time.monotonic()
+    # An outage then has the effect "none". Below feature level 16, the caller could not repeat the call with our key.
+    send = call_after_probe if called.name == "Resume" and given is None else call_hedged
     try:
-        return (yield from call_hedged(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
+        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
     except QuorateError as error:
         error.idempotency_key = key if isinstance(key, str) else None
         refuses_keys = called.name == "Resume" and error.details.get("metadata") == _KEY_HEADER

@@ -27,6 +27,8 @@ _MIN_SERIAL_SECONDS, _MIN_AWAITED_SERIAL_SECONDS = 1, 15
 _HEDGED_LATE = ("CreateStore", "UndoRelationships")
 _DIRECT_METHODS = ("CheckPermission", "WriteRelationships")
 _MIN_DIRECT_TIMEOUT_SECONDS, _DIRECT_SHARE, _MAX_DIRECT_SHARE = 10, 0.18, 0.25
+# How long an address may take to connect, while another that has failed lately has a connection. As in RFC 8305.
+_NEXT_ADDRESS_SECONDS = 0.25
 # An attempt with less time would only replace a telling error by a timeout.
 _USELESS_SECONDS = 0.05
 # gRPC ends each attempt at the deadline. If a fork has broken gRPC, the call ends this much later.
@@ -80,13 +82,14 @@ def connected(chosen: Endpoint, timeout: float, busy: Collection[Endpoint] = ())
         for endpoint in chosen, *others:
             states[endpoint] = yield Connect(endpoint)
         alive = [it for it in states if states[it] != "failed"]
-        candidates = [it for it in alive if it not in last_resorts] or alive
+        candidates, waited = [it for it in alive if it not in last_resorts], time.monotonic() - start
+        if not candidates or not busy and waited >= min(_NEXT_ADDRESS_SECONDS, timeout * _HEDGE_AFTER_SHARE):
+            candidates += [it for it in alive if it in last_resorts]
         if ready := next((it for it in candidates if states[it] == "ready"), None):
             if chosen not in alive and not chosen.is_standby():
                 chosen.record_failure("no connection")
                 chosen.host.prefers_ipv6 = ready.is_ipv6
             return ready
-        waited = time.monotonic() - start
         # A hedge cannot wait here: it would miss the end of a running attempt.
         if busy or not candidates or waited >= timeout * _HEDGE_AFTER_SHARE:
             return candidates[0] if candidates else chosen
@@ -107,6 +110,13 @@ def call_hedged(
 def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
     """A node that responds."""
     return (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), timeout)).endpoint
+
+
+def call_after_probe(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
+    """Like `call_hedged`, but the first attempt goes to a node that has just responded."""
+    deadline = time.monotonic() + timeout
+    node = yield from probe(nodes, timeout)
+    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic()).run(node))
 
 
 def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
@@ -144,11 +154,11 @@ class _HedgedCall:
         # When the next attempt starts, and whether it replaces one that has failed.
         self._next_at, self._is_retry = math.inf, False
 
-    def run(self) -> Flow[Attempt]:
+    def run(self, first: Endpoint | None = None) -> Flow[Attempt]:
         if not self._nodes.is_resolved() or self._edges and not self._edges.is_resolved():
             yield from await_addresses(self._nodes, self._edges, self._timeout)
         try:
-            if (attempt := (yield from self._start())) and self._has_succeeded(attempt):
+            if (attempt := (yield from self._start(first))) and self._has_succeeded(attempt):
                 return attempt
             while self._running or self._next_at < math.inf:
                 if attempt := (yield from _next_ended(self._running, self._next_at)):
@@ -162,11 +172,11 @@ class _HedgedCall:
             for attempt in self._running:
                 attempt.cancel()
 
-    def _start(self) -> Flow[Attempt | None]:
+    def _start(self, chosen: Endpoint | None = None) -> Flow[Attempt | None]:
         """Returns the attempt if it was direct, and so has ended."""
         start, busy = time.monotonic(), [attempt.endpoint for attempt in self._running]
         edge = self._edges.healthy() if self._edges else None
-        endpoint = edge or self._nodes.best(busy)
+        endpoint = chosen or edge or self._nodes.best(busy)
         if endpoint is None:
             self._failure = self._nodes.unresolved()
             self._retry_after(self._backoff.after(self._failure) or 0)

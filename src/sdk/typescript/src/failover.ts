@@ -31,6 +31,8 @@ export interface Call {
   signal: AbortSignal | undefined;
   /** Whether the client made up the idempotency key, and so may do without it. */
   hasRandomKey?: boolean;
+  /** Whether a keyed write is first sent to a node that has just answered a probe. */
+  probesFirst?: boolean;
 }
 
 export interface Servers {
@@ -72,6 +74,7 @@ export class Failover<T> {
   /** The endpoints that get no further attempt. */
   readonly #excluded = new Set<Endpoint>();
   #prefersEdges = true;
+  #needsProbe: boolean;
   /** When the next attempt starts, and which attempt is slow by then. */
   #next: { at: number; slow?: Attempt } = { at: 0 };
   #hedgeMs: number;
@@ -88,6 +91,7 @@ export class Failover<T> {
     this.#end = performance.now() + call.timeoutMs;
     this.#hedgeMs = call.timeoutMs * HEDGE_SHARE;
     this.#history = new History(call);
+    this.#needsProbe = call.kind === 'write' || call.probesFirst === true;
   }
 
   async run(): Promise<T> {
@@ -104,8 +108,9 @@ export class Failover<T> {
           this.#noteAnswer(attempt);
           if (attempt.action === 'send') return attempt.outcome.result as T;
           this.#cancelRunning();
-          this.#start(attempt.endpoint, 'send');
-          this.#next = { at: Infinity };
+          const sent = this.#start(attempt.endpoint, 'send');
+          this.#needsProbe = this.call.kind === 'write';
+          this.#next = this.call.kind === 'write' ? { at: Infinity } : { at: performance.now() + this.#hedgeMs, slow: sent };
         }
       }
     } finally {
@@ -149,7 +154,7 @@ export class Failover<T> {
     }
     const endpoint = this.#choose();
     if (endpoint) {
-      this.#next = { at: now + this.#hedgeMs, slow: this.#start(endpoint, this.call.kind === 'write' ? 'probe' : 'send') };
+      this.#next = { at: now + this.#hedgeMs, slow: this.#start(endpoint, this.#needsProbe ? 'probe' : 'send') };
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };
       this.#pauseMs = Math.min(2 * this.#pauseMs, MAX_PAUSE_MS);
@@ -213,7 +218,9 @@ export class Failover<T> {
     const { endpoint } = attempt;
     const { endpoints } = endpoint.host;
     if (this.servers.closing.aborted || !endpoints.includes(endpoint) || endpoint.connection.connect()) return false;
-    if (!endpoints.some((it) => !this.#isBusy(it) && !it.isAvoided() && it.connection.connect())) return true;
+    // An address that has failed this call and kept its connection is not frozen, so a retry may return there.
+    const isUsable = (it: Endpoint): boolean => !this.#isBusy(it) && (this.#failed.has(it) || !it.isAvoided());
+    if (!endpoints.some((it) => isUsable(it) && it.connection.connect())) return true;
     attempt.outcome ??= { error: new Failure(Code.UNAVAILABLE, 'another address of the name has connected first') };
     this.#wake();
     return false;

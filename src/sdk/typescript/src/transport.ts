@@ -86,11 +86,8 @@ export class Transport implements Servers {
   ): Promise<Response<MessageShape<Output>>> {
     const bytes = encode(method.input, request);
     const end = performance.now() + call.timeoutMs;
-    if (method.name === 'Resume' && call.hasRandomKey) {
-      // An outage then has the effect `none`. Below feature level 16, the caller could not repeat the call with our key.
-      await this.retry(method, { ...call, kind: 'read' }, (endpoint, timeoutMs) => probe(endpoint, call, timeoutMs));
-      call = { ...call, timeoutMs: end - performance.now() };
-    }
+    // An outage then has the effect `none`. Below feature level 16, the caller could not repeat the call with our key.
+    if (method.name === 'Resume' && call.hasRandomKey) call = { ...call, probesFirst: true };
     try {
       return await this.retry(method, call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call, timeoutMs));
     } catch (error) {
