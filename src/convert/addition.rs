@@ -17,6 +17,9 @@ const MAX_QUEUE_DELAY: Duration = Duration::from_millis(500);
 const MIN_WINDOW_BYTES: usize = 64 << 10;
 /// A batch ends with the relationship that reaches this size.
 const BATCH_BYTES: usize = 32 << 10;
+/// How much a period of more than a round trip overstates a narrow link: the batches at both of its ends count whole.
+/// Less than [`MIN_WINDOW_BYTES`], or the window of a distant point would never grow.
+const MARGIN_BYTES: usize = 56 << 10;
 
 /// The batches of the additions on one stream that the point has not acknowledged yet.
 #[derive(Debug, Default)]
@@ -56,9 +59,11 @@ impl AdditionWindow {
 
     /// Whether another batch may be sent. Only an acknowledgement makes room.
     pub fn has_room(&self, now: Instant) -> bool {
-        let period = self.period();
-        let carried = self.recent.iter().filter(|(at, _)| *at + period > now).map(|(_, bytes)| bytes);
-        self.in_flight.iter().map(|(_, bytes)| bytes).sum::<usize>() < MIN_WINDOW_BYTES.max(carried.sum())
+        let carried = |period: Duration| -> usize {
+            self.recent.iter().filter(|(at, _)| *at + period > now).map(|(_, bytes)| bytes).sum()
+        };
+        let in_flight: usize = self.in_flight.iter().map(|(_, bytes)| bytes).sum();
+        in_flight < MIN_WINDOW_BYTES.max(carried(MAX_QUEUE_DELAY)) || in_flight + MARGIN_BYTES < carried(self.period())
     }
 
     /// The time whose acknowledgements make up the window. On a narrow link, most of a round trip is the transmission of the batch
@@ -154,6 +159,20 @@ mod tests {
                 let (_, queue) = transfer(bytes_per_second, round_trip);
                 assert!(queue < Duration::from_millis(1_500), "{round_trip:?}, {bytes_per_second}: {queue:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_link_that_carries_one_batch_a_second_never_queues_a_third() {
+        let (mut window, begun) = (AdditionWindow::default(), Instant::now());
+        window.send(&rows(34), begun);
+        // The first acknowledgement is late: its batch ends in a frame of HTTP/2 that the second batch fills.
+        for (batches, time_ms) in (0..).zip([0, 1_300, 2_000, 3_000, 4_000, 5_000]) {
+            let now = begun + Duration::from_millis(time_ms);
+            window.acknowledge(batches, now);
+            assert!(window.has_room(now), "{time_ms}");
+            window.send(&rows(34), now);
+            assert!(!window.has_room(now), "{time_ms}");
         }
     }
 
