@@ -140,7 +140,10 @@ class Nodes(Cluster):
 
 
 class LimitedNodes(LimitedCluster, Nodes):
-    """Three nodes, the first of which can be slowed."""
+    """Three nodes, the first of which can be slowed. That node keeps the leadership, so that all rows measure a leader."""
+
+    def start(self, number: int, *flags: str) -> None:
+        super().start(number, "--slow-leader-handover=false", *flags)
 
 
 def certificate(folder):
