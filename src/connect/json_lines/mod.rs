@@ -28,7 +28,7 @@ use crate::mapping::{Mapping, RowError};
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, calls};
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
-use crate::source_registration::{register_again, relations};
+use crate::source_registration::Registration;
 
 /// The table name under which the rows of lines are stored.
 const TABLE: &str = "lines";
@@ -103,10 +103,9 @@ impl JsonLinesConnector {
         stop: &CancellationToken,
         is_registered: &mut bool,
     ) -> Result<ReadSummary, ConnectorError> {
-        register_again(cluster, &self.mapping, is_registered).await?;
+        let registration = Registration::prepare(cluster, &self.mapping, is_registered).await?;
         let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) =
-            SourceLease::open(cluster, &self.claim, mapping, "lines".to_owned(), relations(&self.mapping)).await?;
+        let (lease, opened) = registration.open(cluster, &self.claim, mapping, "lines".to_owned()).await?;
         let mut session = Session { job: self, lease, listener, done: ReadSummary::default() };
         let ended = session.run(&opened, stop).await;
         let parked = session.lease.counts().parked;

@@ -25,8 +25,8 @@ use crate::health::Duty;
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
-use crate::source_lease::{SourceClaim, SourceLease};
-use crate::source_registration::{reason_text, register_again, relations};
+use crate::source_lease::SourceClaim;
+use crate::source_registration::{Registration, reason_text};
 
 /// How often all topics are read again, to compare them with the cluster.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -86,7 +86,7 @@ impl Connector for Attempts {
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         let job = &self.job;
-        register_again(cluster, &job.mapping, &mut progress.is_registered).await?;
+        let registration = Registration::prepare(cluster, &job.mapping, &mut progress.is_registered).await?;
         let mut tables = Tables::new(&job.mapping, &job.address.prefix);
         let mut found = tokio::select! {
             () = stop.cancelled() => return Ok(()),
@@ -100,7 +100,7 @@ impl Connector for Attempts {
         // The position has the identities of the topics.
         let lineage = format!("kafka {}", job.address.prefix);
         let mapping = blake3::hash(job.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) = SourceLease::open(cluster, &job.claim, mapping, lineage, relations(&job.mapping)).await?;
+        let (lease, opened) = registration.open(cluster, &job.claim, mapping, lineage).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
         let mut position = stored.clone().unwrap_or_default();

@@ -39,7 +39,7 @@ use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::{SourceClaim, SourceLease};
-use crate::source_registration::{reason_text, register_again, relations};
+use crate::source_registration::{Registration, reason_text};
 
 impl PostgresConnector {
     /// Follows the database until `stop`. Returns an error if somebody must change something before it can begin.
@@ -206,8 +206,7 @@ pub(super) struct PreparedDatabase {
     pub(super) names: ServerObjects,
     pub(super) server: ServerIdentity,
     host: SlotHost,
-    /// What the cluster knows of the source.
-    known: Option<wire::Source>,
+    registration: Registration,
 }
 
 pub(super) enum StartPosition {
@@ -244,19 +243,19 @@ impl PreparedDatabase {
         is_registered: &mut bool,
     ) -> Result<Self, ConnectorError> {
         let source = job.mapping.source();
-        let sources = register_again(cluster, &job.mapping, is_registered).await?;
+        let registration = Registration::prepare(cluster, &job.mapping, is_registered).await?;
         let mut connection = Connection::open_bounded(&job.address, true).await?;
         let notes = validate_server(&mut connection).await?;
         let server = replication_slot::identify(&mut connection).await?;
-        let name = own_name(source, &server.system, &job.address.database, &sources);
+        let name = own_name(source, &server.system, &job.address.database, &registration.sources);
         let names = ServerObjects {
             slot: job.slot.clone().unwrap_or_else(|| name.clone()),
             publication: job.publication.clone().unwrap_or(name),
             is_ours: job.publication.is_none(),
         };
-        let known = sources.into_iter().find(|known| known.name == source);
+        let known = registration.known();
         // `is_registered` stays false for a key that may not list the sources, and so cannot tell.
-        let timeline = known.as_ref().and_then(|known| stored_timeline(known, &server));
+        let timeline = known.and_then(|known| stored_timeline(known, &server));
         let must_reload = *is_registered && timeline < server.timeline.parse::<u32>().ok();
         let host = slots.accept(&mut connection, &job.address, &names.slot, must_reload).await?;
         for note in notes {
@@ -273,14 +272,14 @@ impl PreparedDatabase {
         let is_read_only = connection.is_true(IS_READ_ONLY).await?;
         connection.close().await;
         // A stale DNS record may lead back to a former primary, whose rows would bring back revoked access.
-        if is_read_only && !job.reconcile && known.as_ref().is_some_and(|known| is_ahead(known, &server)) {
+        if is_read_only && !job.reconcile && known.is_some_and(|known| is_ahead(known, &server)) {
             return Err(ConnectorError::Later(format!(
                 "{} leads to a read-only server that lacks changes which the cluster has: point it at the primary, or accept \
                  the older rows with --reconcile",
                 job.address
             )));
         }
-        Ok(Self { tables, names, server, host, known })
+        Ok(Self { tables, names, server, host, registration })
     }
 
     /// Identifies the database. One that was reset to an earlier state counts as another.
@@ -288,7 +287,9 @@ impl PreparedDatabase {
         let ServerIdentity { system, timeline, end } = &self.server;
         let database = &job.address.database;
         let name = format!("postgresql {system}/{timeline}/{database}/{}", self.names.slot);
-        let Some(known) = self.known.as_ref().filter(|known| known.lineage.starts_with(&name)) else { return name };
+        let Some(known) = self.registration.known().filter(|known| known.lineage.starts_with(&name)) else {
+            return name;
+        };
         let was_put_back = DatabasePosition::read(&known.position).is_some_and(|position| position.lsn > *end);
         if was_put_back {
             format!("{name} put back to {}", super::pgoutput::lsn_text(*end))
@@ -304,9 +305,8 @@ impl PreparedDatabase {
         cluster: &'c C,
         reload_reason: Option<&str>,
     ) -> Result<(SourceLease<'c, C>, DdlDetector, StartPosition), ConnectorError> {
-        let relations = relations(&job.mapping);
-        let opened = SourceLease::open(cluster, &job.claim, self.tables.digest(), self.lineage(job), relations).await;
-        let (lease, opened) = opened?;
+        let (lease, opened) =
+            self.registration.open(cluster, &job.claim, self.tables.digest(), self.lineage(job)).await?;
         // What is published can be altered at any time.
         let mut connection = Connection::open_bounded(&self.host.address, false).await?;
         publish(&mut connection, &self.names, &job.mapping).await?;

@@ -36,7 +36,7 @@ use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::row_relationships::PREFERRED_CALL_ROWS;
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
-use crate::source_registration::{register_again, relations};
+use crate::source_registration::Registration;
 
 /// The most rows that one call reads. Each may have 16 KiB, but has a few hundred bytes.
 const MAX_ROWS_PER_READ: u32 = 2_000;
@@ -109,10 +109,10 @@ impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
         reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
-        register_again(cluster, &self.mapping, &mut progress.is_registered).await?;
+        let registration = Registration::prepare(cluster, &self.mapping, &mut progress.is_registered).await?;
+        self.server.accept_mapping();
         let digest = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) =
-            SourceLease::open(cluster, &self.claim, digest, LINEAGE.to_owned(), relations(&self.mapping)).await?;
+        let (lease, opened) = registration.open(cluster, &self.claim, digest, LINEAGE.to_owned()).await?;
         let position = ScimPosition::read(&opened.position);
         let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source());

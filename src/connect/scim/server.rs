@@ -153,6 +153,7 @@ pub(super) struct Server<C> {
     awaits: bool,
     /// Whether this connector holds the source, and has read it.
     is_holder: watch::Sender<bool>,
+    is_mapping_accepted: AtomicBool,
     /// Whether requests could reach a holder of the source at the last probe, and when that was.
     knows_holder: tokio::sync::Mutex<Option<(Instant, bool)>>,
     jobs: mpsc::Sender<Job>,
@@ -194,6 +195,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 claim,
                 awaits,
                 is_holder,
+                is_mapping_accepted: AtomicBool::new(false),
                 knows_holder: tokio::sync::Mutex::default(),
                 jobs,
                 permits,
@@ -219,6 +221,11 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     /// When somebody last presented a wrong token.
     pub(super) fn last_refusal(&self) -> Option<String> {
         self.last_refusal.lock().expect("nobody panics with it").map(|time| format!("{time:.0}"))
+    }
+
+    /// Until the mapping is checked, the connector is not ready, so that a rolling update stops at a bad edit.
+    pub(super) fn accept_mapping(&self) {
+        self.is_mapping_accepted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn holds(&self, is_holder: bool) {
@@ -285,6 +292,9 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     async fn is_ready(&self) -> bool {
         if *self.is_holder.borrow() {
             return true;
+        }
+        if !self.is_mapping_accepted.load(Ordering::Relaxed) {
+            return false;
         }
         let mut known = self.knows_holder.lock().await;
         if known.is_none_or(|(at, _)| at.elapsed() >= PROBE_INTERVAL) {
