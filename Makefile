@@ -128,7 +128,7 @@ SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null 
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
 .NOTPARALLEL:
-.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' $(MAKEFILE_LIST))
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9 -]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 ### Every day
 
@@ -148,9 +148,7 @@ test: packages-test
 	@.ci/parts test-format test-python test-build test-clockless beside test-units test-features test-api \
 		test-conformance test-clients
 
-## test-slow: clusters under faults, edges and connectors, the simulation, the model test, filters, the console, dependencies,
-## a migration from SpiceDB, the files of deploy/, the client packages, the site, distant nodes, the expensive unit tests, and
-## short runs of bystanders and chaos
+## test-slow: clusters under faults, the simulation, the model test, edges, connectors, filters, client packages, deploy/, chaos
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
@@ -188,11 +186,18 @@ fmt:
 clean:
 	cargo clean
 
-## help: list these targets
+## help: list the everyday targets
 help:
-	@awk '/^### / { printf "\n%s\n", substr($$0, 5); next } \
-		/^## [a-z-]+: / { name = $$2; sub(/:$$/, "", name); sub(/^## [a-z-]+: /, ""); printf "%-22s %s\n", name, $$0; next } \
-		/^## / { printf "%-22s %s\n", "", substr($$0, 4) }' $(MAKEFILE_LIST)
+	@sed '/^### Parts of/,$$d' $(firstword $(MAKEFILE_LIST)) | $(LIST_TARGETS)
+
+## help-all: list all targets: also single test suites, long runs, packaging and benchmarks
+help-all:
+	@$(LIST_TARGETS) $(MAKEFILE_LIST)
+
+# Formats the comments that begin with `##` and `###`.
+LIST_TARGETS = awk '/^\#\#\# / { printf "\n%s\n", substr($$0, 5); next } \
+	/^\#\# [a-z0-9-]+: / { name = $$2; sub(/:$$/, "", name); sub(/^\#\# [a-z0-9-]+: /, ""); printf "%-24s %s\n", name, $$0; next } \
+	/^\#\# / { printf "%-24s %s\n", "", substr($$0, 4) }'
 
 ### Parts of `make test` and `make test-slow`
 
