@@ -1,0 +1,27 @@
+# Monthly updates of the product's crates and of the workflows' actions. The tools and clients below tests/ are left out: their
+# versions are part of what docs/reference/tested.md states.
+version: 2
+updates:
+  - package-ecosystem: cargo
+    directory: /
+    schedule:
+      interval: monthly
+    groups:
+      compatible:
+        update-types: [minor, patch]
+    # The pins. Cargo.toml gives the reason for each, and they are updated by hand.
+    ignore:
+      - dependency-name: bincode*
+      - dependency-name: idna_adapter
+      - dependency-name: krafka
+      - dependency-name: openraft*
+      - dependency-name: tonic-build
+      - dependency-name: tonic-prost-build
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    groups:
+      actions:
+        patterns: ["*"]
