@@ -103,6 +103,8 @@ mutants! {
         SuspensionKeysForgotten,
         /// The idempotency key of an undo is accepted, but not remembered.
         UndoKeysForgotten,
+        /// Every idempotency key of a `Suspend` or an undo is remembered, also one that a program uses again.
+        FixedKeysRemembered,
         /// Preconditions are checked when a write is proposed, but not again when it is applied.
         ValidatedAtPropose,
         /// A check uses the schema that was used last, even if another is in force.
@@ -312,6 +314,10 @@ mutants! {
         RejectionIsOutage,
         /// An edge that is sent a relation again keeps the relationships that it had when the relation was dropped.
         EdgeKeepsDroppedRelation,
+        /// An edge swaps in a rebuilt graph without the last changes that arrived during the rebuild.
+        RebuildMissesChanges,
+        /// An edge goes on with the rebuild of its graph although relations are added.
+        RebuildOutlastsAddition,
         /// An awaited write waits for no node.
         AwaitSkipsNodes,
         /// An awaited write does not wait for a node that was removed a moment ago.
