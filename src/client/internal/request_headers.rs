@@ -54,10 +54,13 @@ impl Interceptor for RequestHeaders {
     }
 }
 
-/// A key that no other write has.
+/// A key that no other write has. It is a UUID of version 4, the form in which nodes remember the key of a suspension or an undo.
 pub fn random_idempotency_key() -> IdempotencyKey {
-    let number: u128 = rand::random();
-    IdempotencyKey::new(&format!("{number:032x}")).expect("hexadecimal digits are printable")
+    let digits = format!("{:032x}", rand::random::<u128>());
+    let variant = 8 + rand::random::<u8>() % 4;
+    let (first, second, third, fourth, last) =
+        (&digits[..8], &digits[8..12], &digits[12..15], &digits[15..18], &digits[18..30]);
+    IdempotencyKey::new(&format!("{first}-{second}-4{third}-{variant:x}{fourth}-{last}")).expect("a UUID is printable")
 }
 
 /// A validated name, key or id as a value of metadata. Its text must be printable ASCII.
