@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -82,7 +83,7 @@ func Revoke[In, Out any](ctx context.Context, method Method[In, Out], request In
 // Retry is Call with your own times.
 func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In, timeout, retryFor time.Duration) (Out, error) {
 	if given, _ := metadata.FromOutgoingContext(ctx); len(given.Get(idempotencyKey)) == 0 {
-		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, rand.Text())
+		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, randomUUID())
 	}
 	end := time.Now().Add(retryFor)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
@@ -98,4 +99,12 @@ func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In,
 		case <-time.After(pause):
 		}
 	}
+}
+
+// randomUUID returns a UUID of version 4. Nodes remember the idempotency key of a Suspend or an undo only in this form.
+func randomUUID() string {
+	var id [16]byte
+	rand.Read(id[:]) // It never returns an error.
+	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 }

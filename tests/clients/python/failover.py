@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -123,6 +124,7 @@ def retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error(fol
                 driver.expect("revoke", 1, "error 9 ")
                 *grant, revocation = [metadata["quorate-idempotency-key"] for metadata in seen]
                 assert len(grant) == 3 and len(set(grant)) == 1 and revocation not in grant, (driver.language, seen)
+                assert str(uuid.UUID(revocation, version=4)) == revocation, driver.language
                 assert [metadata.get("quorate-await") for metadata in seen] == [None, None, None, "required"], driver.language
                 # An edge before 1.4 refuses a check that has a key. The files for Go and Java send one.
                 if driver.language in ("python", "node"):
