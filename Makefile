@@ -348,7 +348,9 @@ test-connectors-kafka: packages-test
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --jobs 1 \
 		--only kafka-cluster-losses kafka-cluster-outages
 
-## test-connectors-healthy: connectors and outputs raise no alarm under healthy conditions of PostgreSQL; as root. Not in CI
+## test-connectors-healthy: connectors and outputs raise no alarm under healthy conditions of PostgreSQL; as root. With the
+## binary RELEASED, also a rolling update of an output behind PgBouncer. Not in CI
+test-connectors-healthy: export TEST_RELEASED = $(abspath $(RELEASED))
 test-connectors-healthy: packages-test
 	@.ci/packages connectors-healthy
 	$(BINARIES)
