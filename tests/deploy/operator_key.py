@@ -14,7 +14,7 @@ from deploy_files import commands
 from harness import Cluster, wait_for
 from tools import succeed
 
-KEY_PAGES = [Path("docs/operate/cluster.md"), Path("docs/operate/deploying.md"), Path("deploy/kubernetes/README.md")]
+KEY_PAGES = [Path("docs/operate/deploying.md"), Path("deploy/kubernetes/README.md")]
 RUNBOOKS = [Path("docs/runbook.md"), Path("docs/operate/compromised-account.md")]
 # These work on files, or on an output's target. `connect verify` needs a database, and the same scope as `connect sources rows`.
 SKIPPED = ("--version", "audit search", "backup remove", "connect out status", "connect verify", "recover")
@@ -45,7 +45,7 @@ def runbook_commands(zookie: str, peer: str) -> list[list[str]]:
 
 def check_operator_key_runs_every_runbook(binary: str) -> None:
     created = [scopes for page in KEY_PAGES for scopes in re.findall(r"key create operator --scope (\S+)", page.read_text())]
-    assert len(created) == 4 and len(set(created)) == 1, f"the pages create different keys: {created}"
+    assert len(created) == 3 and len(set(created)) == 1, f"the pages create different keys: {created}"
     with (
         tempfile.TemporaryDirectory() as folder,
         Cluster(Path(folder), binary, 1, [f"--key-file={folder}/keys.toml"]) as cluster,

@@ -94,7 +94,7 @@ def the_page_about_lists_quotes_the_examples() -> None:
     tested = [ROOT / "tests/filters/drivers.py", ROOT / "tests/filters/drivers.mjs", *(ROOT / "docs/examples/lists").iterdir()]
     tested.append(ROOT / "docs/examples/first_check.py")
     recipes = words(" ".join(file.read_text() for file in tested if file.is_file()))
-    for language, block in blocks("docs/develop/lists.md"):
+    for language, block in blocks("docs/develop/lists.md") + blocks("docs/examples/filter-recipes.md"):
         assert not language or words(block) in recipes, block
 
 
