@@ -1,44 +1,98 @@
-// Copy this file into your package: a connection to Quorate that survives a crashed or frozen node.
-// Needs com.authzed.api:authzed.
+// Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
+// Needs com.authzed.api:authzed, io.grpc:grpc-stub and com.google.protobuf:protobuf-java.
+// Health checks also need io.grpc:grpc-services at run time. Without it, gRPC silently makes none.
 
+import static java.util.concurrent.TimeUnit.DAYS;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.MINUTES;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import com.authzed.api.v1.WatchRequest;
+import com.authzed.api.v1.WatchResponse;
+import com.authzed.api.v1.WatchServiceGrpc.WatchServiceBlockingStub;
+import com.google.protobuf.UnknownFieldSet;
 import io.grpc.*;
 import io.grpc.stub.AbstractBlockingStub;
 import io.grpc.stub.MetadataUtils;
 import java.io.File;
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.SocketAddress;
 import java.net.URI;
+import java.net.UnknownHostException;
 import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import java.util.function.Function;
 
 public final class QuorateConnection {
     private static final Set<Status.Code> TRANSIENT =
             Set.of(Status.Code.UNAVAILABLE, Status.Code.DEADLINE_EXCEEDED, Status.Code.ABORTED, Status.Code.CANCELLED);
+    private static final String IDEMPOTENCY_KEY = "quorate-idempotency-key";
+    /** The idempotency key that this class has made for a call. */
+    private static final CallOptions.Key<String> DEFAULT_KEY = CallOptions.Key.create(IDEMPOTENCY_KEY);
 
     static {
         NameResolverRegistry.getDefaultRegistry().register(new NodeList());
     }
 
     /**
-     * A channel for any stub. {@code endpoints} is "NAME:PORT" with a DNS name of all nodes, or "IP:PORT,IP:PORT,...".
+     * A channel for any stub. {@code endpoints} is "NAME:PORT" with a DNS name of all nodes, or "HOST:PORT,HOST:PORT,...".
      * {@code store} may be empty. {@code ca} has your CA's certificate; with null there is no TLS.
+     * A list gets health checks. A single endpoint gets none, since it may be a proxy, where one node would answer for all.
      */
     public static ManagedChannel connect(String endpoints, String key, String store, File ca) throws IOException {
+        if (endpoints.contains(",")) return connectWithHealthChecks(endpoints, key, store, ca);
+        return limitBackoff(builder(endpoints, key, store, ca).build());
+    }
+
+    /**
+     * {@link #connect} for a DNS name that leads directly to the nodes: calls avoid a node that is not ready.
+     * While no node is ready, calls go to any node, which may still answer stale reads. Waits up to a second for a ready node.
+     */
+    public static ManagedChannel connectWithHealthChecks(String endpoints, String key, String store, File ca) throws IOException {
+        var readyNodes = builder(endpoints, key, store, ca)
+                .defaultServiceConfig(Map.of("healthCheckConfig", Map.of("serviceName", "")))
+                .idleTimeout(30, DAYS) // gRPC takes this for "never".
+                .build();
+        var hasSettled = new CompletableFuture<Void>();
+        awaitFirstResult(readyNodes, hasSettled);
+        hasSettled.completeOnTimeout(null, 1, SECONDS).join();
+        return limitBackoff(new PreferReadyNodes(readyNodes, builder(endpoints, key, store, ca).build()));
+    }
+
+    private static void awaitFirstResult(ManagedChannel channel, CompletableFuture<Void> hasSettled) {
+        ConnectivityState state = channel.getState(true);
+        if (state == ConnectivityState.IDLE || state == ConnectivityState.CONNECTING) {
+            channel.notifyWhenStateChanged(state, () -> awaitFirstResult(channel, hasSettled));
+        } else {
+            hasSettled.complete(null);
+        }
+    }
+
+    private static ManagedChannelBuilder<?> builder(String endpoints, String key, String store, File ca) throws IOException {
         var security = ca == null ? InsecureChannelCredentials.create() : TlsChannelCredentials.newBuilder().trustManager(ca).build();
         var channel = Grpc.newChannelBuilder((endpoints.contains(",") ? "nodes:///" : "dns:///") + endpoints, security)
                 .defaultLoadBalancingPolicy("round_robin")
                 // Keepalive pings detect a frozen node, which keeps its connections open but never answers.
                 .keepAliveTime(10, SECONDS).keepAliveTimeout(5, SECONDS).keepAliveWithoutCalls(true)
-                .intercept(header("authorization", "Bearer " + key));
-        return limitBackoff((store.isEmpty() ? channel : channel.intercept(header("quorate-store", store))).build());
+                // One transaction of a watch can exceed the default of 4 MiB.
+                .maxInboundMessageSize(Integer.MAX_VALUE)
+                .intercept(new PreferCallersKey(), header("authorization", "Bearer " + key));
+        return store.isEmpty() ? channel : channel.intercept(header("quorate-store", store));
     }
 
-    /** After an outage, gRPC would wait up to two minutes before it connects again, and has no setting for that. */
+    /**
+     * After an outage, gRPC would wait up to two minutes before it connects again, and has no setting for that.
+     * Each reset also makes gRPC resolve the names again, once the JVM's cache has dropped them.
+     */
     private static ManagedChannel limitBackoff(ManagedChannel channel) {
         if (!channel.isShutdown()) {
             channel.resetConnectBackoff();
@@ -48,33 +102,147 @@ public final class QuorateConnection {
     }
 
     /**
-     * Makes one call, and retries at the next node. Each attempt has 2 seconds, and must read a stream to its end.
-     * All attempts have the same idempotency key. Writes that are unsafe to retry refuse the key: call those on the stub itself.
+     * Makes one call, and retries for 20 seconds, or until the stub's deadline. Each attempt has 2 seconds.
+     * All attempts have the same idempotency key: the one that the stub attaches as metadata, or else a new one.
+     * Writes that are unsafe to retry refuse the key: call those on the stub itself.
      */
     public static <S extends AbstractBlockingStub<S>, T> T call(S stub, Function<S, T> attempt) throws InterruptedException {
-        return retry(stub, attempt, UUID.randomUUID().toString(), Duration.ofSeconds(2), Duration.ofSeconds(20));
+        return repeat(withDefaultKey(stub), attempt, Duration.ofSeconds(2), Duration.ofSeconds(20));
     }
 
     /** Like {@link #call}, for a write that removes access: returns only when every node and edge enforces the write. */
     public static <S extends AbstractBlockingStub<S>, T> T revoke(S stub, Function<S, T> attempt) throws InterruptedException {
         S awaiting = stub.withInterceptors(header("quorate-await", "required"));
-        return retry(awaiting, attempt, UUID.randomUUID().toString(), Duration.ofSeconds(20), Duration.ofSeconds(60));
+        return repeat(withDefaultKey(awaiting), attempt, Duration.ofSeconds(20), Duration.ofSeconds(60));
+    }
+
+    /** A stub for one write with your own idempotency key, to pass to {@link #call} or {@link #revoke}. */
+    public static <S extends AbstractBlockingStub<S>> S withIdempotencyKey(S stub, String idempotencyKey) {
+        return stub.withInterceptors(header(IDEMPOTENCY_KEY, idempotencyKey));
     }
 
     /** {@link #call} with your own idempotency key and times. */
     public static <S extends AbstractBlockingStub<S>, T> T retry(
             S stub, Function<S, T> attempt, String idempotencyKey, Duration timeout, Duration retryFor) throws InterruptedException {
-        S keyed = stub.withInterceptors(header("quorate-idempotency-key", idempotencyKey));
+        return repeat(withIdempotencyKey(stub, idempotencyKey), attempt, timeout, retryFor);
+    }
+
+    private static <S extends AbstractBlockingStub<S>> S withDefaultKey(S stub) {
+        String key = UUID.randomUUID().toString();
+        return withIdempotencyKey(stub, key).withOption(DEFAULT_KEY, key);
+    }
+
+    private static <S extends AbstractBlockingStub<S>, T> T repeat(
+            S stub, Function<S, T> attempt, Duration timeout, Duration retryFor) throws InterruptedException {
         Deadline end = Deadline.after(retryFor.toMillis(), MILLISECONDS);
         for (long pause = 50; ; pause = Math.min(2 * pause, 1_000)) {
             try {
-                return attempt.apply(keyed.withDeadlineAfter(timeout.toMillis(), MILLISECONDS));
+                return attempt.apply(stub.withDeadline(withinDeadline(stub, timeout.toMillis())));
             } catch (StatusRuntimeException error) {
-                if (!TRANSIENT.contains(error.getStatus().getCode()) || end.isExpired() || Context.current().isCancelled()) {
-                    throw error;
+                if (!TRANSIENT.contains(error.getStatus().getCode()) || end.isExpired()) throw error;
+                pauseOrThrow(stub, pause, error);
+            }
+        }
+    }
+
+    /** The time in {@code milliseconds}, or the stub's deadline if that is earlier. */
+    private static Deadline withinDeadline(AbstractBlockingStub<?> stub, long milliseconds) {
+        Deadline own = Deadline.after(milliseconds, MILLISECONDS), callers = stub.getCallOptions().getDeadline();
+        return callers == null ? own : own.minimum(callers);
+    }
+
+    /** Pauses before a retry, or throws the error if the caller no longer waits. */
+    private static void pauseOrThrow(AbstractBlockingStub<?> stub, long milliseconds, StatusRuntimeException error)
+            throws InterruptedException {
+        if (Context.current().isCancelled()) throw error;
+        Deadline callers = stub.getCallOptions().getDeadline();
+        if (callers != null && callers.timeRemaining(MILLISECONDS) <= milliseconds) throw error;
+        Thread.sleep(milliseconds);
+    }
+
+    /**
+     * All results of a call such as LookupResources, or an exception: never a part of the list.
+     * A list that breaks starts again, for up to a minute. Each attempt has 20 seconds.
+     */
+    public static <S extends AbstractBlockingStub<S>, T> List<T> callList(S stub, Function<S, Iterator<T>> attempt)
+            throws InterruptedException {
+        return repeat(stub, limited -> wholeList(attempt.apply(limited)), Duration.ofSeconds(20), Duration.ofSeconds(60));
+    }
+
+    /** Reads a list to its end. Use it in an attempt of {@link #retry} if you need other times than those of {@link #callList}. */
+    public static <T> List<T> wholeList(Iterator<T> stream) {
+        var results = new ArrayList<T>();
+        try {
+            stream.forEachRemaining(results::add);
+        } catch (StatusRuntimeException error) {
+            throw resetAsUnavailable(error);
+        }
+        return results;
+    }
+
+    /** Makes the error of a stream that a proxy has reset transient. A node's own errors have details. */
+    private static StatusRuntimeException resetAsUnavailable(StatusRuntimeException error) {
+        Status.Code code = error.getStatus().getCode();
+        boolean hasDetails = error.getTrailers() != null && error.getTrailers().keys().contains("grpc-status-details-bin");
+        if (hasDetails || code != Status.Code.INTERNAL && code != Status.Code.UNKNOWN) return error;
+        return Status.UNAVAILABLE.withDescription(error.getMessage()).withCause(error).asRuntimeException();
+    }
+
+    /**
+     * Passes each transaction and each checkpoint to {@code handle}, once and in order, and resumes after failures.
+     * Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
+     * Throws when the thread is interrupted, {@code handle} throws, a snapshot breaks, a node refuses the watch, or no node has
+     * accepted it for a minute.
+     */
+    public static void callWatch(WatchServiceBlockingStub stub, WatchRequest request, Consumer<WatchResponse> handle)
+            throws InterruptedException {
+        // WATCH_KIND_INCLUDE_CHECKPOINTS in the field optional_update_kinds, which version 1.2.0 of SpiceDB's client lacks.
+        var checkpoints = UnknownFieldSet.newBuilder().addField(4, UnknownFieldSet.Field.newBuilder().addVarint(3).build()).build();
+        var next = request.toBuilder().mergeUnknownFields(checkpoints);
+        boolean canResume = true;
+        for (Deadline end = Deadline.after(1, MINUTES); ; ) {
+            var accepted = new AtomicReference<Metadata>();
+            var capturing = stub.withInterceptors(MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
+            boolean hasToken = !next.getOptionalStartCursor().getToken().isEmpty();
+            var watcher = hasToken ? capturing : capturing.withInterceptors(header("quorate-watch-snapshot", "true"));
+            StatusRuntimeException failure = null;
+            // Closing the context ends the stream. The calls that `handle` makes stay outside of that context.
+            try (var attempt = Context.current().withCancellation()) {
+                Iterator<WatchResponse> stream;
+                Context outer = attempt.attach();
+                try {
+                    stream = watcher.watch(next.build());
+                } finally {
+                    attempt.detach(outer);
+                }
+                for (Deadline stalled = Deadline.after(10, SECONDS); ; ) {
+                    WatchResponse response;
+                    try {
+                        if (!stream.hasNext()) throw Status.UNAVAILABLE.withDescription("the watch has ended").asRuntimeException();
+                        response = stream.next();
+                    } catch (StatusRuntimeException error) {
+                        failure = resetAsUnavailable(error);
+                        break;
+                    }
+                    handle.accept(response);
+                    canResume = response.hasChangesThrough();
+                    if (!canResume) continue;
+                    if (!response.getChangesThrough().equals(next.getOptionalStartCursor())) {
+                        next.setOptionalStartCursor(response.getChangesThrough());
+                        stalled = Deadline.after(10, SECONDS);
+                    } else if (stalled.isExpired()) {
+                        // A partitioned node repeats its checkpoint, as the node of an idle cluster does.
+                        // Only a ready node accepts a new watch.
+                        break;
+                    }
                 }
             }
-            Thread.sleep(pause);
+            if (accepted.get() != null) end = Deadline.after(1, MINUTES);
+            if (failure == null) continue;
+            Status.Code code = failure.getStatus().getCode();
+            boolean isTransient = TRANSIENT.contains(code) || code == Status.Code.RESOURCE_EXHAUSTED;
+            if (!isTransient || !canResume || end.isExpired()) throw failure;
+            pauseOrThrow(stub, 500, failure);
         }
     }
 
@@ -84,7 +252,57 @@ public final class QuorateConnection {
         return MetadataUtils.newAttachHeadersInterceptor(metadata);
     }
 
-    /** Resolves the target {@code nodes:///IP:PORT,IP:PORT}. */
+    /** Removes the default idempotency key if the stub has attached another one. Only the channel sees all metadata of a call. */
+    private static class PreferCallersKey implements ClientInterceptor {
+        private static final Metadata.Key<String> HEADER = Metadata.Key.of(IDEMPOTENCY_KEY, Metadata.ASCII_STRING_MARSHALLER);
+
+        @Override
+        public <I, O> ClientCall<I, O> interceptCall(MethodDescriptor<I, O> method, CallOptions options, Channel channel) {
+            return new ForwardingClientCall.SimpleForwardingClientCall<>(channel.newCall(method, options)) {
+                @Override
+                public void start(Listener<O> listener, Metadata headers) {
+                    String defaultKey = options.getOption(DEFAULT_KEY);
+                    if (defaultKey != null && headers.remove(HEADER, defaultKey) && !headers.containsKey(HEADER)) {
+                        headers.put(HEADER, defaultKey);
+                    }
+                    super.start(listener, headers);
+                }
+            };
+        }
+    }
+
+    /** Sends calls to the nodes that pass their health checks, or else to any node. The second channel is idle until then. */
+    private static class PreferReadyNodes extends ManagedChannel {
+        private final ManagedChannel readyNodes, anyNode;
+
+        PreferReadyNodes(ManagedChannel readyNodes, ManagedChannel anyNode) {
+            this.readyNodes = readyNodes;
+            this.anyNode = anyNode;
+        }
+
+        @Override
+        public <I, O> ClientCall<I, O> newCall(MethodDescriptor<I, O> method, CallOptions options) {
+            return (readyNodes.getState(true) == ConnectivityState.READY ? readyNodes : anyNode).newCall(method, options);
+        }
+
+        @Override public String authority() { return readyNodes.authority(); }
+        @Override public ConnectivityState getState(boolean connect) { return readyNodes.getState(connect); }
+        @Override public void notifyWhenStateChanged(ConnectivityState from, Runnable then) { readyNodes.notifyWhenStateChanged(from, then); }
+        @Override public void resetConnectBackoff() { readyNodes.resetConnectBackoff(); anyNode.resetConnectBackoff(); }
+        @Override public void enterIdle() { readyNodes.enterIdle(); anyNode.enterIdle(); }
+        @Override public ManagedChannel shutdown() { readyNodes.shutdown(); anyNode.shutdown(); return this; }
+        @Override public ManagedChannel shutdownNow() { readyNodes.shutdownNow(); anyNode.shutdownNow(); return this; }
+        @Override public boolean isShutdown() { return readyNodes.isShutdown(); }
+        @Override public boolean isTerminated() { return readyNodes.isTerminated() && anyNode.isTerminated(); }
+
+        @Override
+        public boolean awaitTermination(long timeout, TimeUnit unit) throws InterruptedException {
+            Deadline end = Deadline.after(timeout, unit);
+            return readyNodes.awaitTermination(timeout, unit) && anyNode.awaitTermination(end.timeRemaining(NANOSECONDS), NANOSECONDS);
+        }
+    }
+
+    /** Resolves the target {@code nodes:///HOST:PORT,HOST:PORT}. */
     private static class NodeList extends NameResolverProvider {
         @Override protected boolean isAvailable() { return true; }
         @Override protected int priority() { return 0; }
@@ -93,19 +311,60 @@ public final class QuorateConnection {
         @Override
         public NameResolver newNameResolver(URI target, NameResolver.Args args) {
             if (!"nodes".equals(target.getScheme())) return null;
-            var nodes = Arrays.stream(target.getPath().substring(1).split(","))
-                    .map(endpoint -> URI.create("//" + endpoint))
-                    .map(node -> new EquivalentAddressGroup(new InetSocketAddress(node.getHost(), node.getPort())))
-                    .toList();
-            return new NameResolver() {
-                @Override public String getServiceAuthority() { return "quorate"; }
-                @Override public void shutdown() {}
+            var endpoints = Arrays.stream(target.getPath().substring(1).split(",")).map(it -> URI.create("//" + it)).toList();
+            return new NodeResolver(endpoints, args.getOffloadExecutor());
+        }
+    }
 
-                @Override
-                public void start(Listener2 listener) {
-                    listener.onResult(ResolutionResult.newBuilder().setAddresses(nodes).build());
+    /** Looks all names up at each refresh. A name that cannot be resolved keeps its last addresses. */
+    private static class NodeResolver extends NameResolver {
+        private final List<URI> endpoints;
+        private final Executor background;
+        private final Map<URI, EquivalentAddressGroup> nodes = new LinkedHashMap<>();
+        private final AtomicBoolean isResolving = new AtomicBoolean();
+        private Listener2 listener;
+
+        NodeResolver(List<URI> endpoints, Executor background) {
+            for (URI endpoint : endpoints) {
+                if (endpoint.getPort() < 0) throw new IllegalArgumentException(endpoint.getAuthority() + " is not HOST:PORT");
+            }
+            this.endpoints = endpoints;
+            this.background = background;
+        }
+
+        @Override public String getServiceAuthority() { return "quorate"; }
+        @Override public void shutdown() {}
+
+        @Override
+        public void start(Listener2 listener) {
+            this.listener = listener;
+            refresh();
+        }
+
+        @Override
+        public void refresh() {
+            if (isResolving.compareAndSet(false, true)) {
+                CompletableFuture.runAsync(this::resolve, background).whenComplete((done, error) -> isResolving.set(false));
+            }
+        }
+
+        private void resolve() {
+            var before = Map.copyOf(nodes);
+            UnknownHostException unknown = null;
+            for (URI endpoint : endpoints) {
+                try {
+                    var addresses = Arrays.stream(InetAddress.getAllByName(endpoint.getHost()))
+                            .<SocketAddress>map(address -> new InetSocketAddress(address, endpoint.getPort()));
+                    nodes.put(endpoint, new EquivalentAddressGroup(addresses.toList()));
+                } catch (UnknownHostException error) {
+                    unknown = error;
                 }
-            };
+            }
+            if (nodes.isEmpty()) {
+                listener.onError(Status.UNAVAILABLE.withDescription("no endpoint can be resolved").withCause(unknown));
+            } else if (!nodes.equals(before)) {
+                listener.onResult(ResolutionResult.newBuilder().setAddresses(List.copyOf(nodes.values())).build());
+            }
         }
     }
 }

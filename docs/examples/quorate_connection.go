@@ -1,4 +1,5 @@
-// Copy this file into your package: a connection to Quorate that survives a crashed or frozen node. Needs Go 1.24.
+// Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
+// Needs Go 1.24 and github.com/authzed/authzed-go.
 
 package main
 
@@ -6,21 +7,28 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
+	v1 "github.com/authzed/authzed-go/proto/authzed/api/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	_ "google.golang.org/grpc/health" // Without it, gRPC ignores healthCheckConfig.
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 )
 
 const idempotencyKey = "quorate-idempotency-key"
@@ -36,8 +44,60 @@ func (m everyCall) GetRequestMetadata(context.Context, ...string) (map[string]st
 func (everyCall) RequireTransportSecurity() bool { return false }
 
 // Connect returns a connection for any generated client. endpoints is "NAME:PORT" with a DNS name of all nodes, or
-// "IP:PORT,IP:PORT,...". store may be empty. ca has your CA's certificate; with nil there is no TLS.
+// "HOST:PORT,HOST:PORT,...". store may be empty. ca has your CA's certificate; with nil there is no TLS.
+// A list gets health checks. A single endpoint gets none, since it may be a proxy, where one node would answer for all.
 func Connect(endpoints, key, store string, ca *x509.CertPool) (*grpc.ClientConn, error) {
+	if strings.Contains(endpoints, ",") {
+		return ConnectWithHealthChecks(endpoints, key, store, ca)
+	}
+	return dialQuorate(endpoints, key, store, ca)
+}
+
+// ConnectWithHealthChecks is Connect for a DNS name that leads directly to the nodes: calls avoid a node that is not ready.
+// While no node is ready, calls go to any node, which may still answer stale reads. It waits up to a second for a ready node.
+func ConnectWithHealthChecks(endpoints, key, store string, ca *x509.CertPool) (*grpc.ClientConn, error) {
+	// This connection stays idle until a call needs it.
+	anyNode, err := dialQuorate(endpoints, key, store, ca)
+	if err != nil {
+		return nil, err
+	}
+	unary := func(ctx context.Context, method string, request, response any, readyNodes *grpc.ClientConn,
+		invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		if readyNodes.GetState() != connectivity.Ready {
+			return anyNode.Invoke(ctx, method, request, response, options...)
+		}
+		return invoke(ctx, method, request, response, readyNodes, options...)
+	}
+	streaming := func(ctx context.Context, stream *grpc.StreamDesc, readyNodes *grpc.ClientConn, method string,
+		open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+		if readyNodes.GetState() != connectivity.Ready {
+			return anyNode.NewStream(ctx, stream, method, options...)
+		}
+		return open(ctx, stream, readyNodes, method, options...)
+	}
+	readyNodes, err := dialQuorate(endpoints, key, store, ca,
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`),
+		grpc.WithUnaryInterceptor(unary), grpc.WithStreamInterceptor(streaming), grpc.WithIdleTimeout(0))
+	if err != nil {
+		return nil, errors.Join(err, anyNode.Close())
+	}
+	awaitState := func(ctx context.Context, wanted ...connectivity.State) {
+		for state := readyNodes.GetState(); !slices.Contains(wanted, state) && readyNodes.WaitForStateChange(ctx, state); {
+			state = readyNodes.GetState()
+		}
+	}
+	go func() {
+		awaitState(context.Background(), connectivity.Shutdown)
+		anyNode.Close()
+	}()
+	readyNodes.Connect()
+	starting, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	awaitState(starting, connectivity.Ready, connectivity.TransientFailure)
+	return readyNodes, nil
+}
+
+func dialQuorate(endpoints, key, store string, ca *x509.CertPool, overrides ...grpc.DialOption) (*grpc.ClientConn, error) {
 	always := everyCall{"authorization": "Bearer " + key}
 	if store != "" {
 		always["quorate-store"] = store
@@ -60,16 +120,24 @@ func Connect(endpoints, key, store string, ca *x509.CertPool) (*grpc.ClientConn,
 	// After an outage, gRPC would wait up to two minutes before it connects again.
 	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 5 * time.Second}
 	reconnect.Backoff.MaxDelay = time.Second
-	return grpc.NewClient(target, grpc.WithResolvers(nodes), grpc.WithKeepaliveParams(pings), grpc.WithConnectParams(reconnect),
+	options := []grpc.DialOption{
+		grpc.WithResolvers(nodes), grpc.WithKeepaliveParams(pings), grpc.WithConnectParams(reconnect),
+		grpc.WithTransportCredentials(transport), grpc.WithPerRPCCredentials(always),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
-		grpc.WithTransportCredentials(transport), grpc.WithPerRPCCredentials(always))
+		// gRPC would wait for a TXT record, and some name servers never answer that query.
+		grpc.WithDisableServiceConfig(),
+		// One transaction of a watch can exceed the default of 4 MiB.
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+	}
+	return grpc.NewClient(target, append(options, overrides...)...)
 }
 
 // Method is a method of a client, or your own function that reads a stream to its end.
 type Method[In, Out any] func(context.Context, In, ...grpc.CallOption) (Out, error)
 
-// Call calls the method, and retries at the next node. Each attempt has 2 seconds.
-// All attempts have the same idempotency key. Writes that are unsafe to retry refuse the key: call those on the client itself.
+// Call calls the method, and retries for 20 seconds, or until ctx ends. Each attempt has 2 seconds.
+// All attempts have the same idempotency key: the one in the metadata of ctx, or else a new one.
+// Writes that are unsafe to retry refuse the key: call those on the client itself.
 func Call[In, Out any](ctx context.Context, method Method[In, Out], request In) (Out, error) {
 	return Retry(ctx, method, request, 2*time.Second, 20*time.Second)
 }
@@ -83,13 +151,16 @@ func Revoke[In, Out any](ctx context.Context, method Method[In, Out], request In
 // Retry is Call with your own times.
 func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In, timeout, retryFor time.Duration) (Out, error) {
 	if given, _ := metadata.FromOutgoingContext(ctx); len(given.Get(idempotencyKey)) == 0 {
-		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, randomUUID())
+		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, randomIdempotencyKey())
 	}
 	end := time.Now().Add(retryFor)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		response, err := method(attempt, request)
 		cancel()
+		if _, isStream := any(response).(grpc.ClientStream); isStream && err == nil {
+			return response, errors.New("the stream has ended with its attempt: use CallList or CallWatch")
+		}
 		if !slices.Contains(transient, status.Code(err)) || time.Now().After(end) {
 			return response, err
 		}
@@ -101,10 +172,107 @@ func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In,
 	}
 }
 
-// randomUUID returns a UUID of version 4. Nodes remember the idempotency key of a Suspend or an undo only in this form.
-func randomUUID() string {
+// randomIdempotencyKey returns a UUID of version 4. Nodes remember the key of a Suspend or an undo only in this form.
+func randomIdempotencyKey() string {
 	var id [16]byte
 	rand.Read(id[:]) // It never returns an error.
 	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+}
+
+// CallList returns all results of a method such as LookupResources, or an error: never a part of the list.
+// A list that breaks starts again, for up to a minute. Each attempt has 20 seconds.
+func CallList[In, Out any, Stream interface{ Recv() (Out, error) }](
+	ctx context.Context, method Method[In, Stream], request In) ([]Out, error) {
+	return Retry(ctx, WholeList(method), request, 20*time.Second, time.Minute)
+}
+
+// WholeList makes a method that reads a list to its end. Pass it to Retry if you need other times than those of CallList.
+func WholeList[In, Out any, Stream interface{ Recv() (Out, error) }](method Method[In, Stream]) Method[In, []Out] {
+	return func(ctx context.Context, request In, options ...grpc.CallOption) ([]Out, error) {
+		stream, err := method(ctx, request, options...)
+		if err != nil {
+			return nil, err
+		}
+		var results []Out
+		for {
+			result, err := stream.Recv()
+			if err == io.EOF {
+				return results, nil
+			} else if err != nil {
+				return nil, resetAsUnavailable(err)
+			}
+			results = append(results, result)
+		}
+	}
+}
+
+// resetAsUnavailable makes the error of a stream that a proxy has reset transient. A node's own errors have details.
+func resetAsUnavailable(err error) error {
+	failure := status.Convert(err)
+	if (failure.Code() == codes.Internal || failure.Code() == codes.Unknown) && len(failure.Details()) == 0 {
+		return status.Error(codes.Unavailable, failure.Message())
+	}
+	return err
+}
+
+// CallWatch passes each transaction and each checkpoint to handle, once and in order, and resumes after failures.
+// Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
+// It returns when ctx ends, handle fails, a snapshot breaks, a node refuses the watch, or no node has accepted it for a minute.
+func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest, handle func(*v1.WatchResponse) error) error {
+	request = proto.Clone(request).(*v1.WatchRequest)
+	request.OptionalUpdateKinds = append(request.OptionalUpdateKinds, v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS)
+	canResume, lastOpen := true, time.Now()
+
+	// follow reads one stream. It returns nil if the stream should be replaced.
+	follow := func() error {
+		attempt, cancel := context.WithCancel(ctx)
+		defer cancel()
+		if request.OptionalStartCursor.GetToken() == "" {
+			attempt = metadata.AppendToOutgoingContext(attempt, "quorate-watch-snapshot", "true")
+		}
+		stream, err := client.Watch(attempt, request)
+		if err != nil {
+			return err
+		}
+		if accepted, _ := stream.Header(); accepted != nil {
+			defer func() { lastOpen = time.Now() }()
+		}
+		for advanced := time.Now(); ; {
+			response, err := stream.Recv()
+			if err != nil {
+				return resetAsUnavailable(err)
+			}
+			token := response.ChangesThrough.GetToken()
+			if err := handle(response); err != nil {
+				canResume = false
+				return err
+			}
+			if canResume = token != ""; !canResume {
+				continue
+			}
+			if token != request.OptionalStartCursor.GetToken() {
+				request.OptionalStartCursor, advanced = &v1.ZedToken{Token: token}, time.Now()
+			} else if time.Since(advanced) > 10*time.Second {
+				// A partitioned node repeats its checkpoint, as the node of an idle cluster does. Only a ready node accepts a new watch.
+				return nil
+			}
+		}
+	}
+
+	for {
+		err := follow()
+		if err == nil {
+			continue
+		}
+		isTransient := slices.Contains(transient, status.Code(err)) || status.Code(err) == codes.ResourceExhausted
+		if !isTransient || !canResume || time.Since(lastOpen) > time.Minute {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
 }
