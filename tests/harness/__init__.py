@@ -9,6 +9,7 @@ Scripts source `prepare`, which puts this package on Python's path.
 
 from .cluster import KEY, Cluster
 from .network import accepts, call, claim_block, fetch, free_ports
+from .partition import PartitionedCluster
 from .postgres import Postgres
 from .processes import TICKS, Processes, calm, end_on_signals, scratch_folder, wait_for
 
@@ -16,6 +17,7 @@ __all__ = [
     "KEY",
     "TICKS",
     "Cluster",
+    "PartitionedCluster",
     "Postgres",
     "Processes",
     "accepts",

@@ -43,7 +43,14 @@ class Store:
     name: str
 
     def __post_init__(self) -> None:
-        self.client: Handle = self.driver.connect(*self.cluster.clients).create_store(self.name, SCHEMA)
+        if self.driver.is_package:
+            self.client: Handle = self.driver.connect(*self.cluster.clients).create_store(self.name, SCHEMA)
+        else:
+            schema = self.cluster.folder / f"{self.name}.zed"
+            schema.write_text(SCHEMA)
+            self.cluster.command(0, "store", "create", self.name, "--timeout", "60s")
+            self.command("schema", "write", str(schema))
+            self.client = self.connect()
 
     def connect(self, *ports: int, **options: object) -> Handle:
         return self.driver.connect(*ports or self.cluster.clients, store=self.name, **options)
@@ -248,15 +255,9 @@ def reads_are_fully_consistent_and_revocations_wait(store: Store) -> None:
         assert len({it.metadata[KEY_HEADER] for it in relay.calls}) == 6
 
 
-def a_write_whose_answer_is_lost_takes_effect_once(store: Store) -> None:
+def a_write_whose_answer_is_lost_says_what_it_may_have_done(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client, write = store.connect(relay.port), "WriteRelationships"
-        revoked_meanwhile = lose_response(lambda: store.command("relationship", "delete", "note:1#viewer@user:ann"))
-        relay.script(write, revoked_meanwhile, lambda call: call.fail(grpc.StatusCode.DEADLINE_EXCEEDED))
-        client.grant("note:1", "viewer", "user:ann")
-        keys = relay.sent(write, KEY_HEADER)
-        assert len(keys) >= 3 and len(set(keys)) == 1 and client.check(*ANN) is False
-
         # The first attempt may still be on its way when the second is refused.
         relay.script(write, lose_request)
         with raises("PreconditionFailed", effect="unknown"):
@@ -379,7 +380,7 @@ SCENARIOS = [
     suspensions_and_deletions_say_what_they_did,
     the_generic_call_reaches_the_whole_api,
     reads_are_fully_consistent_and_revocations_wait,
-    a_write_whose_answer_is_lost_takes_effect_once,
+    a_write_whose_answer_is_lost_says_what_it_may_have_done,
     a_proxys_error_is_retried_and_a_rate_limit_gets_a_pause,
     a_long_list_that_breaks_goes_on_or_raises,
     a_watch_resumes_without_gaps_or_raises,

@@ -1,4 +1,4 @@
-"""Makes calls in a package's *driver*, a process that answers each line of JSON with one line.
+"""Makes calls in a client's *driver*, a process that answers each line of JSON with one line.
 
 A command is {"client": NAME, "call": "check", "args": […], "options": {…}}, with names in snake_case and times in seconds.
 Among the arguments, {"$": "touch", "args": […], "options": {…}} is a call of that function of the package, or one of the
@@ -8,6 +8,10 @@ addresses that the driver's resolver gives for a name.
 
 The answer is {"result": …} or {"error": {"type", "message", "code", "reason", "effect", "zookie", "missing_context"}}.
 A relationship is a string, and other results are objects with the package's fields.
+
+The driver of a client that is no package has only what failures.py needs: `connect` (`endpoints`, `key`, `store`, `consistency`,
+`timeout`, `wait_timeout`), `check`, `grant`, `revoke`, `lookup_resources`, `watch` (`after`), `resolve` and `close`. Its error has
+the type `Unavailable` if the client has given up after transient errors.
 """
 
 import itertools
@@ -23,14 +27,17 @@ from harness import KEY
 # No test demands a speed: a second attempt starts after a fifth of this time, which only a call that hangs takes.
 PATIENT = {"timeout": 300, "wait_timeout": 300}
 RETURN_A_HANDLE = ("with_store", "with_actor", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
+PACKAGES = ("python", "asyncio", "node")
+# By driver. `effect` is the field of an error that says what a failed write has changed.
+LACKS = {"go": {"effect"}, "java": {"effect"}}
 
 
 class Failure(Exception):
-    """The error that a package raised."""
+    """The error that a client raised."""
 
-    def __init__(self, fields: dict[str, Any]) -> None:
+    def __init__(self, fields: dict[str, Any], driver: "Driver") -> None:
         super().__init__(fields)
-        self.fields = fields
+        self.fields, self.driver = fields, driver
 
 
 @contextmanager
@@ -41,6 +48,7 @@ def raises(error_type: str, **expected: object) -> Iterator[dict[str, Any]]:
         yield fields
     except Failure as failure:
         fields |= failure.fields
+        expected = {name: value for name, value in expected.items() if failure.driver.has(name)}
         assert fields == fields | {"type": error_type, **expected}, f"expected {error_type} with {expected}"
     else:
         raise AssertionError(f"no {error_type} was raised")
@@ -60,6 +68,10 @@ class Driver:
     def __init__(self, name: str, process: "subprocess.Popen[bytes]") -> None:
         self.name, self.process, self.numbers = name, process, itertools.count()
         self.clients: list[Handle] = []
+        self.is_package = name in PACKAGES
+
+    def has(self, feature: str) -> bool:
+        return feature not in LACKS.get(self.name, ())
 
     def send(self, command: dict[str, Any]) -> Any:
         assert self.process.stdin and self.process.stdout
@@ -69,11 +81,13 @@ class Driver:
         answer = json.loads(self.process.stdout.readline() or "null")
         assert answer, f"the driver has ended at {command}"
         if answer.get("error"):
-            raise Failure(answer["error"])
+            raise Failure(answer["error"], self)
         return answer.get("result")
 
-    def connect(self, *ports: int, **options: object) -> "Handle":
-        client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, **PATIENT}
+    def connect(self, *ports: int, timeouts: object = PATIENT, **options: object) -> "Handle":
+        """With `timeouts={}`, the client has its default timeouts."""
+        assert isinstance(timeouts, dict)
+        client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, **timeouts}
         self.send({"client": client.name, "call": "connect", "args": [], "options": usual | options})
         self.clients.append(client)
         return client

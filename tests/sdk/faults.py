@@ -6,6 +6,7 @@ import subprocess
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import wraps
 from pathlib import Path
 from typing import TypeVar
 
@@ -16,11 +17,29 @@ from relay import Relay, lose_request
 
 A = TypeVar("A")
 T = TypeVar("T")
+Scenario = Callable[[list[Store]], None]
 
 
 def together(every: Sequence[A], step: Callable[[A], T]) -> list[T]:
     with ThreadPoolExecutor() as threads:
         return list(threads.map(step, every))
+
+
+def with_each(scenario: Callable[[Store], None]) -> Scenario:
+    """Makes a scenario for all drivers from one that each driver goes through alone."""
+
+    def run(store: Store) -> None:
+        try:
+            scenario(store)
+        except Exception as error:
+            error.add_note(f"with the driver {store.driver.name}")
+            raise
+
+    @wraps(scenario)
+    def run_all(stores: list[Store]) -> None:
+        together(stores, run)
+
+    return run_all
 
 
 def work(client: Handle, name: str) -> None:
@@ -43,20 +62,24 @@ def no_call_fails_when_the_leader_is_killed(stores: list[Store]) -> None:
     leader = wait_for("a leader", cluster.leader)[0]
     leader_first = [cluster.clients[(leader + step) % 3] for step in range(3)]
 
-    def watch_at_the_leader(store: Store) -> tuple[Store, Handle]:
-        changes = store.connect(*leader_first).watch(after=store.client.write_schema(SCHEMA)["zookie"])
+    def watch_at_the_leader(store: Store) -> tuple[Store, Handle | None]:
+        start = store.client.grant("note:0", "viewer", "user:ann")["zookie"]
+        changes = store.connect(*leader_first).watch(after=start) if store.driver.has("watch") else None
         work(store.client, "before")
-        next_updates(changes, 3)
+        if changes:
+            next_updates(changes, 3)
         return store, changes
 
-    def go_on(watching: tuple[Store, Handle]) -> None:
+    def go_on(watching: tuple[Store, Handle | None]) -> None:
         store, changes = watching
         work(store.client, "after")
-        assert next_updates(changes, 3) == [f"touch note:after{number}#viewer@user:ann" for number in range(3)]
-        changes.close()
-        assert store.connect(*leader_first).resume("user:ann")["ended"] == 0
-        # A write that cannot be repeated gets past a dead node too.
-        store.connect(*leader_first).call("DeleteStore", {"store": store.name})
+        if changes:
+            assert next_updates(changes, 3) == [f"touch note:after{number}#viewer@user:ann" for number in range(3)]
+            changes.close()
+        if store.driver.is_package:
+            assert store.connect(*leader_first).resume("user:ann")["ended"] == 0
+            # A write that cannot be repeated gets past a dead node too.
+            store.connect(*leader_first).call("DeleteStore", {"store": store.name})
 
     watching = together(stores, watch_at_the_leader)
     cluster.kill(leader)
@@ -96,10 +119,11 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
             store.client.check(*ANN, timeout=1)
         with raises("Unavailable", effect="unknown"):
             store.client.grant("note:1", "owner", "user:bob", timeout=1)
-        with raises("Unavailable", effect="none"):
-            store.client.call("DeleteStore", {"store": "absent"}, timeout=1)
-        with raises("Unavailable", effect="none"):
-            store.client.resume("user:ann", timeout=1)
+        if store.driver.is_package:
+            with raises("Unavailable", effect="none"):
+                store.client.call("DeleteStore", {"store": "absent"}, timeout=1)
+            with raises("Unavailable", effect="none"):
+                store.client.resume("user:ann", timeout=1)
 
     cluster = stores[0].cluster
     together(stores, lambda store: store.client.grant("note:1", "viewer", "user:ann"))

@@ -1,4 +1,4 @@
-"""Runs one set of scenarios with every package, against three nodes.
+"""Runs one set of scenarios with every client, against three nodes.
 
 Usage: main.py PATH-TO-QUORATE NAME=DRIVER-COMMAND... [PART-OF-A-SCENARIO'S-NAME...]
 """
@@ -8,36 +8,33 @@ import subprocess
 import sys
 import time
 import traceback
-from collections.abc import Callable
 from functools import partial
 
 import calls
+import connection_files
 import failover
+import failures
 import faults
 from calls import Store
-from drivers import Driver
-from faults import together
+from drivers import PACKAGES, Driver
+from faults import Scenario, together, with_each
 from harness import Cluster, Processes, end_on_signals, scratch_folder
 
-
-def with_each(scenario: Callable[[Store], None], stores: list[Store]) -> None:
-    def run(store: Store) -> None:
-        try:
-            scenario(store)
-        except Exception as error:
-            error.add_note(f"with the driver {store.driver.name}")
-            raise
-
-    together(stores, run)
+FOR_PACKAGES = [*map(with_each, calls.SCENARIOS + failover.SCENARIOS), *faults.SCENARIOS]
+# What each driver runs besides the table of failures.
+ALSO: dict[str, list[Scenario]] = {
+    **dict.fromkeys(PACKAGES, FOR_PACKAGES),
+    "go": connection_files.SCENARIOS,
+    "java": connection_files.SCENARIOS,
+}
 
 
 def main() -> None:
     binary, *words = sys.argv[1:]
     commands = dict(word.split("=", 1) for word in words if "=" in word)
     wanted = [word for word in words if "=" not in word] or [""]
-    each_alone = calls.SCENARIOS + failover.SCENARIOS
-    scenarios: dict[str, Callable[[list[Store]], None]] = {it.__name__: partial(with_each, it) for it in each_alone}
-    scenarios |= {it.__name__: it for it in faults.SCENARIOS}
+    by_driver = {name: {it.__name__: it for it in ALSO.get(name, []) + failures.SCENARIOS} for name in commands}
+    scenarios = {name: it for each in by_driver.values() for name, it in each.items()}
     names = [name for name in scenarios if any(part in name for part in wanted)]
     assert names, f"no scenario has the name {wanted}"
     end_on_signals()
@@ -50,7 +47,8 @@ def main() -> None:
         for number, name in enumerate(names):
             start, outcome = time.monotonic(), "ok"
             try:
-                scenarios[name](together(drivers, partial(new_store, cluster, number)))
+                taking_part = [driver for driver in drivers if name in by_driver[driver.name]]
+                scenarios[name](together(taking_part, partial(new_store, cluster, number)))
                 together(drivers, Driver.close_clients)
             except Exception:  # noqa: BLE001 (the next scenarios still tell something)
                 traceback.print_exc()

@@ -1,0 +1,145 @@
+"""Scenarios for the connection files for Go and Java, besides the table of failures.
+
+Their drivers' `connect` also has the option `health_checks`, and their `watch` without `after` begins with a snapshot.
+"""
+
+import time
+
+from calls import ANN, Store, next_updates
+from drivers import Handle, raises
+from failover import succeeds_once
+from failures import CHECK, VIEWER, await_not_ready, await_prompt_checks, partitioned
+from faults import Scenario, together, with_each
+from harness import KEY, call, free_ports, wait_for
+from relay import Call, Relay, cut_after, freeze, lose_request, reset_when_idle
+
+
+@with_each
+def a_callers_deadline_limits_all_attempts(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        client.check(*ANN)
+        for fault in freeze, lose_request:
+            relay.script(CHECK, then=fault)
+            start = time.monotonic()
+            with raises("Unavailable"):
+                client.check(*ANN, timeout=0.5)
+            # Without the deadline, the attempts would go on for 20 seconds.
+            assert time.monotonic() - start < 15
+
+
+@with_each
+def the_first_call_waits_for_no_txt_record(store: Store) -> None:
+    """The name server of the driver for Go never answers that query."""
+    store.driver.resolve("quiet.test", "127.0.0.1")
+    succeeds_once(lambda: not store.connect(endpoints=f"quiet.test:{store.cluster.clients[0]}").check(*ANN, timeout=3))
+
+
+@with_each
+def only_a_list_has_health_checks_by_default(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+        store.connect(one.port).check(*ANN)
+        assert [it.method for it in one.calls if it.method != CHECK] == []
+        store.connect(one.port, other.port).check(*ANN)
+        wait_for("two health checks", lambda: all("Watch" in [it.method for it in each.calls] for each in (one, other)))
+
+
+@with_each
+def a_watch_begins_with_a_whole_snapshot_or_raises(store: Store) -> None:
+    store.client.grant(*VIEWER)
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        # The snapshot is one message, and a checkpoint follows.
+        relay.script("Watch", lose_request, cut_after(2))
+        changes = client.watch()
+        assert next_updates(changes, 1) == ["touch note:1#viewer@user:ann"]
+        store.client.revoke(*VIEWER)
+        assert next_updates(changes, 1) == ["delete note:1#viewer@user:ann"]
+        changes.close()
+
+        store.client.grant(*VIEWER)
+        relay.script("Watch", cut_after(1))
+        with raises("Unavailable"):
+            client.watch().next(2)
+    with raises("Refused", code="INVALID_ARGUMENT"):
+        store.client.watch(after="nonsense").next(1)
+
+
+@with_each
+def a_transaction_over_4_mib_arrives(store: Store) -> None:
+    count, viewers = 2500, store.cluster.folder / f"{store.name}.txt"
+    viewers.write_text("".join(f"note:{number:01000}#viewer@user:{number:01000}\n" for number in range(count)))
+    store.command("relationship", "import", str(viewers))
+    changes = store.client.watch(after=store.client.grant("note:1", "owner", "user:ann")["zookie"])
+    every_viewer = {"relationshipFilter": {"resourceType": "note", "optionalRelation": "viewer"}}
+    gateway, metadata = store.cluster.gateways[0], {"quorate-store": store.name}
+    assert call(gateway, "POST", "/v1/relationships/delete", every_viewer, 60, KEY, metadata=metadata)[0] == 200
+    assert len(next_updates(changes, 1)) == count
+    changes.close()
+
+
+@with_each
+def a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster(store: Store) -> None:
+    start = store.client.grant(*VIEWER)["zookie"]
+    with Relay(store.cluster.clients[0]) as proxy:
+        # These take more than a minute, and none has a message.
+        proxy.script("Watch", *[reset_when_idle] * 40)
+        idle = [store.client.watch(after=start), store.connect(proxy.port).watch(after=start)]
+        with raises("Unavailable"):
+            store.connect(*free_ports(1)).watch(after=start).next(1)
+        store.client.revoke(*VIEWER)
+        for changes in idle:
+            assert next_updates(changes, 1) == ["delete note:1#viewer@user:ann"]
+            changes.close()
+
+
+def watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off(shared: list[Store]) -> None:
+    with partitioned(shared) as (cluster, follower, stores):
+        [port], hosts = free_ports(1), [f"127.0.0.{number + 2}" for number in cluster.numbers]
+        one, two, three = (Relay(node, f"{host}:{port}") for node, host in zip(cluster.clients, hosts, strict=True))
+
+        def watch_at_the_follower(store: Store) -> tuple[Store, Handle, Handle]:
+            store.driver.resolve("healthy.test", *hosts)
+            client = store.connect(endpoints=f"healthy.test:{port}", health_checks=True)
+            start, relay = client.grant(*VIEWER)["zookie"], (one, two, three)[follower]
+
+            def lands_there() -> Handle | None:
+                before = len(watches_of(relay, store))
+                changes: Handle = client.watch(after=start)
+                assert next_updates(changes, 1)
+                if len(watches_of(relay, store)) > before:
+                    return changes
+                changes.close()
+                return None
+
+            client.revoke(*VIEWER)
+            return store, client, wait_for("a watch at the follower", lands_there)
+
+        def go_on(watching: tuple[Store, Handle, Handle]) -> None:
+            _, client, changes = watching
+            await_prompt_checks(client)
+            client.grant("note:2", "viewer", "user:ann")
+            assert next_updates(changes, 1) == ["touch note:2#viewer@user:ann"]
+            changes.close()
+
+        with one, two, three:
+            watching = together(stores, watch_at_the_follower)
+            with cluster.cut_off(follower):
+                await_not_ready(cluster, follower)
+                together(watching, go_on)
+
+
+def watches_of(relay: Relay, store: Store) -> list[Call]:
+    """The request of a health check, which has the method Watch too, is empty."""
+    return [it for it in relay.calls if it.method == "Watch" and it.request and it.metadata["quorate-store"] == store.name]
+
+
+SCENARIOS: list[Scenario] = [
+    a_callers_deadline_limits_all_attempts,
+    the_first_call_waits_for_no_txt_record,
+    only_a_list_has_health_checks_by_default,
+    a_watch_begins_with_a_whole_snapshot_or_raises,
+    a_transaction_over_4_mib_arrives,
+    a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster,
+    watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off,
+]
