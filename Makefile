@@ -415,7 +415,8 @@ test-h2spec: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/third-party/h2spec $(PROGRAM)
 
-## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. Not in CI
+## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. If RELEASED is a commit,
+## run its tests of the packages for Python and Node.js against today's packages. Not in CI
 test-released: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/released/run "$(RELEASED)" $(PROGRAM)
@@ -558,7 +559,7 @@ unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
-test-services test-connectors-all: export TEST_TIME_LIMIT ?= 1800
+test-services test-connectors-all test-released: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
