@@ -432,6 +432,11 @@ test-leaks: packages-test
 	$(RELEASE)
 	tests/leaks/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
+## test-churn: ids, values, suspensions and stores come and go; memory, disk and CPU time of every process must level off. Not in CI
+test-churn: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/churn/run $(PROGRAM)
+
 ## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test
 	$(BINARIES)
