@@ -1,4 +1,5 @@
-// Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Java, com.authzed.api:authzed.
+// Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Java.
+// docs/develop/clients.md names the dependencies.
 //
 //     quorate dev --no-example &
 //     mvn -q -f tests/third-party/java/pom.xml dependency:build-classpath -Dmdep.outputFile=/tmp/classpath
