@@ -410,6 +410,12 @@ test-proxies: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/proxies/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
+## test-go-java: the connection files and examples for Go and Java while nodes fail, and plain clients behind HAProxy.
+## ARGS=plain selects a part. Not in CI: it needs Go, Maven, a JDK 17, and buf or micromamba
+test-go-java: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/sdk/go-java $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
 ## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
 test-h2spec: packages-test
 	$(BINARIES)
@@ -564,7 +570,7 @@ unit integration: export TEST_FILTER = $(TEST)
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-expensive test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
-test-services test-connectors-all test-released: export TEST_TIME_LIMIT ?= 1800
+test-services test-connectors-all test-go-java test-released: export TEST_TIME_LIMIT ?= 1800
 
 packages:
 	@.ci/packages build
