@@ -33,8 +33,8 @@ public class ListDocuments {
 
     static List<String> withJdbc(Connection database, SqlFilter sql) throws SQLException {
         var titles = new ArrayList<String>();
-        try (var query = database.prepareStatement(
-                "SELECT title FROM documents WHERE " + sql.getCondition() + " ORDER BY created_at DESC LIMIT 20")) {
+        try (var query = database.prepareStatement("SELECT title FROM (SELECT * FROM documents WHERE " + sql.getCondition()
+                + ") AS documents ORDER BY created_at DESC LIMIT 20")) {
             for (int at = 0; at < sql.getParametersCount(); at++) query.setString(at + 1, sql.getParameters(at));
             for (var rows = query.executeQuery(); rows.next(); ) titles.add(rows.getString("title"));
         }
@@ -43,8 +43,8 @@ public class ListDocuments {
 
     @SuppressWarnings("unchecked")
     static List<Document> withJpa(EntityManager entities, SqlFilter sql) {
-        var query = entities.createNativeQuery(
-                "SELECT * FROM documents WHERE " + sql.getCondition() + " ORDER BY created_at DESC", Document.class);
+        var query = entities.createNativeQuery("SELECT * FROM (SELECT * FROM documents WHERE " + sql.getCondition()
+                + ") AS documents ORDER BY created_at DESC", Document.class);
         for (int at = 0; at < sql.getParametersCount(); at++) query.setParameter(at + 1, sql.getParameters(at));
         return query.setMaxResults(20).getResultList();
     }

@@ -61,15 +61,16 @@ func filter(gateway, key, user, placeholder string) (SQL, error) {
 	return answer.SQL, nil
 }
 
-// The placeholder must be `?`.
+// The placeholder must be `?`. Add your own conditions before Order: outside the subquery, no Or can bypass the filter.
 func withGorm(db *gorm.DB, sql SQL) (documents []Document, err error) {
-	err = db.Where(gorm.Expr(sql.Condition, sql.Parameters...)).Order("created_at DESC").Limit(20).Find(&documents).Error
+	err = db.Table("(?) AS documents", db.Model(&Document{}).Where(gorm.Expr(sql.Condition, sql.Parameters...))).Order("created_at DESC").
+		Limit(20).Find(&documents).Error
 	return documents, err
 }
 
 // The placeholder must be `$1`.
 func withPgx(ctx context.Context, db *pgx.Conn, sql SQL) ([]string, error) {
-	query := "SELECT title FROM documents WHERE " + sql.Condition + " ORDER BY created_at DESC LIMIT 20"
+	query := "SELECT title FROM (SELECT * FROM documents WHERE " + sql.Condition + ") AS documents ORDER BY created_at DESC LIMIT 20"
 	rows, _ := db.Query(ctx, query, sql.Parameters...)
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
