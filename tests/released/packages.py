@@ -143,7 +143,7 @@ def apply(excuse: Excuse, tree: Path) -> None:
 
 def passes(tree: Path, binary: Path, arguments: list[str]) -> bool:
     packages = subprocess.run([tree / "tests/sdk/run", binary, "--only", "python,node", *arguments], cwd=tree, check=False)
-    pytest = [binary.parent / "sdk/python/bin/python", "-B", "-m", "pytest", "--quiet", "-p", "no:cacheprovider"]
+    pytest = [f"{binary.parent}/sdk/python/bin/python", "-B", "-m", "pytest", "--quiet", "-p", "no:cacheprovider"]
     tutorial = subprocess.run(pytest, cwd=tree / "docs/examples/notes", env=os.environ | {"QUORATE": str(binary)}, check=False)
     return packages.returncode == tutorial.returncode == 0
 
