@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
@@ -26,6 +26,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
+use crate::connection_age::{AgeLimit, ConnectionAge};
+
 /// Time limit for the head of the next request, from the end of the previous one.
 const NEXT_REQUEST: Duration = Duration::from_secs(75);
 /// The maximum number of headers in a request. Each contextual relationship is one.
@@ -34,12 +36,12 @@ const HEADERS: usize = 5 * limits::CONTEXTUAL_RELATIONSHIPS + 100;
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEFTOVER_BYTES: usize = limits::MESSAGE_BYTES;
 
-/// Serves `router` on `listener` until `shutdown`, then lets running requests end. From `age` on, a connection ends with
-/// the next answer, which says so: a client could have sent a request on one that ends while it is idle.
+/// Serves `router` on `listener` until `shutdown`, then lets running requests end. A connection that has aged out ends
+/// with the next answer, which says so: a client could have sent a request on one that ends while it is idle.
 pub(crate) async fn serve(
     mut listener: Listener,
     router: Router,
-    age: Option<Duration>,
+    age_limit: AgeLimit,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
     let mut connections = JoinSet::new();
@@ -50,17 +52,17 @@ pub(crate) async fn serve(
             () = shutdown.cancelled() => break,
         };
         let Some(connection) = connection else { break };
-        connections.spawn(serve_one(connection, router.clone(), age, shutdown.clone()));
+        connections.spawn(serve_one(connection, router.clone(), age_limit.begin(), shutdown.clone()));
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
     Ok(())
 }
 
-async fn serve_one(connection: Connection, router: Router, age: Option<Duration>, shutdown: CancellationToken) {
+async fn serve_one(connection: Connection, router: Router, age: ConnectionAge, shutdown: CancellationToken) {
     let handle = connection.handle().clone();
     let distrusted = &connection.distrusted();
-    let begin = Instant::now();
+    let age = &age;
     let service = service_fn(|mut request: Request<Incoming>| {
         handle.asked();
         let call = handle.open_call(usize::MAX);
@@ -70,7 +72,7 @@ async fn serve_one(connection: Connection, router: Router, age: Option<Duration>
         let answer = router.clone().oneshot(request);
         async move {
             let mut answer = answer.await?;
-            if age.is_some_and(|age| begin.elapsed() >= age) || distrusted.is_cancelled() {
+            if age.has_aged_out() || distrusted.is_cancelled() {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             // The call is open until its body is dropped. Unlike `map_frame`, `map_err` keeps the body's length.
@@ -157,6 +159,8 @@ async fn discard(mut body: Incoming) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use axum::routing::get;
     use quorate_runtime::security::{ConnectionLimits, ListenerSettings, Protocol};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -185,9 +189,10 @@ mod tests {
         let listener = Listener::new(bound, settings).expect("bound");
         let shutdown = CancellationToken::new();
         let router = Router::new().route("/", get(|| async {}));
-        let serving = tokio::spawn(serve(listener, router, Some(AGE), shutdown.clone()));
-        let mut client = TcpStream::connect(address).await.expect("it listens");
+        let age_limit = AgeLimit::new(Some(AGE), tokio::sync::watch::channel(None).1);
+        let serving = tokio::spawn(serve(listener, router, age_limit, shutdown.clone()));
         let begin = Instant::now();
+        let mut client = TcpStream::connect(address).await.expect("it listens");
         let mut head = ask(&mut client).await;
         assert!(!head.contains("connection: close") || begin.elapsed() >= AGE, "{head}");
         while !head.contains("connection: close") {

@@ -21,6 +21,7 @@ mod authzed;
 mod call_info;
 mod call_metrics;
 mod call_trace;
+mod connection_age;
 mod connection_auth;
 mod console;
 mod deadline;

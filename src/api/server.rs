@@ -44,6 +44,7 @@ use crate::admin::{Backup, Cluster, Connectors, Handlers, Keys, Shadows, Suspens
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
 use crate::authzed::{Experimental, Permissions, Schema, Watch};
+use crate::connection_age::AgeLimit;
 use crate::decompression::Decompression;
 use crate::middleware::{MiddlewareLayer, WithMiddleware};
 use crate::middleware_stack::{ClientCalls, GrpcServer, ServiceMiddleware};
@@ -165,6 +166,7 @@ pub(crate) async fn serve_routes(
     let reporter = HealthReporter::new();
     let observed = Arc::clone(&api.cluster);
     let readiness = api.services.readiness();
+    let age_limit = AgeLimit::new(listeners.connection_age, api.services.cut_off_since());
     let reporting = report_health(reporter.clone(), api.services.readiness(), shutdown.clone());
     let meta = ResponseMeta::new(Arc::clone(&api.cluster));
     let recorder = Recorder::new(api.audit.clone(), Arc::clone(&api.cluster));
@@ -183,21 +185,20 @@ pub(crate) async fn serve_routes(
             let router = if needs_no_key { gateway::refuse_pages(router, &listeners.allowed_origins) } else { router };
             gateway::allow(monitoring::with_probes(router, &readiness), &listeners.allowed_origins)
         };
-        let age = listeners.connection_age;
-        serve_http(listeners.gateway, router, age, shutdown.clone()).await.map_err(ServeError::Gateway)
+        serve_http(listeners.gateway, router, age_limit.clone(), shutdown.clone()).await.map_err(ServeError::Gateway)
     };
     let console = async {
         let router = || monitoring::with_probes(console::router(routes.clone(), key.clone()), &readiness);
-        serve_http(listeners.console, router, None, shutdown.clone()).await.map_err(ServeError::Console)
+        serve_http(listeners.console, router, AgeLimit::none(), shutdown.clone()).await.map_err(ServeError::Console)
     };
     let operator = async {
         let router = || monitoring::router(observed, readiness.clone());
-        serve_http(listeners.metrics, router, None, shutdown.clone()).await.map_err(ServeError::Metrics)
+        serve_http(listeners.metrics, router, AgeLimit::none(), shutdown.clone()).await.map_err(ServeError::Metrics)
     };
     let server = Arc::new(GrpcServer { key: key.clone(), meta, routes: routes.clone().prepare(), shortcut });
     let grpc = async {
         let calls = move |connection| ClientCalls { server: Arc::clone(&server), connection };
-        http2::serve(listeners.grpc, calls, listeners.connection_age, shutdown.clone()).await;
+        http2::serve(listeners.grpc, calls, age_limit.clone(), shutdown.clone()).await;
         Ok::<(), ServeError>(())
     };
     let serving = async { tokio::try_join!(grpc, gateway, console, operator).map(|((), (), (), ())| ()) };
@@ -317,11 +318,11 @@ fn middleware(key: &RequireKey, max_bytes: usize) -> ServiceMiddleware {
 async fn serve_http(
     listener: Option<Listener>,
     router: impl FnOnce() -> Router,
-    connection_age: Option<Duration>,
+    age_limit: AgeLimit,
     shutdown: CancellationToken,
 ) -> std::io::Result<()> {
     match listener {
-        Some(listener) => http1::serve(listener, router(), connection_age, shutdown).await,
+        Some(listener) => http1::serve(listener, router(), age_limit, shutdown).await,
         None => Ok(()),
     }
 }

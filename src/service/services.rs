@@ -8,6 +8,7 @@ use quorate_consistency::{ChangeSource, ViewSource};
 use quorate_raft::{EnforcementPoints, Propose};
 use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::admission_control::AdmissionControl;
 use crate::backend::Backend;
@@ -58,6 +59,7 @@ pub struct Services {
     pub(crate) foreign_zookies: ForeignZookies,
     ready: watch::Sender<bool>,
     is_draining: AtomicBool,
+    cut_off_since: watch::Sender<Option<Instant>>,
 }
 
 impl Services {
@@ -97,6 +99,7 @@ impl Services {
             foreign_zookies: ForeignZookies::Full,
             ready: watch::Sender::new(false),
             is_draining: AtomicBool::new(false),
+            cut_off_since: watch::Sender::new(None),
         }
     }
 
@@ -152,6 +155,22 @@ impl Services {
     /// Whether the node is ready for requests, now and from now on.
     pub fn readiness(&self) -> watch::Receiver<bool> {
         self.ready.subscribe()
+    }
+
+    /// Sets whether the node has lost its cluster, as opposed to being unready while it starts or stops.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.cut_off_since.send_if_modified(|since| {
+            let has_changed = since.is_some() != is_cut_off;
+            if has_changed {
+                *since = is_cut_off.then(Instant::now);
+            }
+            has_changed
+        });
+    }
+
+    /// Since when the node has been without its cluster; `None` while the node is not cut off.
+    pub fn cut_off_since(&self) -> watch::Receiver<Option<Instant>> {
+        self.cut_off_since.subscribe()
     }
 
     /// The admission control, which can refuse requests before they are read.

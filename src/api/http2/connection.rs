@@ -32,6 +32,7 @@ use super::backlog::Backlog;
 use super::call::{Call, SHORT_TIME, Shared};
 use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
+use crate::connection_age::ConnectionAge;
 use crate::deadline::{Arrival, MAX_TIMEOUT, client_timeout};
 
 /// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
@@ -46,7 +47,7 @@ const MAX_ROUNDS: usize = 4;
 pub(super) const MAX_INLINE_CALLS: usize = 64;
 
 enum Event {
-    /// The connection is old, its certificate no longer verifies, or the node stops. Running calls go on.
+    /// The connection has aged out, its certificate no longer verifies, or the node stops. Running calls go on.
     Retired,
     /// The client has not answered a ping.
     Unresponsive,
@@ -82,7 +83,7 @@ pub(super) async fn serve<T, H>(
     socket: T,
     handler: H,
     backlog: Arc<Backlog<H>>,
-    age: Option<Duration>,
+    age: ConnectionAge,
     distrusted: CancellationToken,
     shutdown: CancellationToken,
 ) where
@@ -117,9 +118,7 @@ pub(super) async fn serve<T, H>(
     events.push(keep_alive(pings, Arc::clone(&shared.last_heard)).boxed());
     events.push(shutdown.clone().cancelled_owned().map(|()| Event::Retired).boxed());
     events.push(distrusted.cancelled_owned().map(|()| Event::Retired).boxed());
-    if let Some(age) = age {
-        events.push(sleep(age).map(|()| Event::Retired).boxed());
-    }
+    events.push(age.aged_out().map(|()| Event::Retired).boxed());
     let mut connection = Connection {
         h2,
         socket,

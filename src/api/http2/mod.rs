@@ -17,7 +17,6 @@ mod tests;
 mod wakeups;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use backlog::Backlog;
 use http::{HeaderMap, Request, Response};
@@ -30,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::authority::AuthorityRewriter;
+use crate::connection_age::AgeLimit;
 
 /// The place of a call in the backlog.
 pub(crate) struct Queued {
@@ -80,11 +80,11 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn end(ending: Self::Ending, trailers: &mut HeaderMap);
 }
 
-/// Serves `listener` until `shutdown`, then lets running calls end. From `age` on, a connection takes no new calls.
+/// Serves `listener` until `shutdown`, then lets running calls end. A connection that has aged out takes no new calls.
 pub(crate) async fn serve<H: Handler>(
     mut listener: Listener,
     handler: impl Fn(ConnectionHandle) -> H,
-    age: Option<Duration>,
+    age_limit: AgeLimit,
     shutdown: CancellationToken,
 ) {
     let (mut connections, backlog) = (JoinSet::new(), Backlog::new());
@@ -100,7 +100,7 @@ pub(crate) async fn serve<H: Handler>(
             AuthorityRewriter::new(accepted),
             handler,
             Arc::clone(&backlog),
-            age,
+            age_limit.begin(),
             distrusted,
             shutdown.clone(),
         ));

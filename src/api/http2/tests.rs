@@ -12,6 +12,7 @@ use quorate_runtime::sharing::{UnreadBytes, UnreadMemory};
 use quorate_service::TURN_CALLS;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -144,8 +145,9 @@ pub(super) fn start() -> (DuplexStream, Served) {
         unread: unread.clone(),
         begun: Arc::clone(&begun),
     };
+    let age = AgeLimit::none().begin();
     let connection =
-        tokio::spawn(connection::serve(socket, echo, Backlog::new(), None, retire.clone(), CancellationToken::new()));
+        tokio::spawn(connection::serve(socket, echo, Backlog::new(), age, retire.clone(), CancellationToken::new()));
     (near, Served { writes, open, unread, begun, retire, task: connection.id(), connection })
 }
 

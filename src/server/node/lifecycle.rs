@@ -304,6 +304,12 @@ impl Readiness {
         let (views, replica) = (self.views.upgrade()?, self.replica.upgrade()?);
         Some(views.is_fresh() && !self.enrollment.as_ref().is_some_and(|it| it.awaits_vote(replica.members())))
     }
+
+    /// Whether the node has caught up once since its start, and has then lost its cluster: no leader confirms the node's state, or
+    /// the node was removed or fenced.
+    fn is_cut_off(&self) -> bool {
+        self.views.upgrade().is_some_and(|views| views.age().is_some() && !views.is_fresh())
+    }
 }
 
 /// Reports whether the node is ready for requests, as long as its views exist. So an isolated or removed node sends its
@@ -312,6 +318,7 @@ async fn report_readiness(services: Arc<Services>, readiness: Readiness) {
     let mut ticks = tokio::time::interval(READINESS_INTERVAL);
     while let Some(ready) = readiness.is_ready() {
         services.set_ready(ready);
+        services.set_cut_off(readiness.is_cut_off());
         ticks.tick().await;
     }
 }
