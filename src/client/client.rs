@@ -53,6 +53,7 @@ impl Client {
             authorities: None,
             identity: None,
             files: None,
+            resolver: Resolver::shared().clone(),
         }
     }
 
@@ -199,6 +200,7 @@ pub struct ClientBuilder {
     authorities: Option<Certificate>,
     identity: Option<Identity>,
     files: Option<ClientTls>,
+    resolver: Resolver,
 }
 
 impl ClientBuilder {
@@ -239,7 +241,14 @@ impl ClientBuilder {
         Self { files: Some(files), ..self }
     }
 
-    /// Builds the client, without connecting yet.
+    /// For tests whose names change their addresses. Not a part of the crate's interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resolver(self, resolver: Resolver) -> Self {
+        Self { resolver, ..self }
+    }
+
+    /// Builds the client, without connecting yet. Its connections run on the current Tokio runtime, and end with it.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`], if a setting cannot be used, or outside of a Tokio runtime.
@@ -266,7 +275,7 @@ impl ClientBuilder {
             };
             nodes.push((name.clone(), endpoint(name, self.key.is_some(), prefers_tls, tls)?));
         }
-        Nodes::new(nodes, Resolver::shared().clone(), self.timeout)
+        Nodes::new(nodes, self.resolver.clone(), self.timeout)
     }
 
     fn tls(&self) -> ClientTlsConfig {

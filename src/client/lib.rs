@@ -13,6 +13,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 #![warn(missing_docs)] // Users import this crate.
 
+mod abandoned_calls;
 mod client;
 mod error;
 mod filters;

@@ -1,6 +1,7 @@
 //! The nodes of a [`Client`](crate::Client): a name with several addresses is several nodes. Names are resolved before the first
 //! call, and again after a failure. TLS and `:authority` keep the name.
 
+use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,12 +13,17 @@ use quorate_io::{GrpcEndpoint, Resolver};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
+use crate::abandoned_calls::AbandonedCalls;
 use crate::internal::{Attempt, CallError, CallKind, Failover, Probing, SetupError, Timeout};
 
 /// The longest wait of a call for name servers. A slower lookup goes on, and serves a later call.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_millis(300);
 /// The most nodes for one name.
 const MAX_ADDRESSES: usize = 32;
+/// How often a read is repeated after a proxy's error, and the pause before. A load balancer may have other servers; if it has
+/// none, the read still fails quickly.
+const PROXY_RETRIES: usize = 4;
+const PROXY_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct Nodes {
@@ -26,11 +32,58 @@ pub(crate) struct Nodes {
     timeout: Duration,
     needs_lookup: AtomicBool,
     current: Mutex<Resolved>,
+    abandoned: Mutex<AbandonedCalls>,
+}
+
+/// A call that waits for its answer. If its caller gives up, later calls may begin at another node.
+struct OpenCall<'a> {
+    nodes: &'a Nodes,
+    failover: &'a Failover,
+    /// The position of the node at which the call began.
+    first: usize,
+    begun: Instant,
+    has_ended: bool,
+}
+
+impl OpenCall<'_> {
+    fn end(mut self, error: Option<&CallError>) {
+        self.has_ended = true;
+        self.nodes.abandoned.lock().note_answer();
+        let is_unserved = error.is_some_and(CallError::is_transient);
+        // The hedge has failed too, as it does if two nodes are cut off together.
+        if is_unserved && self.begun.elapsed() >= self.nodes.timeout / 2 {
+            self.failover.pass_over(self.first);
+        }
+        if is_unserved || self.failover.preferred() != self.first {
+            self.nodes.needs_lookup.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        let is_abandoned = !self.has_ended && self.failover.preferred() == self.first;
+        if is_abandoned && self.nodes.abandoned.lock().add(self.begun, Instant::now()) {
+            self.failover.pass_over(self.first);
+            self.nodes.needs_lookup.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Ends the need for a lookup even if the caller gives up first. Otherwise a silent name server would fail all impatient callers.
+struct OpenLookup<'a> {
+    needs_lookup: &'a AtomicBool,
+}
+
+impl Drop for OpenLookup<'_> {
+    fn drop(&mut self) {
+        self.needs_lookup.store(false, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug)]
 struct Resolved {
-    /// For each endpoint, its addresses if it has several.
+    /// For each endpoint, its addresses if they belong to several nodes.
     addresses: Vec<Vec<IpAddr>>,
     failover: Arc<Failover>,
 }
@@ -66,7 +119,14 @@ impl Nodes {
             return Err(SetupError::NoEndpoint);
         }
         let current = Mutex::new(Resolved::new(&endpoints, vec![Vec::new(); endpoints.len()], &resolver, timeout));
-        Ok(Self { endpoints, resolver, timeout, needs_lookup: AtomicBool::new(true), current })
+        Ok(Self {
+            endpoints,
+            resolver,
+            timeout,
+            needs_lookup: AtomicBool::new(true),
+            current,
+            abandoned: Mutex::default(),
+        })
     }
 
     pub(crate) async fn call<T, F, Answer>(&self, kind: CallKind, send: F) -> Result<Response<T>, CallError>
@@ -79,17 +139,28 @@ impl Nodes {
             self.resolve().await;
         }
         let failover = Arc::clone(&self.current.lock().failover);
-        let preferred = failover.preferred();
-        let answer = failover.call_hedged(kind, deadline, send).await;
-        if answer.as_ref().is_err_and(CallError::is_transient) || failover.preferred() != preferred {
-            self.needs_lookup.store(true, Ordering::Relaxed);
-        }
+        let first = failover.preferred();
+        let call = OpenCall { nodes: self, failover: &failover, first, begun: Instant::now(), has_ended: false };
+        let mut retries = if kind == CallKind::Read { PROXY_RETRIES } else { 0 };
+        let answer = loop {
+            let answer = failover.call_hedged(kind, deadline, &send).await;
+            // A retry in the second half of the time would be hedged at once.
+            let has_time = Instant::now() + PROXY_PAUSE < deadline - self.timeout / 2;
+            let is_of_proxy = answer.as_ref().is_err_and(|error| error.is_bad_gateway() || error.is_unexplained());
+            if retries == 0 || !has_time || !is_of_proxy {
+                break answer;
+            }
+            retries -= 1;
+            tokio::time::sleep(PROXY_PAUSE).await;
+        };
+        call.end(answer.as_ref().err());
         answer
     }
 
     /// Keeps the connections, unless the addresses have changed.
     fn resolve(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let _lookup = OpenLookup { needs_lookup: &self.needs_lookup };
             let found = join_all((0..self.endpoints.len()).map(|at| self.look_up(at))).await;
             let mut current = self.current.lock();
             let mut addresses = current.addresses.clone();
@@ -104,7 +175,6 @@ impl Nodes {
             if addresses != current.addresses {
                 *current = Resolved::new(&self.endpoints, addresses, &self.resolver, self.timeout);
             }
-            self.needs_lookup.store(false, Ordering::Relaxed);
         })
     }
 
@@ -112,6 +182,29 @@ impl Nodes {
     async fn look_up(&self, at: usize) -> Option<Vec<IpAddr>> {
         let lookup = self.resolver.resolve(self.endpoints[at].1.host_name()?, 0);
         let found = tokio::time::timeout(MAX_LOOKUP_WAIT.min(self.timeout / 8), lookup).await.ok()?.ok()?;
-        Some(if found.len() > 1 { found.iter().take(MAX_ADDRESSES).map(SocketAddr::ip).collect() } else { Vec::new() })
+        Some(node_addresses(&found))
+    }
+}
+
+/// The addresses of a name's nodes; none if the name is one server. `localhost`, with one address of each IP version, is one
+/// server: a hedge would only double its load, and a connection tries both addresses anyway.
+fn node_addresses(found: &[SocketAddr]) -> Vec<IpAddr> {
+    let mut seen = HashSet::new();
+    let ips: Vec<IpAddr> = found.iter().map(SocketAddr::ip).filter(|ip| seen.insert(*ip)).take(MAX_ADDRESSES).collect();
+    let ipv4 = ips.iter().filter(|ip| ip.is_ipv4()).count();
+    if ipv4 > 1 || ips.len() - ipv4 > 1 { ips } else { Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_address_of_each_ip_version_is_one_server() {
+        let count = |ips: &[&str]| {
+            node_addresses(&Vec::from_iter(ips.iter().map(|ip| SocketAddr::new(ip.parse().unwrap(), 0)))).len()
+        };
+        assert_eq!([count(&["::1", "127.0.0.1"]), count(&["::1", "127.0.0.1", "127.0.0.1"])], [0, 0]);
+        assert_eq!([count(&["10.0.0.1", "10.0.0.2"]), count(&["fd00::1", "fd00::2", "10.0.0.1"])], [2, 3]);
     }
 }

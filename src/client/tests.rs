@@ -163,7 +163,8 @@ async fn a_call_passes_nodes_that_cannot_serve_it_and_the_next_one_begins_where_
 async fn a_frozen_node_does_not_use_up_a_short_timeout() {
     let (_listener, frozen) = frozen_node().await;
     let healthy = MockNode::start([Reply::Succeed]).await;
-    client([&frozen, &healthy.endpoint], Duration::from_secs(1)).check(&check()).await.expect("the other one answers");
+    let decision = client([&frozen, &healthy.endpoint], Duration::from_secs(1)).check(&check()).await;
+    assert_eq!(decision.expect("the other one answers"), Decision::Allowed);
 }
 
 #[tokio::test]
@@ -317,12 +318,26 @@ fn a_bulk_check_is_as_fresh_as_each_of_its_checks_requires() {
 async fn an_error_page_or_a_cut_response_of_a_proxy_is_retried() {
     let pages = [429, 500, 502, 503, 504].map(|code| Reply::Http(code, "<html></html>"));
     for of_proxy in pages.into_iter().chain([Reply::Http(200, ""), Reply::Http(200, "\0\0\0\0\x09half")]) {
-        let proxy = MockNode::start([of_proxy.clone(), of_proxy, Reply::Succeed]).await;
-        let client = client([&proxy.endpoint], LONG);
-        let error = client.check(&check()).await.unwrap_err();
+        let without_servers = MockNode::start([of_proxy.clone()]).await;
+        let error = client([&without_servers.endpoint], LONG).check(&check()).await.unwrap_err();
         assert_eq!((error.kind(), error.reason()), (ErrorKind::Unavailable, None), "{error:?}");
+        assert_eq!(without_servers.received("host").len(), 5, "a read does not wait for its timeout");
+
+        let proxy = MockNode::start([of_proxy.clone(), Reply::Succeed, of_proxy, Reply::Succeed]).await;
+        let client = client([&proxy.endpoint], LONG);
+        assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
         assert_eq!(client.write(&write()).await.unwrap(), ZOOKIE);
     }
+}
+
+#[tokio::test]
+async fn a_read_is_retried_after_a_reset_by_a_proxy_but_not_after_a_fault_of_a_node() {
+    let reset = Reply::Fail(Status::internal("RST_STREAM"));
+    let node = MockNode::start([reset, Reply::Succeed, fail(ErrorCode::Internal, Effect::None)]).await;
+    let client = client([&node.endpoint], LONG);
+    assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+    assert_eq!(client.check(&check()).await.unwrap_err().kind(), ErrorKind::Internal);
+    assert_eq!(node.received("host").len(), 3);
 }
 
 /// Shorter than the time in which probes find a silent node.
@@ -337,6 +352,51 @@ async fn a_short_timeout_reaches_a_second_node_when_the_first_stops_answering() 
         client.write(&write()).await.unwrap();
     }
     assert_eq!(first.received(KEY)[1..], second.received(KEY)[..1]);
+}
+
+/// A node that is cut off from its cluster answers probes, and holds calls.
+#[tokio::test]
+async fn the_default_timeout_reaches_a_second_node_too() {
+    let (cut_off, healthy) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Succeed]).await);
+    let client = Client::builder([&cut_off.endpoint, &healthy.endpoint]).build().unwrap();
+    for _ in 0..2 {
+        assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+    }
+    assert_eq!(cut_off.received("host").len(), 1);
+}
+
+#[tokio::test]
+async fn calls_get_past_two_nodes_that_are_cut_off_together() {
+    let (cut_off, beside) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Hang]).await);
+    let healthy = MockNode::start([Reply::Succeed]).await;
+    let client = client([&cut_off.endpoint, &beside.endpoint, &healthy.endpoint], SHORT);
+    let answer = match client.check(&check()).await {
+        Err(_) => client.check(&check()).await,
+        answer => answer,
+    };
+    assert_eq!(answer.unwrap(), Decision::Allowed);
+}
+
+#[tokio::test]
+async fn calls_that_their_callers_give_up_leave_a_silent_node() {
+    let frozen = MockNode::start([Reply::Succeed, Reply::Hang]).await;
+    let healthy = MockNode::start([Reply::Succeed]).await;
+    let client = client([&frozen.endpoint, &healthy.endpoint], LONG);
+    assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+    let calls =
+        async { while tokio::time::timeout(Duration::from_millis(50), client.check(&check())).await.is_err() {} };
+    tokio::time::timeout(LONG, calls).await.expect("a later call begins at the other node");
+}
+
+#[tokio::test]
+async fn a_call_that_is_dropped_at_once_moves_nothing() {
+    let (near, far) = (MockNode::start([Reply::Succeed]).await, MockNode::start([Reply::Succeed]).await);
+    let client = client([&near.endpoint, &far.endpoint], LONG);
+    for _ in 0..3 {
+        assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+        assert!(futures::FutureExt::now_or_never(client.check(&check())).is_none());
+    }
+    assert!(far.received("host").is_empty());
 }
 
 #[tokio::test]
@@ -375,9 +435,21 @@ async fn a_node_that_answers_its_probe_late_is_asked_before_all_others_were_prob
     assert_eq!((call.await.unwrap().unwrap(), distant.received("host").len()), (Decision::Allowed, 1));
 }
 
-/// A proxy that fails every probe.
-#[derive(Clone)]
-struct BadGateway;
+/// A proxy that fails every probe, and counts them.
+#[derive(Clone, Default)]
+struct BadGateway {
+    probes: Arc<Mutex<usize>>,
+}
+
+impl BadGateway {
+    /// Returns the endpoint of the proxy, whose other requests `node` answers.
+    async fn before(&self, node: MockNode) -> String {
+        let (listener, endpoint) = frozen_node().await;
+        let router = Server::builder().add_service(self.clone()).add_service(node);
+        tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
+        endpoint
+    }
+}
 
 impl NamedService for BadGateway {
     const NAME: &'static str = "grpc.health.v1.Health";
@@ -393,16 +465,47 @@ impl tower::Service<http::Request<Body>> for BadGateway {
     }
 
     fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+        *self.probes.lock() += 1;
         std::future::ready(Ok(Status::unavailable("no healthy upstream").into_http()))
     }
 }
 
 #[tokio::test]
 async fn a_frozen_node_leaves_time_for_a_proxy_that_has_failed_its_probe() {
-    let ((listener, proxy), (_frozen, frozen)) = (frozen_node().await, frozen_node().await);
-    let router = Server::builder().add_service(BadGateway).add_service(MockNode::start([Reply::Succeed]).await);
-    tokio::spawn(router.serve_with_incoming(TcpIncoming::from(listener)));
+    let proxy = BadGateway::default().before(MockNode::start([Reply::Succeed]).await).await;
+    let (_frozen, frozen) = frozen_node().await;
     assert_eq!(client([&proxy, &frozen], Duration::from_secs(6)).write(&write()).await.unwrap(), ZOOKIE);
+}
+
+/// Behind round robin over a live and a dead server, a probe before each attempt would take every turn of the live one.
+#[tokio::test]
+async fn a_proxy_error_causes_no_probe_unless_a_write_has_another_endpoint() {
+    let dead = || Reply::Http(503, "");
+    let balancer = BadGateway::default();
+    let only = balancer.before(MockNode::start([dead(), Reply::Succeed, dead(), Reply::Succeed]).await).await;
+    let alone = client([&only], LONG);
+    assert_eq!(alone.write(&write()).await.unwrap(), ZOOKIE);
+    assert_eq!(alone.check(&check()).await.unwrap(), Decision::Allowed);
+    assert_eq!(*balancer.probes.lock(), 1, "only before the first call");
+
+    let (balancer, behind) = (BadGateway::default(), MockNode::start([dead()]).await);
+    let failing = balancer.before(behind.clone()).await;
+    let other = MockNode::start([fail(ErrorCode::UnknownDefinition, Effect::None)]).await;
+    let client = client([&failing, &other.endpoint], LONG);
+    for _ in 0..2 {
+        client.check(&check()).await.unwrap_err();
+    }
+    assert_eq!((*balancer.probes.lock(), behind.received("host").len()), (1, 2));
+    assert_eq!(client.write(&write()).await.unwrap_err().effect(), Effect::None);
+    assert_eq!((*balancer.probes.lock(), behind.received("host").len()), (2, 2), "the write went elsewhere");
+}
+
+#[tokio::test]
+async fn a_refusal_of_the_idempotency_key_ends_the_doubt_of_a_proxy_error() {
+    let refusal = model::Error::new(ErrorCode::InvalidArgument, "why").with("metadata", KEY).with_effect(Effect::None);
+    let proxy = MockNode::start([Reply::Http(502, ""), Reply::Fail(to_status(refusal))]).await;
+    let error = client([&proxy.endpoint], LONG).write(&write()).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Refused, Effect::None), "{error:?}");
 }
 
 /// Other systems have only one loopback address.

@@ -264,13 +264,15 @@ async fn suspend(
             explain_new_write(error)
         }
     };
+    // A suspension without an end shortens none, and can keep its key below feature level 16.
+    let key_use = if until.is_some() { KeyUse::RetriesThatMayShorten } else { KeyUse::Retries };
     let mut answer = SuspendResponse::default();
     let mut warned_of = BTreeSet::new();
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
         let (all_stores, origin) = (target.is_in_all_stores(), target.origin_name());
         let request = SuspendRequest { subjects, reason: reason.clone(), until: end, all_stores, origin };
         let sent = cluster
-            .write_with_optional_key(&WriteKey::random(), KeyUse::RetriesThatMayShorten, async |node| {
+            .write_with_optional_key(&WriteKey::random(), key_use, async |node| {
                 node.suspensions().suspend(request.clone()).await
             })
             .await

@@ -13,9 +13,12 @@ use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt as _;
 
 use super::older_nodes;
+use super::request_headers::IDEMPOTENCY_KEY_HEADER;
 
 /// What messages call a node whose endpoint is not known.
 const UNKNOWN_ENDPOINT: &str = "the node";
+/// The metadata with which a `Suspend` that has an idempotency key may shorten a suspension.
+pub const MAY_SHORTEN_HEADER: &str = "quorate-may-shorten";
 
 /// Whether a call changes anything. This decides what a missing answer means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -278,7 +281,7 @@ impl CallError {
     }
 
     /// Whether a proxy has answered that it cannot reach its node.
-    pub(super) fn is_bad_gateway(&self) -> bool {
+    pub(crate) fn is_bad_gateway(&self) -> bool {
         self.is_answer() && self.code() == Code::Unavailable && self.reason().is_none()
     }
 
@@ -311,6 +314,11 @@ impl CallError {
     /// Whether the write is stored, but was not enforced everywhere before the deadline.
     pub fn is_not_enforced(&self) -> bool {
         self.reason().as_deref() == Some("NOT_ENFORCED")
+    }
+
+    /// Whether the cluster does not take an idempotency key with this call, for example below some feature level.
+    pub fn refuses_idempotency_key(&self) -> bool {
+        matches!(self.detail("metadata").as_deref(), Some(IDEMPOTENCY_KEY_HEADER | MAY_SHORTEN_HEADER))
     }
 
     /// Whether the requested thing does not exist, such as a schema before the first one is written.

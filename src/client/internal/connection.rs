@@ -15,7 +15,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::proxy_errors::with_proxy_errors;
 
-/// After a probe has had no answer for this long, the next use opens a new connection. Calls under way go on.
+/// After a probe or an abandoned call has had no answer for this long, the next use opens a new connection. Calls under way go on.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// The largest flow-control window of HTTP/2. With hyper's default, three streams that nobody reads fill the window of their
 /// connection, and stop every other call on it. The window of each stream still bounds the memory of that stream.
@@ -25,7 +25,7 @@ const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 pub(super) struct Connection {
     endpoint: GrpcEndpoint,
     resolver: Resolver,
-    /// The channel, and when the first probe since its last answer began.
+    /// The channel, and since when it has been suspected of silence.
     current: Mutex<(Channel, Option<Instant>)>,
 }
 
@@ -47,10 +47,15 @@ impl Connection {
     /// Asks the node for its health, without a time limit.
     pub(super) async fn probe(&self) -> Result<Response<HealthCheckResponse>, Status> {
         let mut health = HealthClient::new(with_proxy_errors(self.channel()));
-        self.current.lock().1.get_or_insert_with(Instant::now);
+        self.suspect_silence();
         let answer = health.check(HealthCheckRequest::default()).await;
         self.note_answer();
         answer
+    }
+
+    /// Has the connection replaced, unless an answer arrives within [`MAX_SILENCE`].
+    pub(super) fn suspect_silence(&self) {
+        self.current.lock().1.get_or_insert_with(Instant::now);
     }
 
     /// Records that the connection is not silent. A connection that fails reconnects by itself.

@@ -32,8 +32,6 @@ pub const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// With [`Probing::Eager`]: how long a call waits before each probe, and how long the probe may take.
 const EAGER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// A call with at least this much time has half of it left when it leaves a silent node, and needs no hedging.
-const HEDGE_BELOW: Duration = PROBE_TIMEOUT.saturating_mul(6);
 /// The pause before the nodes are asked again about a write with an idempotency key whose outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -108,6 +106,10 @@ struct Node {
     probe_connection: Arc<Connection>,
     /// Whether the node has answered, and no request since stayed without an answer.
     is_responsive: AtomicBool,
+    /// Whether the last answer was a proxy's, which could not reach the node.
+    is_bad_gateway: AtomicBool,
+    /// Whether there are other endpoints to prefer.
+    has_alternatives: bool,
 }
 
 /// Why nothing is sent to a node.
@@ -122,6 +124,12 @@ enum ProbeError {
 
 // The futures are boxed: otherwise each kind of call would have a copy of their code.
 impl Node {
+    /// Whether a call should rather go elsewhere: a proxy's error would leave the outcome of a write unknown. No other call probes
+    /// after such an error: behind round robin, each probe would take the turn of a live server, and each call that of a dead one.
+    fn is_avoided_by(&self, kind: CallKind) -> bool {
+        self.has_alternatives && kind != CallKind::Read && self.is_bad_gateway.load(Ordering::Relaxed)
+    }
+
     /// Makes sure that the node answers: before the first call, and after one without an answer, it is asked for its
     /// health.
     fn probe(&self, kind: CallKind, timeout: Duration) -> BoxFuture<'_, Result<(), ProbeError>> {
@@ -132,23 +140,23 @@ impl Node {
             if timeout.is_zero() {
                 return Err(ProbeError::Silent);
             }
-            if self.is_responsive.load(Ordering::Relaxed) {
+            if self.is_responsive.load(Ordering::Relaxed) && !self.is_avoided_by(kind) {
                 return Ok(());
             }
             let answer = tokio::time::timeout(timeout, self.connection.probe()).await;
+            let mut is_bad_gateway = false;
             if let Err(status) = answer.map_err(|_| ProbeError::Silent)? {
                 let may_reconnect = came_too_late(&status);
                 let error = CallError::new(kind, &self.endpoint, status);
                 if error.is_unsent() && !may_reconnect {
                     return Err(ProbeError::Unreachable(error));
                 }
-                if error.is_bad_gateway() {
-                    return if kind == CallKind::Read { Ok(()) } else { Err(ProbeError::BadGateway) };
-                }
                 // Any other error is an answer, too: the call will get the same error, and report it.
+                is_bad_gateway = error.is_bad_gateway();
             }
             self.is_responsive.store(true, Ordering::Relaxed);
-            Ok(())
+            self.is_bad_gateway.store(is_bad_gateway, Ordering::Relaxed);
+            if self.is_avoided_by(kind) { Err(ProbeError::BadGateway) } else { Ok(()) }
         })
     }
 
@@ -247,11 +255,20 @@ impl Failover {
         timeout: Timeout,
         probing: Probing,
     ) -> Self {
+        let has_alternatives = endpoints.len() > 1;
         let nodes = endpoints.into_iter().map(|(name, endpoint, resolver)| {
             let connect = || Arc::new(Connection::new(endpoint.clone(), resolver.clone()));
             let connection = connect();
             let probe_connection = if probing == Probing::Eager { Arc::clone(&connection) } else { connect() };
-            Node { endpoint: name, connection, probing, probe_connection, is_responsive: AtomicBool::new(false) }
+            Node {
+                endpoint: name,
+                connection,
+                probing,
+                probe_connection,
+                is_responsive: AtomicBool::new(false),
+                is_bad_gateway: AtomicBool::new(false),
+                has_alternatives,
+            }
         });
         Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout }
     }
@@ -259,6 +276,13 @@ impl Failover {
     /// The position of the node that answered last.
     pub(crate) fn preferred(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
+    }
+
+    /// Lets later calls begin after the node at position `at`, unless another node is preferred by now. The connection is replaced
+    /// if it stays silent: behind a load balancer, a new one may reach another server.
+    pub(crate) fn pass_over(&self, at: usize) {
+        self.nodes[at].connection.suspect_silence();
+        let _ = self.preferred.compare_exchange(at, (at + 1) % self.nodes.len(), Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Probes the node at this position among the endpoints, without a time limit.
@@ -290,8 +314,8 @@ impl Failover {
         self.run(self.begin(timeout, kind), &AtomicUsize::new(0), send).await
     }
 
-    /// Like [`Self::call`]. After half of a short timeout, a call that may be sent twice also goes to the other nodes. The first
-    /// attempt keeps running, since its node may only be slow.
+    /// Like [`Self::call`]. After half of the timeout, a call that may be sent twice also goes to the other nodes: a node that
+    /// is cut off from its cluster answers probes, but holds calls. The first attempt keeps running, since its node may only be slow.
     pub(crate) async fn call_hedged<T, F, Answer>(
         &self,
         kind: CallKind,
@@ -305,7 +329,7 @@ impl Failover {
         let (window, asked) = (self.timeout.retry_window(), AtomicUsize::new(self.preferred()));
         let call = CallState { deadline, ..self.begin(self.timeout, kind) };
         let mut first = pin!(self.run(call, &asked, &send));
-        if window >= HEDGE_BELOW || kind == CallKind::Write {
+        if kind == CallKind::Write {
             return first.await;
         }
         if let Ok(answer) = tokio::time::timeout_at(deadline - window / 2, &mut first).await {
@@ -366,6 +390,7 @@ impl Failover {
                 Either::Left((Ok(response), _)) => {
                     self.preferred.store(at, Ordering::Relaxed);
                     self.nodes[at].connection.note_answer();
+                    self.nodes[at].is_bad_gateway.store(false, Ordering::Relaxed);
                     self.nodes[at].is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
                     return Ok(response);
                 }
@@ -480,7 +505,7 @@ impl Failover {
     fn wait_for_loss<'a>(&'a self, at: usize, call: &CallState) -> BoxFuture<'a, CallError> {
         let (node, kind, deadline) = (&self.nodes[at], call.kind, call.deadline);
         // A call that may be sent twice does not wait for a node that fell silent meanwhile.
-        let may_move = self.nodes.len() > 1 && kind != CallKind::Write;
+        let may_move = node.has_alternatives && kind != CallKind::Write;
         // The timeout of an attempt does not include connecting.
         let has_deadline = matches!(call.timeout, Timeout::Total(_));
         Box::pin(async move {
@@ -496,11 +521,12 @@ impl Failover {
     /// Records a failed attempt. Returns the error of the call, unless another node may serve the call.
     fn record_failure(&self, at: usize, error: CallError, call: &mut CallState) -> Option<CallError> {
         let node = &self.nodes[at];
-        if !error.is_answer() || error.is_bad_gateway() {
+        if !error.is_answer() {
             node.is_responsive.store(false, Ordering::Relaxed);
         }
-        // This settles what earlier attempts left open.
-        if error.is_not_enforced() {
+        node.is_bad_gateway.store(error.is_bad_gateway(), Ordering::Relaxed);
+        // These settle what earlier attempts left open. A cluster that refuses the key has refused it in every attempt.
+        if error.is_not_enforced() || error.refuses_idempotency_key() {
             return Some(error);
         }
         if !error.another_may_answer() {

@@ -3,6 +3,7 @@
 /// The result of a check. It has no variant for errors: a check that cannot keep its promises fails, and gives no
 /// decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a check that succeeds may still deny: compare the decision with `Decision::Allowed`"]
 pub enum Decision {
     /// The subject has the permission.
     Allowed,

@@ -90,7 +90,7 @@ async fn a_shadow_counts_and_explains_denials_without_changing_the_answer() {
 
     assert_eq!(services.shadows.stop_shadow(call()).await, Ok(Some(tried)));
     assert_eq!(services.shadows.stop_shadow(call()).await, Ok(None));
-    decide(&services, tom).await;
+    assert_eq!(decide(&services, tom).await, Decision::Allowed);
     assert_eq!(services.shadows.shadow_report(call()).await, Ok(ShadowReport::default()));
 }
 

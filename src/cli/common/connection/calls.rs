@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_client::internal::{Attempt, Failover, IDEMPOTENCY_KEY_HEADER, STORE_HEADER, Timeout, authorization};
+use quorate_client::internal::{
+    Attempt, Failover, IDEMPOTENCY_KEY_HEADER, MAY_SHORTEN_HEADER, STORE_HEADER, Timeout, authorization,
+};
 use quorate_io::GrpcEndpoint;
 use quorate_wire::quorate::v1::WaitEnforcedRequest;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -17,8 +19,6 @@ use crate::call_error::{CallError, CallKind};
 use crate::failure::Failure;
 use crate::idempotency_key::{KeyUse, WriteKey};
 use crate::tls::TlsArgs;
-
-const MAY_SHORTEN_HEADER: &str = "quorate-may-shorten";
 
 /// The metadata of an answer, shared with the code that reads it later.
 pub(super) type AnswerMetadata = Arc<Mutex<Option<MetadataMap>>>;
@@ -119,9 +119,7 @@ impl Connection {
         }
         let kind = if key_use == KeyUse::ProxyRetries { CallKind::Write } else { CallKind::KeyedWrite };
         match keyed.send(kind, Some(key), &call).await {
-            Err(error)
-                if matches!(error.detail("metadata").as_deref(), Some(IDEMPOTENCY_KEY_HEADER | MAY_SHORTEN_HEADER)) => {
-            }
+            Err(error) if error.refuses_idempotency_key() => {}
             answer => return answer,
         }
         self.send(CallKind::Write, None, &call).await
@@ -135,7 +133,7 @@ impl Connection {
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
         match self.send(CallKind::Read, Some(&WriteKey::random()), &call).await {
-            Err(error) if error.detail("metadata").as_deref() == Some(IDEMPOTENCY_KEY_HEADER) => {}
+            Err(error) if error.refuses_idempotency_key() => {}
             answer => return answer,
         }
         self.send(CallKind::Read, None, &call).await
