@@ -149,10 +149,10 @@ impl LookupService {
         Box::pin(async move {
             validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
             let digest = request.digest(call);
-            let scope = AnswerTypes::Type(&request.query.resource_type);
+            let types = AnswerTypes::Type(&request.query.resource_type);
             let (read_context, resume_position) = self
                 .backend
-                .resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope)
+                .resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, types)
                 .await?;
             let read_context = self.backend.with_later_suspensions(call, read_context).await?;
             let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
@@ -171,13 +171,13 @@ impl LookupService {
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let cursors = LookupCursors::new(zookie, digest, walked_at);
             let page_end = self.page_end(cursor.is_none());
-            let (scope, is_of_known_objects) = watch::channel(None);
+            let (known_objects_sender, is_of_known_objects) = watch::channel(None);
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
-                             turn: &BatchContext| {
-                let found = lookup.next_batch(&ready.plan, tuples, turn, left)?;
-                scope.send_replace(Some(lookup.is_of_known_objects()));
+                             batch_context: &BatchContext| {
+                let found = lookup.next_batch(&ready.plan, tuples, batch_context, left)?;
+                known_objects_sender.send_replace(Some(lookup.is_of_known_objects()));
                 let Some(found) = found else { return Ok(None) };
                 left -= found.len();
                 let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {

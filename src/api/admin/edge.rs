@@ -23,7 +23,7 @@ use quorate_service::{
 use quorate_wire::CallMessage;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
-use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -52,8 +52,8 @@ impl EdgeService for Handlers {
         let bounds = point_limits(request.extensions())?;
         let keeps_to_scope = keeps_to_scope(request.metadata())?;
         let integers = LongIntegers::for_caller(request.metadata());
-        let mut words = request.into_inner();
-        let Some(Word::Scope(scope)) = words.message().await?.and_then(|first| first.message) else {
+        let mut requests = request.into_inner();
+        let Some(RequestMessage::Scope(scope)) = requests.message().await?.and_then(|first| first.message) else {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
         };
         let questions = to_questions(call.language, scope.questions).map_err(to_status)?;
@@ -65,9 +65,9 @@ impl EdgeService for Handlers {
         let (knows_suspensions, knows_additions) = (scope.knows_suspensions, scope.knows_additions);
         let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions, knows_additions };
         // A point that disconnects in the middle has made no error.
-        let words = words.take_while(|word| std::future::ready(word.is_ok()));
-        let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_point_message).boxed();
-        let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
+        let requests = requests.take_while(|request| std::future::ready(request.is_ok()));
+        let requests = requests.filter_map(|request| std::future::ready(request.ok())).map(to_point_message).boxed();
+        let events = self.services.enforcement.follow(call, follow, requests).await.map_err(to_status)?;
         let services = Arc::clone(&self.services);
         let responses = events.map(move |event| from_event(&services, event?));
         let responses = responses.map(move |response| response.map(|it| integers.adapt(it)).map_err(to_status));
@@ -201,7 +201,7 @@ fn to_point_message(request: wire::FollowRequest) -> Result<PointMessage, Error>
     const SECOND: &str = "an enforcement point can send its scope only once; start a new stream to change it";
     const EMPTY: &str = "a message of the enforcement point is empty, or from a newer version";
     match request.message {
-        Some(Word::Register(point)) => Ok(PointMessage::Register(NewPoint {
+        Some(RequestMessage::Register(point)) => Ok(PointMessage::Register(NewPoint {
             instance: point.instance,
             name: PointName::new(&point.name)?,
             successor_of: to_predecessor(&point),
@@ -209,13 +209,13 @@ fn to_point_message(request: wire::FollowRequest) -> Result<PointMessage, Error>
             is_shadow: point.shadow,
             max_staleness: NonZeroU64::new(point.max_staleness_ms).map(|age| Duration::from_millis(age.get())),
         })),
-        Some(Word::Renew(wire::RenewLease { number, confirmed, clock_jump_ms })) => {
+        Some(RequestMessage::Renew(wire::RenewLease { number, confirmed, clock_jump_ms })) => {
             Ok(PointMessage::Renew { number, confirmed, clock_jump_ms })
         }
-        Some(Word::Confirm(confirm)) => Ok(PointMessage::Confirm(confirm.confirmed)),
-        Some(Word::Leave(wire::LeavePoints {})) => Ok(PointMessage::Leave),
-        Some(Word::Received(received)) => Ok(PointMessage::Received(received.batches)),
-        Some(Word::Scope(_)) => Err(Error::new(ErrorCode::InvalidArgument, SECOND)),
+        Some(RequestMessage::Confirm(confirm)) => Ok(PointMessage::Confirm(confirm.confirmed)),
+        Some(RequestMessage::Leave(wire::LeavePoints {})) => Ok(PointMessage::Leave),
+        Some(RequestMessage::Received(received)) => Ok(PointMessage::Received(received.batches)),
+        Some(RequestMessage::Scope(_)) => Err(Error::new(ErrorCode::InvalidArgument, SECOND)),
         None => Err(Error::new(ErrorCode::InvalidArgument, EMPTY)),
     }
 }

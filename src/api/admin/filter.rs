@@ -119,8 +119,11 @@ fn to_format(request: &FilterResourcesRequest, query: &FilterQuery) -> Result<Fo
     Ok(Format::Sql(names("id")?, SqlOptions { dialect, placeholder, placeholder_offset, native_ids }))
 }
 
-/// Whether the request names or describes an id that a row can lack. Without that, the table may not even have the column; a
-/// row without an id then passes only if it would pass with every id.
+/// Whether the condition must also test that the row's id is not NULL.
+///
+/// The test is added only if the request mentions the id column (`id_column`, `id_type`), and does not declare it `not_null`.
+/// Otherwise the table may have no such column. Without the test, a row whose id is NULL can still match a condition that
+/// ignores the id, such as `owner = 'tom'`.
 fn needs_id(request: &FilterResourcesRequest, format: &Format) -> bool {
     let (is_named, is_described) = (!request.id_column.is_empty(), request.id_type.is_some());
     let can_lack = match format {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
-use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     ConfirmIndex, FollowRequest, FollowScope, HeldState, LeavePoints, PointQuestion, RegisterPoint, RenewLease,
@@ -103,10 +103,13 @@ impl SimulatedPoint {
     /// Until the stream ends.
     async fn play(self) -> Result<Infallible, Status> {
         let connection = self.node.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (words, receiver) = mpsc::channel(MESSAGE_QUEUE);
+        let (requests, receiver) = mpsc::channel(MESSAGE_QUEUE);
         let question = PointQuestion { resource_type: "doc".to_owned(), permission: "viewer".to_owned() };
-        send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, ..FollowScope::default() }))
-            .await?;
+        send(
+            &requests,
+            RequestMessage::Scope(FollowScope { questions: vec![question], held: self.held, ..FollowScope::default() }),
+        )
+        .await?;
         let request = self.metadata.stream(ReceiverStream::new(receiver));
         let mut messages = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
         let register = RegisterPoint {
@@ -124,7 +127,7 @@ impl SimulatedPoint {
                 message = messages.message() => message?,
                 _ = renewals.tick(), if is_registered => {
                     number += 1;
-                    send(&words, Word::Renew(RenewLease { number, confirmed: index, clock_jump_ms: 0 })).await?;
+                    send(&requests, RequestMessage::Renew(RenewLease { number, confirmed: index, clock_jump_ms: 0 })).await?;
                     continue;
                 }
                 () = self.end.cancelled() => break,
@@ -133,7 +136,7 @@ impl SimulatedPoint {
             match message.message {
                 Some(Message::Loaded(loaded)) => {
                     index = loaded.index;
-                    send(&words, Word::Register(register.clone())).await?;
+                    send(&requests, RequestMessage::Register(register.clone())).await?;
                 }
                 Some(Message::Registered(_)) => {
                     is_registered = true;
@@ -146,21 +149,21 @@ impl SimulatedPoint {
                 Some(Message::Changes(changes)) => index = changes.index,
                 Some(Message::Progress(progress)) => {
                     index = progress.index;
-                    send(&words, Word::Confirm(ConfirmIndex { confirmed: index })).await?;
+                    send(&requests, RequestMessage::Confirm(ConfirmIndex { confirmed: index })).await?;
                 }
-                Some(Message::Fenced(_)) => send(&words, Word::Register(register.clone())).await?,
+                Some(Message::Fenced(_)) => send(&requests, RequestMessage::Register(register.clone())).await?,
                 Some(_) | None => {}
             }
         }
-        send(&words, Word::Leave(LeavePoints {})).await?;
+        send(&requests, RequestMessage::Leave(LeavePoints {})).await?;
         // The node ends the stream when it has heard everything.
-        drop(words);
+        drop(requests);
         while messages.message().await?.is_some() {}
         Err(Status::cancelled("it has left"))
     }
 }
 
-async fn send(words: &mpsc::Sender<FollowRequest>, word: Word) -> Result<(), Status> {
-    let sent = words.send(FollowRequest { message: Some(word) }).await;
+async fn send(requests: &mpsc::Sender<FollowRequest>, message: RequestMessage) -> Result<(), Status> {
+    let sent = requests.send(FollowRequest { message: Some(message) }).await;
     sent.map_err(|_| Status::unavailable("the node does not receive messages any more"))
 }

@@ -26,7 +26,7 @@ use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
-use quorate_wire::quorate::v1::follow_request::Message as Word;
+use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     FollowRequest, FollowResponse, FollowScope, GetFloorsRequest, ListSourcesRequest, Source,
@@ -277,7 +277,7 @@ pub(super) struct OutputClient {
 pub(super) struct Stream<M> {
     messages: Streaming<M>,
     /// The sender for requests to the node. Dropping it would end the stream.
-    _words: Option<mpsc::Sender<FollowRequest>>,
+    _requests: Option<mpsc::Sender<FollowRequest>>,
 }
 
 impl OutputClient {
@@ -348,18 +348,18 @@ impl StoreApi for OutputClient {
             }
             begun(node.watches().watch(request)).await
         });
-        Ok(Stream { messages: stream.await.map_err(ended)?, _words: None })
+        Ok(Stream { messages: stream.await.map_err(ended)?, _requests: None })
     }
 
     async fn follow(&self, scope: FollowScope) -> Result<Self::Scope, ChangeStreamError> {
         let stream = self.streams.read(|node| {
-            let (words, receiver) = mpsc::channel(1);
-            let scope = FollowRequest { message: Some(Word::Scope(scope.clone())) };
-            words.try_send(scope).expect("a new channel has room");
+            let (requests, receiver) = mpsc::channel(1);
+            let scope = FollowRequest { message: Some(RequestMessage::Scope(scope.clone())) };
+            requests.try_send(scope).expect("a new channel has room");
             let mut node = node.edges().max_decoding_message_size(SCOPE_BYTES);
             async move {
                 let stream = begun(node.follow(ReceiverStream::new(receiver))).await?;
-                Ok(stream.map(|messages| Stream { messages, _words: Some(words) }))
+                Ok(stream.map(|messages| Stream { messages, _requests: Some(requests) }))
             }
         });
         stream.await.map_err(ended)

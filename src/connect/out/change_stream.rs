@@ -146,7 +146,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         Some(reason) => {
             run.metrics.snapshots.inc();
             (run.listener)(ConnectorEvent::Note(format!("everything is written again: {reason}")));
-            target.receive(TargetEvent::Begin).await?;
+            target.receive(TargetEvent::SnapshotBegin).await?;
         }
         None => (run.listener)(ConnectorEvent::Following { from: at.to_string() }),
     }
@@ -195,9 +195,9 @@ async fn receive<T: Target>(
     ahead: &mut usize,
 ) -> Result<(), ConnectorError> {
     match &event {
-        TargetEvent::Begin => {}
-        TargetEvent::There(relationships) => *ahead += relationships.len(),
-        TargetEvent::Whole(zookie) | TargetEvent::Reached(zookie) => *at = index(zookie),
+        TargetEvent::SnapshotBegin => {}
+        TargetEvent::SnapshotRows(relationships) => *ahead += relationships.len(),
+        TargetEvent::SnapshotEnd(zookie) | TargetEvent::Reached(zookie) => *at = index(zookie),
         TargetEvent::Changed(transaction) => {
             *ahead += transaction.updates.len();
             *at = index(&transaction.zookie);
@@ -211,12 +211,12 @@ async fn receive<T: Target>(
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum TargetEvent {
-    /// All relationships follow. The target must remove all others.
-    Begin,
-    /// Some of these relationships.
-    There(Vec<Relationship>),
-    /// The end of these relationships, which are those of this state.
-    Whole(String),
+    /// A snapshot of all relationships follows. The target must remove every relationship that is not in the snapshot.
+    SnapshotBegin,
+    /// A part of the snapshot.
+    SnapshotRows(Vec<Relationship>),
+    /// The snapshot is complete. The zookie names its state.
+    SnapshotEnd(String),
     Changed(Transaction),
     /// Nothing else changed up to this state.
     Reached(String),
@@ -253,7 +253,7 @@ pub(super) struct WatchReader<M> {
     without: Vec<String>,
     /// The relations that the sources in `without` own: nobody else writes to them.
     owned: BTreeSet<(String, String)>,
-    is_whole: bool,
+    is_past_snapshot: bool,
     /// The hash of the history up to the last zookie; empty if the cluster keeps none.
     history_hash: String,
 }
@@ -280,7 +280,7 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
         };
         let history_hash = after.map(|after| after.history_hash.clone()).unwrap_or_default();
         let messages = store.watch(request, &history_hash).await?;
-        Ok(Self { messages, without: changes.without.clone(), owned, is_whole: after.is_some(), history_hash })
+        Ok(Self { messages, without: changes.without.clone(), owned, is_past_snapshot: after.is_some(), history_hash })
     }
 
     /// The next event. Nothing is lost if the caller drops the future.
@@ -291,7 +291,7 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
         history_hash.unwrap_or_default().clone_into(&mut self.history_hash);
         let updates = message.updates;
         let metadata = message.optional_transaction_metadata;
-        if self.is_whole {
+        if self.is_past_snapshot {
             let source = metadata.as_ref().and_then(|metadata| text_of(metadata, "source"));
             let is_left_out = source.is_some_and(|source| self.without.iter().any(|name| name == source));
             return Ok(if updates.is_empty() || is_left_out {
@@ -301,15 +301,15 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
             });
         }
         if message.is_checkpoint {
-            self.is_whole = true;
-            return Ok(TargetEvent::Whole(zookie));
+            self.is_past_snapshot = true;
+            return Ok(TargetEvent::SnapshotEnd(zookie));
         }
         let is_owned = |relationship: &Relationship| {
             let object_type = relationship.resource.as_ref().map(|object| object.object_type.clone());
             self.owned.contains(&(object_type.unwrap_or_default(), relationship.relation.clone()))
         };
-        let there = updates.into_iter().filter_map(|update| update.relationship);
-        Ok(TargetEvent::There(there.filter(|relationship| !is_owned(relationship)).collect()))
+        let rows = updates.into_iter().filter_map(|update| update.relationship);
+        Ok(TargetEvent::SnapshotRows(rows.filter(|relationship| !is_owned(relationship)).collect()))
     }
 }
 
@@ -364,19 +364,19 @@ mod tests {
             messages: Said(messages.into()),
             without: vec!["crm".to_owned()],
             owned: [("document".to_owned(), "parent".to_owned())].into(),
-            is_whole: false,
+            is_past_snapshot: false,
             history_hash: String::new(),
         };
         let mut events = Vec::new();
         while let Ok(next) = reader.next().await {
             events.push(match next {
-                TargetEvent::Begin => "begin".to_owned(),
-                TargetEvent::There(there) => format!("{} there", there.len()),
-                TargetEvent::Whole(zookie) => format!("whole {zookie}"),
+                TargetEvent::SnapshotBegin => "begin".to_owned(),
+                TargetEvent::SnapshotRows(rows) => format!("{} rows", rows.len()),
+                TargetEvent::SnapshotEnd(zookie) => format!("end {zookie}"),
                 TargetEvent::Changed(transaction) => format!("changed {}", transaction.zookie),
                 TargetEvent::Reached(zookie) => format!("reached {zookie}"),
             });
         }
-        assert_eq!(events, ["1 there", "0 there", "whole a", "reached b", "changed c", "reached d"]);
+        assert_eq!(events, ["1 rows", "0 rows", "end a", "reached b", "changed c", "reached d"]);
     }
 }

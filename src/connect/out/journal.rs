@@ -72,13 +72,13 @@ impl Journal {
     /// Appends the lines for `event`.
     pub(super) fn add(&mut self, event: TargetEvent) -> io::Result<()> {
         match event {
-            TargetEvent::Begin => self.line(&json!({ "snapshot": "begin" })),
-            TargetEvent::There(relationships) if relationships.is_empty() => Ok(()),
-            TargetEvent::There(relationships) => {
+            TargetEvent::SnapshotBegin => self.line(&json!({ "snapshot": "begin" })),
+            TargetEvent::SnapshotRows(relationships) if relationships.is_empty() => Ok(()),
+            TargetEvent::SnapshotRows(relationships) => {
                 let shown: Vec<Value> = relationships.into_iter().map(self.show).collect();
                 self.line(&json!({ "relationships": shown }))
             }
-            TargetEvent::Whole(zookie) => self.line(&json!({ "snapshot": "end", "zookie": zookie })),
+            TargetEvent::SnapshotEnd(zookie) => self.line(&json!({ "snapshot": "end", "zookie": zookie })),
             TargetEvent::Changed(Transaction { updates, metadata, zookie }) => {
                 let metadata = metadata.filter(|metadata| !metadata.fields.is_empty());
                 let metadata = metadata.and_then(|metadata| to_json_text(Some(&metadata)).ok());

@@ -103,9 +103,9 @@ impl Target for JsonLinesFile {
 
     async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
         match &event {
-            TargetEvent::Begin => self.is_partial = true,
-            TargetEvent::There(_) => {}
-            TargetEvent::Whole(zookie) => (self.is_partial, self.next) = (false, Some(zookie.clone())),
+            TargetEvent::SnapshotBegin => self.is_partial = true,
+            TargetEvent::SnapshotRows(_) => {}
+            TargetEvent::SnapshotEnd(zookie) => (self.is_partial, self.next) = (false, Some(zookie.clone())),
             TargetEvent::Changed(transaction) => self.next = Some(transaction.zookie.clone()),
             TargetEvent::Reached(zookie) => self.next = Some(zookie.clone()),
         }

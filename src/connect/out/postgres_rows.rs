@@ -97,18 +97,18 @@ impl Target for PostgresRows {
 
     async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
         match event {
-            TargetEvent::Begin => {
+            TargetEvent::SnapshotBegin => {
                 self.is_partial = true;
                 self.clear().await?;
             }
-            TargetEvent::There(relationships) => {
+            TargetEvent::SnapshotRows(relationships) => {
                 let touch = |relationship| RelationshipUpdate {
                     operation: Operation::Touch.into(),
                     relationship: Some(relationship),
                 };
                 self.write(&relationships.into_iter().map(touch).collect::<Vec<_>>()).await?;
             }
-            TargetEvent::Whole(zookie) => (self.is_partial, self.next) = (false, Some(zookie)),
+            TargetEvent::SnapshotEnd(zookie) => (self.is_partial, self.next) = (false, Some(zookie)),
             TargetEvent::Changed(Transaction { updates, zookie, .. }) => {
                 self.write(&updates).await?;
                 self.next = Some(zookie);

@@ -57,9 +57,11 @@ pub(crate) struct DiscoveryAnswer {
 #[derive(Debug, Default)]
 struct Survey {
     sightings: BTreeSet<Sighting>,
-    /// The members whose address in the membership showed neither them, nor a refusal, nor another program, unless they were
-    /// reached in a process whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may
-    /// have been copied.
+    /// The members that may still run at their address in the membership, behind a partition: a call to that address found
+    /// [`Occupant::Unknown`].
+    ///
+    /// A member stays in this set even if it answers at a new address, because the process there may be a copy. The member
+    /// leaves the set once an operator has confirmed the move of that process.
     silent: BTreeSet<NodeId>,
 }
 

@@ -122,11 +122,11 @@ impl LookupService {
         }
         let ready = read_context.cached_schema(version).filter(|ready| ready.text.len() <= INLINE_SCHEMA_BYTES)?;
         let now = call.past.at.map_or(self.backend.views().ok()?.time_bounds(), Into::into);
-        let turn = BatchContext { now, ..BatchContext::default() };
+        let batch_context = BatchContext { now, ..BatchContext::default() };
         let bounds = LookupBudget { brief_until: Some(Instant::now() + INLINE_TIME), ..LookupBudget::default() };
         let look_up = || {
             let lookup = begin(&ready, bounds)?;
-            next(lookup, &ready, &*read_context.view.reader(StorageTier::Memory), &turn)
+            next(lookup, &ready, &*read_context.view.reader(StorageTier::Memory), &batch_context)
         };
         let batch = part_of_trace!("evaluate").in_scope(|| catch_unwind(AssertUnwindSafe(look_up))).ok()?.ok()?;
         let (found, left) = batch.unwrap_or_default();
@@ -304,9 +304,9 @@ impl BatchRunner {
             (Arc::clone(&self.view), Arc::clone(&self.ready), Arc::clone(&self.views), self.at);
         let work = move |cancel_token: &CancelToken| {
             let now = at.map_or_else(|| views.time_bounds(), Into::into);
-            let turn = BatchContext { now, cancel_token: cancel_token.clone(), until_seen: Some(until_seen) };
+            let batch_context = BatchContext { now, cancel_token: cancel_token.clone(), until_seen: Some(until_seen) };
             let cpu_before = thread_cpu_time();
-            let (found, lookup) = next(lookup, &ready, &*view.tuples(), &turn)?.unwrap_or_default();
+            let (found, lookup) = next(lookup, &ready, &*view.tuples(), &batch_context)?.unwrap_or_default();
             let cpu = thread_cpu_time().saturating_sub(cpu_before);
             Ok((found, lookup.map(|lookup| Remainder { lookup, next, cpu })))
         };

@@ -101,19 +101,21 @@ impl LookupService {
             };
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let (page_end, of_page) = (self.page_end(cursor.is_none()), cursors.clone());
-            let next =
-                move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-                    let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, turn, left)? else {
-                        return Ok(None);
-                    };
-                    batch.retain(|found| wildcards || !found.id.is_wildcard());
-                    left -= batch.len();
-                    if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
-                        page_end(of_page.after(last), lookup);
-                        return Ok(Some((batch, None)));
-                    }
-                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+            let next = move |mut lookup: SubjectLookup,
+                             ready: &ReadySchema,
+                             tuples: &dyn TupleReader,
+                             batch_context: &BatchContext| {
+                let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, batch_context, left)? else {
+                    return Ok(None);
                 };
+                batch.retain(|found| wildcards || !found.id.is_wildcard());
+                left -= batch.len();
+                if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
+                    page_end(of_page.after(last), lookup);
+                    return Ok(Some((batch, None)));
+                }
+                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+            };
             let batches =
                 self.stream_lookup(call, read_context, version, (cursor.as_deref(), limit), begin, next).await?;
             Ok(SubjectStream { zookie, raised, batches, cursors })

@@ -54,8 +54,10 @@ impl OpenfgaService {
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
-                             turn: &BatchContext| {
-                let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, usize::MAX)? else { return Ok(None) };
+                             batch_context: &BatchContext| {
+                let Some(found) = lookup.next_batch(&ready.plan, tuples, batch_context, usize::MAX)? else {
+                    return Ok(None);
+                };
                 let name = |id: ObjectId| [prefix.as_str(), id.as_str()].concat();
                 let batch = found.into_iter().map(|found| decided(found.id, found.decision).map(name));
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
@@ -100,13 +102,15 @@ impl OpenfgaService {
             let (progress, lookup) =
                 self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
             let (sender, mut batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
-            let next =
-                |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-                    let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
-                    let batch = found.into_iter().map(|FoundSubject { id, decision, .. }| decided(id, decision));
-                    let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
-                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
-                };
+            let next = |mut lookup: SubjectLookup,
+                        ready: &ReadySchema,
+                        tuples: &dyn TupleReader,
+                        batch_context: &BatchContext| {
+                let Some(found) = lookup.next_batch(&ready.plan, tuples, batch_context)? else { return Ok(None) };
+                let batch = found.into_iter().map(|FoundSubject { id, decision, .. }| decided(id, decision));
+                let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
+                Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
+            };
             progress.start(sender, Vec::new(), lookup, next).await?;
             let mut users = Vec::new();
             while let Some(batch) = batches.recv().await {

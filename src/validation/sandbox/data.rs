@@ -61,11 +61,11 @@ impl SandboxData<'_> {
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
         let check_context = CheckContext::without_suspensions(self.now, context);
-        let turn = self.turn();
+        let batch_context = self.batch_context();
         let bounds = LookupBudget::default();
         let mut lookup = ResourceLookup::new(self.plan, query, check_context, self.now, 0, bounds)?;
         let mut found = Vec::new();
-        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn, usize::MAX)? {
+        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &batch_context, usize::MAX)? {
             found.extend(batch.into_iter().map(|found| (found.id, found.decision)));
         }
         found.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -79,18 +79,18 @@ impl SandboxData<'_> {
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
         let check_context = CheckContext::without_suspensions(self.now, context);
-        let turn = self.turn();
+        let batch_context = self.batch_context();
         let mut lookup =
             SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?.collecting_exceptions(false);
         let mut found = Vec::new();
-        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn)? {
+        while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &batch_context)? {
             found.extend(batch.into_iter().map(|found| (found.id, found.decision)));
         }
         found.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(found)
     }
 
-    fn turn(&self) -> BatchContext {
+    fn batch_context(&self) -> BatchContext {
         BatchContext { now: self.now.into(), cancel_token: self.cancel_token.clone(), until_seen: None }
     }
 

@@ -40,8 +40,8 @@ impl SubjectEvaluator<'_> {
             };
             let check_context = CheckContext::without_suspensions(self.now, CaveatContext::new());
             let mut lookup = SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?;
-            let turn = BatchContext { now: self.now.into(), ..BatchContext::default() };
-            while let Some(found) = lookup.next_batch(self.plan, self.view, &turn)? {
+            let batch_context = BatchContext { now: self.now.into(), ..BatchContext::default() };
+            while let Some(found) = lookup.next_batch(self.plan, self.view, &batch_context)? {
                 for found in found {
                     self.found(table_plan, object, subject_type, found, &mut rows)?;
                 }

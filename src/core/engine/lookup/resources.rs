@@ -93,7 +93,7 @@ impl ResourceLookup {
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
-        turn: &BatchContext,
+        batch_context: &BatchContext,
         limit: usize,
     ) -> Result<Option<Vec<FoundResource>>, LookupError> {
         if self.is_suspended {
@@ -102,8 +102,8 @@ impl ResourceLookup {
         if let Some(failed) = self.failed.take() {
             return Err(failed);
         }
-        self.spent.begin_batch(turn)?;
-        self.check_context.now = self.check_context.now.at_least(turn.now);
+        self.spent.begin_batch(batch_context)?;
+        self.check_context.now = self.check_context.now.at_least(batch_context.now);
         let mut found = Vec::new();
         match self.fill(plan, view, limit.min(self.spent.bounds().batch_results), &mut found) {
             Ok(more) => Ok((more || !found.is_empty()).then_some(found)),

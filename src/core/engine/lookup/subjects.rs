@@ -186,9 +186,9 @@ impl SubjectLookup {
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
-        turn: &BatchContext,
+        batch_context: &BatchContext,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
-        self.next_batch_up_to(plan, view, turn, usize::MAX)
+        self.next_batch_up_to(plan, view, batch_context, usize::MAX)
     }
 
     /// The same, with at most `limit` results. What comes after them is not evaluated.
@@ -196,12 +196,12 @@ impl SubjectLookup {
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
-        turn: &BatchContext,
+        batch_context: &BatchContext,
         limit: usize,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         self.limit = limit.min(self.spent.bounds().batch_results);
-        self.spent.begin_batch(turn)?;
-        self.check_context.now = self.check_context.now.at_least(turn.now);
+        self.spent.begin_batch(batch_context)?;
+        self.check_context.now = self.check_context.now.at_least(batch_context.now);
         let check_context = self.check_context.clone();
         let everyone = self.query.subject(ObjectId::wildcard());
         let mut deciders = Deciders {

@@ -64,11 +64,11 @@ pub(super) fn all_resources(
 fn advance_resources(
     lookup: &mut ResourceLookup,
     (plan, view): (&Plan, &dyn TupleReader),
-    turn: &BatchContext,
+    batch_context: &BatchContext,
     limit: usize,
 ) -> Result<Option<Vec<FoundResource>>, LookupError> {
     let before = lookup.progress();
-    let batch = lookup.next_batch(plan, view, turn, limit)?;
+    let batch = lookup.next_batch(plan, view, batch_context, limit)?;
     assert!(batch.is_none() || lookup.progress() != before, "a batch made no progress, at {before:?}");
     Ok(batch)
 }
@@ -77,11 +77,11 @@ fn advance_resources(
 fn advance_subjects(
     lookup: &mut SubjectLookup,
     (plan, view): (&Plan, &dyn TupleReader),
-    turn: &BatchContext,
+    batch_context: &BatchContext,
     limit: usize,
 ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
     let before = lookup.progress();
-    let batch = lookup.next_batch_up_to(plan, view, turn, limit)?;
+    let batch = lookup.next_batch_up_to(plan, view, batch_context, limit)?;
     let is_empty = batch.as_ref().is_some_and(Vec::is_empty);
     assert!(!is_empty || lookup.progress() != before, "a batch made no progress, at {before:?}");
     Ok(batch)
@@ -386,13 +386,13 @@ fn a_cancelled_lookup_stops_and_keeps_its_results_so_far() {
     gone.leave();
     let late = CancelToken::until(Instant::now());
     for cancel_token in [gone, late] {
-        let turn = BatchContext { cancel_token, ..BatchContext::default() };
+        let batch_context = BatchContext { cancel_token, ..BatchContext::default() };
         let plan = &bench.plan;
         let view = &*bench.view;
         let bounds = LookupBudget::default();
         let resources = resource_lookup(&bench, "group#member@user:tom", &bench.check_context, 0, 0, bounds)
             .unwrap()
-            .next_batch(plan, view, &turn, usize::MAX);
+            .next_batch(plan, view, &batch_context, usize::MAX);
         assert!(matches!(resources, Err(LookupError::Check(CheckError::Abandoned))));
         let query = SubjectQuery {
             resource: object("group:g1"),
@@ -401,7 +401,8 @@ fn a_cancelled_lookup_stops_and_keeps_its_results_so_far() {
             subject_relation: None,
         };
         let mut lookup = SubjectLookup::new(plan, query, bench.check_context.clone(), bounds).unwrap();
-        let subjects = lookup.next_batch(plan, view, &turn).and_then(|_| lookup.next_batch(plan, view, &turn));
+        let subjects =
+            lookup.next_batch(plan, view, &batch_context).and_then(|_| lookup.next_batch(plan, view, &batch_context));
         assert!(matches!(subjects, Err(LookupError::Check(CheckError::Abandoned))));
     }
 }
@@ -415,16 +416,16 @@ fn a_brief_batch_is_the_beginning_of_the_whole_and_often_all_of_it() {
         let bench = Fixture::large(groups(), tuples);
         let plan = &bench.plan;
         let view = &*bench.view;
-        let turn = BatchContext::default();
+        let batch_context = BatchContext::default();
         let brief_until = Some(Instant::now() + Duration::from_secs(60));
         let bounds = LookupBudget { brief_until, ..LookupBudget::default() };
 
         let query = "group#member@user:tom";
         let mut lookup = resource_lookup(&bench, query, &bench.check_context, 0, 0, bounds).unwrap();
-        let mut found = lookup.next_batch(plan, view, &turn, usize::MAX).unwrap().unwrap_or_default();
+        let mut found = lookup.next_batch(plan, view, &batch_context, usize::MAX).unwrap().unwrap_or_default();
         assert_eq!(lookup.is_over(), count < 100, "{count}");
         while !lookup.is_over() {
-            found.extend(lookup.next_batch(plan, view, &turn, usize::MAX).unwrap().unwrap_or_default());
+            found.extend(lookup.next_batch(plan, view, &batch_context, usize::MAX).unwrap().unwrap_or_default());
         }
         assert_eq!(found, all_resources(&bench, query, LookupBudget::default()).unwrap());
 
@@ -435,10 +436,10 @@ fn a_brief_batch_is_the_beginning_of_the_whole_and_often_all_of_it() {
             subject_relation: None,
         };
         let mut lookup = SubjectLookup::new(plan, query, bench.check_context.clone(), bounds).unwrap();
-        let mut found = lookup.next_batch(plan, view, &turn).unwrap().unwrap_or_default();
+        let mut found = lookup.next_batch(plan, view, &batch_context).unwrap().unwrap_or_default();
         assert_eq!(lookup.is_over(), count < 100, "{count}");
         while !lookup.is_over() {
-            found.extend(lookup.next_batch(plan, view, &turn).unwrap().unwrap_or_default());
+            found.extend(lookup.next_batch(plan, view, &batch_context).unwrap().unwrap_or_default());
         }
         assert_eq!(found, all_subjects(&bench, "group:big#member@user", LookupBudget::default()).unwrap());
     }

@@ -692,7 +692,7 @@ struct ScopedQueries<'a> {
 impl ScopedQueries<'_> {
     /// Everything that can be looked up about `question` beginning with one object, in words.
     fn lookups(&self, view: &dyn TupleReader, question: &Question, object: &ObjectRef) -> String {
-        let turn = BatchContext { now: NOW.into(), cancel_token: CancelToken::default(), until_seen: None };
+        let batch_context = BatchContext { now: NOW.into(), cancel_token: CancelToken::default(), until_seen: None };
         let permission = question.member.clone().expect("one is named");
         let asked = ResourceQuery {
             resource_type: question.definition.clone(),
@@ -703,7 +703,7 @@ impl ScopedQueries<'_> {
         let mut text = String::new();
         match ResourceLookup::new(self.plan, asked, self.check_context.clone(), NOW, 0, bounds()) {
             Ok(mut lookup) => loop {
-                let batch = lookup.next_batch(self.plan, view, &turn, usize::MAX);
+                let batch = lookup.next_batch(self.plan, view, &batch_context, usize::MAX);
                 text += &format!("{batch:?}\n");
                 if !matches!(batch, Ok(Some(_))) {
                     break;
@@ -725,7 +725,7 @@ impl ScopedQueries<'_> {
                 continue;
             };
             loop {
-                let batch = lookup.next_batch(self.plan, view, &turn);
+                let batch = lookup.next_batch(self.plan, view, &batch_context);
                 text += &format!("{batch:?}\n");
                 if !matches!(batch, Ok(Some(_))) {
                     break;

@@ -54,17 +54,17 @@ fn a_tuple_that_may_have_expired_grants_nothing_and_excludes() {
 fn is_listed(plan: &Plan, view: &dyn TupleReader, item: &CheckItem, now: TimeBounds) -> Result<bool, LookupError> {
     let CheckItem { resource, permission, subject, context } = item.clone();
     let check_context = CheckContext { now, context, suspended: SuspendedSubjects::NONE };
-    let turn = BatchContext::default();
+    let batch_context = BatchContext::default();
     let mut is_allowed = false;
     let query = ResourceQuery { resource_type: resource.object_type.clone(), permission: permission.clone(), subject };
     let mut lookup = ResourceLookup::new(plan, query, check_context.clone(), now.earliest, 0, LookupBudget::default())?;
-    while let Some(batch) = lookup.next_batch(plan, view, &turn, usize::MAX)? {
+    while let Some(batch) = lookup.next_batch(plan, view, &batch_context, usize::MAX)? {
         is_allowed |= batch.iter().any(|found| found.id == resource.object_id && found.decision == Decision::Allowed);
     }
     let ObjectRef { object_type: subject_type, object_id: id } = item.subject.object.clone();
     let query = SubjectQuery { resource, permission, subject_type, subject_relation: None };
     let mut lookup = SubjectLookup::new(plan, query, check_context, LookupBudget::default())?;
-    while let Some(batch) = lookup.next_batch(plan, view, &turn)? {
+    while let Some(batch) = lookup.next_batch(plan, view, &batch_context)? {
         for found in batch.iter().filter(|found| found.decision == Decision::Allowed) {
             is_allowed |=
                 found.id == id || (found.id.is_wildcard() && found.excluded.iter().all(|other| other.id != id));

@@ -101,8 +101,8 @@ fn a_short_list_of_resources_costs_no_more_than_its_checks() {
     let [by_checks, by_default] = [i64::MIN, -1].map(|circuit_credit| {
         let bounds = LookupBudget { circuit_credit, ..LookupBudget::default() };
         let mut lookup = resource_lookup(&fixture, "doc#view@user:a0", &fixture.check_context, 0, 0, bounds).unwrap();
-        let turn = BatchContext { until_seen: Some(3 * TEAMS), ..BatchContext::default() };
-        let found = lookup.next_batch(&fixture.plan, &*fixture.view, &turn, usize::MAX).unwrap().unwrap();
+        let batch_context = BatchContext { until_seen: Some(3 * TEAMS), ..BatchContext::default() };
+        let found = lookup.next_batch(&fixture.plan, &*fixture.view, &batch_context, usize::MAX).unwrap().unwrap();
         (found.len(), lookup.work())
     });
     assert_eq!((by_default, by_checks.0), (by_checks, TEAMS + 1));
@@ -125,10 +125,10 @@ pub(super) fn what_expires_after_the_circuit_was_read_is_not_listed() {
                 _ => in_org(n),
             });
             let mut lookup = subject_lookup(&fixture, VIEWERS, LookupBudget::default()).unwrap();
-            let (mut turn, mut found) = (BatchContext::default(), 0);
-            while let Some(batch) = lookup.next_batch(&fixture.plan, &*fixture.view, &turn).unwrap() {
+            let (mut batch_context, mut found) = (BatchContext::default(), 0);
+            while let Some(batch) = lookup.next_batch(&fixture.plan, &*fixture.view, &batch_context).unwrap() {
                 found += batch.len();
-                turn.now = TimestampMs(ends_at).into();
+                batch_context.now = TimestampMs(ends_at).into();
             }
             assert_eq!(found, PEOPLE - 2, "{ending} until {ends_at}");
         }

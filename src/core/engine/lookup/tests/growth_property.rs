@@ -30,7 +30,7 @@ fn bounds(circuit_credit: i64) -> LookupBudget {
 /// The answer to a query of resources or subjects, read in pages of `limit`, and its work.
 fn list(fixture: &Fixture, query: &str, (limit, keeps_walk): (usize, bool), bounds: LookupBudget) -> (Answer, u64) {
     let Fixture { plan, view, check_context, .. } = fixture;
-    let (now, turn) = (check_context.now.earliest, BatchContext::default());
+    let (now, batch_context) = (check_context.now.earliest, BatchContext::default());
     let (mut answer, mut work, mut position) = (Answer::new(), 0, None);
     let (mut of_subjects, mut of_resources) = (None, None);
     loop {
@@ -47,7 +47,8 @@ fn list(fixture: &Fixture, query: &str, (limit, keeps_walk): (usize, bool), boun
             }
             let before = lookup.work();
             while answer.len() < end
-                && let Some(batch) = advance_subjects(&mut lookup, (plan, &**view), &turn, end - answer.len()).unwrap()
+                && let Some(batch) =
+                    advance_subjects(&mut lookup, (plan, &**view), &batch_context, end - answer.len()).unwrap()
             {
                 position = batch.last().map_or(position, |last| last.position);
                 answer.extend(batch.into_iter().map(|found| (found.id, found.decision, found.excluded)));
@@ -62,7 +63,8 @@ fn list(fixture: &Fixture, query: &str, (limit, keeps_walk): (usize, bool), boun
             }
             let before = lookup.work();
             while answer.len() < end
-                && let Some(batch) = advance_resources(&mut lookup, (plan, &**view), &turn, end - answer.len()).unwrap()
+                && let Some(batch) =
+                    advance_resources(&mut lookup, (plan, &**view), &batch_context, end - answer.len()).unwrap()
             {
                 position = batch.last().map(|last| last.position).or(position);
                 answer.extend(batch.into_iter().map(|found| (found.id, found.decision, Vec::new())));

@@ -75,19 +75,27 @@ pub(super) fn assert_lists_end(seed: u64) {
     };
 
     let mut lookup = resource_lookup(&fixture, ITEMS_OF_PERSON, &fixture.check_context, 0, 0, bounds).unwrap();
-    let found = read_all(|turn| advance_resources(&mut lookup, data, turn, usize::MAX));
+    let found = read_all(|batch_context| advance_resources(&mut lookup, data, batch_context, usize::MAX));
     assert_eq!(found, all_resources(&fixture, ITEMS_OF_PERSON, by_checks).unwrap(), "seed {seed}");
 
     for query in ["item:i19#view@user", "item:public#browse@user"] {
         let mut expected = all_subjects(&fixture, query, by_checks).unwrap();
         let mut lookup = subject_lookup(&fixture, query, bounds).unwrap();
-        assert_eq!(read_all(|turn| advance_subjects(&mut lookup, data, turn, usize::MAX)), expected, "seed {seed}");
+        assert_eq!(
+            read_all(|batch_context| advance_subjects(&mut lookup, data, batch_context, usize::MAX)),
+            expected,
+            "seed {seed}"
+        );
 
         // Without its exceptions, the list is the same, and their limit does not apply.
         expected.iter_mut().for_each(|found| found.excluded.clear());
         let bounds = LookupBudget { max_excluded: 0, ..bounds };
         let mut lookup = subject_lookup(&fixture, query, bounds).unwrap().collecting_exceptions(false);
-        assert_eq!(read_all(|turn| advance_subjects(&mut lookup, data, turn, usize::MAX)), expected, "seed {seed}");
+        assert_eq!(
+            read_all(|batch_context| advance_subjects(&mut lookup, data, batch_context, usize::MAX)),
+            expected,
+            "seed {seed}"
+        );
     }
 }
 

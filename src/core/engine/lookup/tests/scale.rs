@@ -112,9 +112,9 @@ fn temporary_members_are_found_cheaply_until_they_expire() {
         SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), LookupBudget::default()).unwrap();
     let mut found = 0;
     for now in [100, 199, 200, 200] {
-        let turn =
+        let batch_context =
             BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default(), until_seen: None };
-        found += lookup.next_batch(&bench.plan, &*bench.view, &turn).unwrap().map_or(0, |batch| batch.len());
+        found += lookup.next_batch(&bench.plan, &*bench.view, &batch_context).unwrap().map_or(0, |batch| batch.len());
     }
     assert_eq!(found, 1_000, "a batch has 500, and the later ones come too late");
 }
@@ -192,9 +192,11 @@ fn a_batch_ends_at_the_memory_that_it_was_given() {
     let mut subjects = SubjectLookup::new(&bench.plan, query, context.clone(), budget).unwrap();
     let mut found = (0, 0);
     for most in (2_000..=14_000).step_by(2_000) {
-        let turn = BatchContext { until_seen: Some(most), ..BatchContext::default() };
-        found.0 += resources.next_batch(&bench.plan, &*bench.view, &turn, 10).unwrap().map_or(0, |batch| batch.len());
-        found.1 += subjects.next_batch(&bench.plan, &*bench.view, &turn).unwrap().map_or(0, |batch| batch.len());
+        let batch_context = BatchContext { until_seen: Some(most), ..BatchContext::default() };
+        found.0 +=
+            resources.next_batch(&bench.plan, &*bench.view, &batch_context, 10).unwrap().map_or(0, |batch| batch.len());
+        found.1 +=
+            subjects.next_batch(&bench.plan, &*bench.view, &batch_context).unwrap().map_or(0, |batch| batch.len());
         // The last read can add 1,000 rows.
         assert!(resources.seen_objects().max(subjects.seen_objects()) < most + 1_000, "{most}");
     }
