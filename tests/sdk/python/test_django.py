@@ -12,6 +12,7 @@ import pytest
 from django.apps import AppConfig
 from django.conf import settings
 from django.db import connection, models
+from django.db.models.query import ModelIterable
 from quorate_client import AsyncClient, Client, InvalidRequest, Resource, touch
 from quorate_client.django import assert_filter_matches_checks, permitted
 
@@ -42,8 +43,6 @@ class Note(Model):
 
 
 class Comment(Note):
-    """Neither this view of all notes nor the next class keeps `permitted` from taking Note."""
-
     __quorate__ = Resource("comment")
 
     class Meta:
@@ -95,11 +94,13 @@ class NumberedTicket(Ticket):
 
 
 class Drafts(models.Manager):  # type: ignore[type-arg]
-    pass
+    def get_queryset(self) -> Any:
+        return super().get_queryset().filter(is_draft=True)
 
 
 class Letter(Model):
-    __quorate__ = Resource("note")
+    __quorate__, objects = Resource("note"), models.QuerySet.as_manager()
+    is_draft: Any = models.BooleanField()
 
 
 class Draft(Letter):
@@ -107,6 +108,38 @@ class Draft(Letter):
 
     class Meta:
         proxy, app_label = True, "notes"
+
+
+class Signature(Model):
+    contract: Any = models.ForeignKey(Contract, models.CASCADE)
+
+
+class AsContracts(ModelIterable):  # type: ignore[type-arg]
+    def __iter__(self) -> Any:
+        return (getattr(it, "contract", it) for it in super().__iter__())
+
+
+class AlwaysSpecific(models.Manager):  # type: ignore[type-arg]
+    def get_queryset(self) -> Any:
+        queryset: Any = super().get_queryset()
+        queryset._iterable_class = AsContracts
+        return queryset
+
+
+class SpecificOnRequest(models.QuerySet):  # type: ignore[type-arg]
+    def specific(self) -> Any:
+        self._iterable_class = AsContracts
+        return self
+
+
+class SpecificInLoops(models.QuerySet):  # type: ignore[type-arg]
+    def __iter__(self) -> Any:
+        return (getattr(it, "contract", it) for it in super().__iter__())
+
+
+class NeedsTenant(models.Manager):  # type: ignore[type-arg]
+    def get_queryset(self) -> Any:
+        raise LookupError("no tenant")
 
 
 @pytest.fixture(autouse=True)
@@ -182,17 +215,50 @@ def test_an_annotation_does_not_hide_a_column(client: Client) -> None:
     assert {row["author"] for row in hidden.filter(ann)} == {"ann"}
 
 
+def test_a_base_model_lists_the_rows_of_its_subclasses_by_its_own_type(client: Client) -> None:
+    with connection.schema_editor() as editor:
+        for model in Paper, Contract, Signature, Letter:
+            editor.create_model(model)
+    for number in 1, 3:
+        Signature.objects.create(id=number, contract=Contract.objects.create(id=number))
+        Letter.objects.create(id=number, is_draft=True)
+    Paper.objects.create(id=2)
+    papers = Paper.objects.filter(permitted(client, Paper, "view", "user:ann")).order_by("id")
+    assert [(type(it), it.id) for it in papers] == [(Paper, 1), (Paper, 2)]
+    assert ids(Letter.objects.filter(permitted(client, Letter, "view", "user:ann"))) == [1]
+    assert ids(Signature.objects.filter(permitted(client, Paper, "view", "user:ann", through="contract"))) == [1]
+
+
 def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> None:
-    with pytest.raises(InvalidRequest, match="Contract declares another"):
-        permitted(client, Paper, "view", "user:ann")
     memos = permitted(client, Memo, "view", "user:ann")
     Memo.objects.filter(memos)
-    with pytest.raises(InvalidRequest, match="Contract declares another"):
-        Contract.objects.filter(memos)
-    with pytest.raises(InvalidRequest, match="Draft declares another"):
-        permitted(client, Letter, "view", "user:ann")
+    for condition in memos, permitted(client, Paper, "view", "user:ann"):
+        with pytest.raises(InvalidRequest, match="Contract declares another"):
+            Contract.objects.filter(condition)
     with pytest.raises(InvalidRequest, match="Comment declares another"):
         Comment.objects.filter(permitted(client, Note, "view", "user:ann"))
+
+
+@pytest.mark.parametrize("manager", [AlwaysSpecific(), SpecificOnRequest.as_manager(), SpecificInLoops.as_manager()])
+def test_a_manager_that_returns_subclasses_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch, manager: Any) -> None:
+    manager.model, innocent = Paper, NeedsTenant()
+    monkeypatch.setattr(Paper._meta, "managers", (*Paper._meta.managers, innocent))
+    permitted(client, Paper, "view", "user:ann")
+    monkeypatch.setattr(Paper._meta, "managers", (*Paper._meta.managers, manager))
+    with pytest.raises(InvalidRequest, match="Contract declares another.*managers of Paper"):
+        permitted(client, Paper, "view", "user:ann")
+    monkeypatch.setattr(Contract, "__quorate__", Resource("note"))
+    permitted(client, Paper, "view", "user:ann")
+
+
+def test_a_model_that_turns_its_rows_into_proxies_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    for model in Letter, Note, Paper:
+        monkeypatch.setattr(model, "from_db", model.from_db)
+    with pytest.raises(InvalidRequest, match="Draft declares another"):
+        permitted(client, Letter, "view", "user:ann")
+    # A proxy with all rows is only a view, and a child with a table of its own takes another query.
+    for innocent in Note, Paper:
+        permitted(client, innocent, "view", "user:ann")
 
 
 def test_a_subclass_with_its_own_primary_key_must_keep_the_id(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,8 +266,9 @@ def test_a_subclass_with_its_own_primary_key_must_keep_the_id(client: Client, mo
     for base_id, own_id in ("id", "number"), ("id", None), (None, "number"), (None, None):
         monkeypatch.setattr(Ticket, "__quorate__", Resource("note", id=base_id))
         monkeypatch.setattr(NumberedTicket, "__quorate__", Resource("note", id=own_id))
+        tickets = permitted(client, Ticket, "view", "user:ann")
         with pytest.raises(InvalidRequest, match="NumberedTicket declares another"):
-            permitted(client, Ticket, "view", "user:ann")
+            NumberedTicket.objects.filter(tickets)
 
 
 def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> None:

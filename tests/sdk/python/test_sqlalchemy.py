@@ -42,6 +42,9 @@ class Paper(Base):
     __mapper_args__: Any = {"polymorphic_on": "kind", "polymorphic_identity": "paper"}  # noqa: RUF012 (SQLAlchemy's attribute)
     id: Mapped[int] = mapped_column(primary_key=True)
     kind: Mapped[str]
+    folder_id: Mapped[int | None] = mapped_column(sa.ForeignKey("papers.id"))
+    papers: Mapped[list["Paper"]] = relationship(foreign_keys=folder_id, viewonly=True)
+    memos: Mapped[list["Memo"]] = relationship(foreign_keys=folder_id, viewonly=True)
 
 
 class Memo(Paper):
@@ -58,6 +61,29 @@ class FiledMemo(Memo):
 
     __tablename__, __quorate__, __mapper_args__ = "filed", Resource("note", id="memo_id"), {"polymorphic_identity": "filed"}
     memo_id: Mapped[int] = mapped_column(sa.ForeignKey("papers.id"), primary_key=True)
+
+
+class Deed(Paper):
+    """Its id is the column of the base class's table."""
+
+    __tablename__, __quorate__, __mapper_args__ = "deeds", Resource("note"), {"polymorphic_identity": "deed"}
+    deed_id: Mapped[int] = mapped_column(sa.ForeignKey("papers.id"), primary_key=True)
+
+
+class Lease(Paper):
+    __tablename__, __quorate__, __mapper_args__ = "leases", Resource("note"), {"polymorphic_identity": "lease"}
+    id: Mapped[int] = mapped_column(sa.ForeignKey("papers.id"), primary_key=True)
+    rent: Mapped[int | None]
+
+
+class Place(Base):
+    __tablename__, __quorate__ = "places", Resource("paper")
+    id: Mapped[int] = mapped_column(primary_key=True)
+
+
+class Shop(Place):
+    __tablename__, __quorate__ = "shops", Resource("note")
+    id: Mapped[int] = mapped_column(sa.ForeignKey("places.id"), primary_key=True)
 
 
 def add_notes(client: Client) -> list[Note]:
@@ -152,8 +178,6 @@ def test_an_outer_join_without_a_row_selects_nothing(client: Client, session: Se
 
 def test_a_filter_never_selects_a_class_of_another_type(client: Client, session: Session) -> None:
     session.add_all([Paper(id=2), Memo(id=3), SignedMemo(id=4, signer="bob")])
-    with pytest.raises(InvalidRequest, match="Memo declares another"):
-        permitted(client, session, Paper, "view", "user:bob")
     alias, both = aliased(Memo), sa.orm.with_polymorphic(Paper, [Memo], aliased=True)
     pairs: list[Any] = [(Paper, Memo), (Memo, Memo), (alias, alias), (both, both.Memo)]
     for selected, model in pairs:
@@ -161,6 +185,59 @@ def test_a_filter_never_selects_a_class_of_another_type(client: Client, session:
             3,
             4,
         ]
+
+
+@pytest.fixture
+def papers(client: Client, session: Session) -> None:
+    """Cleo may view the paper and the note with each id but 7, so only a row's class keeps it from a list."""
+    schema = client.call("ReadSchema")["schemaText"]
+    client.write_schema(schema + "\ndefinition paper { relation view: user }")
+    rows = [Paper(id=2), Memo(id=3), SignedMemo(id=4), Deed(id=5), Lease(id=6), Paper(id=7)]
+    for row in rows:
+        row.folder_id = 1
+    session.add_all([Paper(id=1), *rows])
+    session.commit()
+    session.expunge_all()
+    client.write([touch(("paper", it), "view", "user:cleo") for it in range(1, 7)])
+    client.write([touch(("note", it), "viewer", "user:cleo") for it in range(1, 7)])
+
+
+@pytest.mark.usefixtures("papers")
+def test_a_base_class_lists_only_the_rows_of_its_type(client: Client, session: Session) -> None:
+    models: list[Any] = [Paper, aliased(Paper), aliased(Paper, sa.select(Paper).subquery())]
+    models += [sa.orm.with_polymorphic(Paper, "*", aliased=it) for it in (False, True)]
+    for model in models:
+        query = sa.select(model).where(permitted(client, session, model, "view", "user:cleo"))
+        assert sorted(it.id for it in session.scalars(query)) == [1, 2]
+    assert_filter_matches_checks(client, session, Paper, "view", "user:cleo")
+    session.execute(sa.update(Paper).where(permitted(client, session, Paper, "view", "user:cleo")).values(folder_id=7))
+    assert sorted(session.scalars(sa.select(Paper.id).where(Paper.folder_id == 7))) == [1, 2]
+
+
+@pytest.mark.usefixtures("papers")
+def test_a_subclass_with_its_own_table_keeps_to_its_rows(client: Client, session: Session) -> None:
+    deeds, leases = (permitted(client, session, it, "view", "user:cleo") for it in (Deed, Lease))
+    assert session.scalars(sa.select(Paper.id).where(deeds)).all() == [5]
+    session.execute(sa.update(Lease).where(leases).values(rent=1), execution_options={"synchronize_session": False})
+    assert session.scalars(sa.select(Lease.rent).where(leases)).all() == [1]
+
+
+def test_a_base_class_is_refused_without_its_discriminator(client: Client, session: Session) -> None:
+    for model in Place, aliased(Paper, sa.select(Paper.id).subquery()):
+        with pytest.raises(InvalidRequest, match="declares another.*discriminator"):
+            permitted(client, session, model, "view", "user:ann")
+    permitted(client, session, Shop, "view", "user:ann")
+
+
+@pytest.mark.usefixtures("papers")
+@pytest.mark.parametrize("load", [joinedload, selectinload, sa.orm.subqueryload, sa.orm.lazyload])
+@pytest.mark.parametrize(("model", "name", "expected"), [(Memo, "memos", [3, 4]), (Paper, "papers", [2])])
+def test_related_rows_are_tested_by_their_own_discriminator(
+    client: Client, session: Session, load: Any, model: Any, name: str, expected: list[int]
+) -> None:
+    criteria = sa.orm.with_loader_criteria(model, permitted(client, session, model, "view", "user:cleo"))
+    folder = session.scalars(sa.select(Paper).where(Paper.id == 1).options(load(getattr(Paper, name)), criteria)).unique().one()
+    assert sorted(it.id for it in getattr(folder, name)) == expected
 
 
 def test_a_table_and_its_alias_can_be_filtered(client: Client, session: Session) -> None:

@@ -60,12 +60,12 @@ def fits(model: type, other: type, key_names: Callable[[Any], list[str]]) -> boo
     return ours.type == theirs.type and all(as_column(one) == as_column(another) for one, another in columns)
 
 
-def require_fitting(model: type, others: Iterable[type], key_names: Callable[[Any], list[str]]) -> None:
+def require_fitting(model: type, others: Iterable[type], key_names: Callable[[Any], list[str]], remedy: str) -> None:
     for other in others:
         if not fits(model, other, key_names):
             raise InvalidRequest(
                 f"{other.__name__} declares another type, id or column than {model.__name__}, so a filter for {model.__name__} "
-                f"could select forbidden rows of {other.__name__}: query each subclass with a filter of its own"
+                f"could select forbidden rows of {other.__name__}: {remedy}"
             )
 
 

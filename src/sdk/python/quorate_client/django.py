@@ -8,7 +8,7 @@ Note.objects.filter(permitted(quorate, Note, "view", "user:ann"))
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, overload
 
 import django
@@ -17,8 +17,9 @@ from django.db import connections, models, router
 
 from ._async import AsyncClient, Pending
 from ._columns import ColumnType
+from ._django_subclasses import returned_subclasses
 from ._errors import InvalidRequest
-from ._models import FilterOptions, Model, dialect_of, fill, require_dialect, require_fitting
+from ._models import FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
 from ._references import Name
 from ._relationships import Context
 from ._results import Filter
@@ -69,7 +70,8 @@ class _Condition(models.Func):
                 f"this filter is for {self.model.__name__}, but the query is for {queried.__name__}: "
                 f"pass the path from one to the other as `through`"
             )
-        require_fitting(self.model, [reached], _key_names)
+        if not self.through:
+            require_fitting(self.model, [queried], _key_names, f"call `permitted` with {queried.__name__}")
 
     def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
         require_dialect(self.dialect, connection.vendor)
@@ -175,18 +177,6 @@ def assert_filter_matches_checks(
     client._run(described.compare(client, permission, subject, context, rows))
 
 
-def _subclasses(model: type[object]) -> Iterator[type]:
-    for subclass in model.__subclasses__():
-        yield subclass
-        yield from _subclasses(subclass)
-
-
-def _may_have_own_rows(model: Any) -> bool:
-    """A proxy is another view of all rows, unless a manager selects some, as the libraries for polymorphic models do."""
-    is_view = model._meta.proxy and all(type(it) is models.Manager for it in model._meta.managers)
-    return not is_view and not model._meta.abstract
-
-
 def _key_names(model: Any) -> list[str]:
     key = model._meta.pk
     is_parents = key and key.remote_field and key.remote_field.parent_link
@@ -194,7 +184,8 @@ def _key_names(model: Any) -> list[str]:
 
 
 def _describe(model: Any, through: str, using: str | None) -> Model:
-    require_fitting(model, filter(_may_have_own_rows, _subclasses(model)), _key_names)
+    remedy = f"the managers of {model.__name__} return subclasses, so query each subclass with a filter of its own"
+    require_fitting(model, returned_subclasses(model, lambda it: not fits(model, it, _key_names)), _key_names, remedy)
     connection = connections[using or router.db_for_read(model)]
 
     def inspect(name: str) -> tuple[Any, ColumnType | None, bool]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, overload
 import sqlalchemy
 from sqlalchemy import types
 from sqlalchemy.ext.compiler import compiles
-from sqlalchemy.sql.util import ClauseAdapter
+from sqlalchemy.sql.util import ClauseAdapter, _deep_annotate
 from sqlalchemy.sql.visitors import InternalTraversal
 
 from ._async import AsyncClient, Pending
@@ -95,9 +95,10 @@ def permitted(
     model: a mapped class with `__quorate__`, a Table with `info={"quorate": Resource(…)}`, or an alias of either.
     """
     described = _describe(session, model)
+    criteria = _own_rows(model, described.expressions[0])
 
     def flow() -> Flow[Permitted]:
-        return Permitted(described, (yield from described.filter(client, permission, subject, options)), _own_rows(model))
+        return Permitted(described, (yield from described.filter(client, permission, subject, options)), criteria)
 
     return Pending(client._run(flow())) if isinstance(client, AsyncClient) else client._run(flow())
 
@@ -117,7 +118,7 @@ def assert_filter_matches_checks(
     described = _describe(session, model)
 
     def query(condition: Permitted) -> Any:
-        return sqlalchemy.select(described.expressions[0], sqlalchemy.case((condition, 1), else_=0))
+        return sqlalchemy.select(described.expressions[0], sqlalchemy.case((condition, 1), else_=0)).where(*condition.criteria)
 
     async def compare(client: AsyncClient) -> None:
         rows = await session.execute(query(await permitted(client, session, model, permission, subject, context=context)))
@@ -131,15 +132,42 @@ def assert_filter_matches_checks(
     return client._run(described.compare(client, permission, subject, context, rows))
 
 
-def _own_rows(model: Any) -> tuple[Any, ...]:
-    """If `model` shares its table with classes of other types: the test of the discriminator, for a query of their base class."""
-    mapper = getattr(sqlalchemy.inspect(model), "mapper", None)
-    if mapper is None or not mapper.single or mapper.polymorphic_on is None:
+def _own_rows(model: Any, id_column: Any) -> tuple[Any, ...]:
+    """The test of the discriminator, if a query could apply the filter for `model` to rows of other types.
+
+    Those are the rows of subclasses; and in a query of the base class, all rows that share the table of `id_column`.
+    """
+    inspected = sqlalchemy.inspect(model)
+    if isinstance(inspected, sqlalchemy.FromClause):
         return ()
-    if all(fits(mapper.class_, it.class_, _key_names) for it in mapper.base_mapper.self_and_descendants):
+    mapper = inspected.mapper
+    loaded = [it for it in mapper.self_and_descendants if not it.concrete or it in inspected.with_polymorphic_mappers]
+    discriminator = _discriminator(inspected)
+    if discriminator is None:
+        remedy = "load the discriminator (`polymorphic_on`), or query each subclass with a filter of its own"
+        require_fitting(mapper.class_, (it.class_ for it in loaded), _key_names, remedy)
         return ()
-    discriminator = ClauseAdapter(sqlalchemy.inspect(model).selectable).traverse(mapper.polymorphic_on)
-    return (discriminator.in_([it.polymorphic_identity for it in mapper.self_and_descendants]),)
+    # An UPDATE of a class with a table of its own lacks the discriminator, so the test is left out where it is not needed.
+    shares_table = mapper.single or not any(map(id_column.shares_lineage, mapper.local_table.columns))
+    reachable = mapper.base_mapper.self_and_descendants if shares_table else loaded
+    others = [it for it in reachable if not fits(mapper.class_, it.class_, _key_names)]
+    if not others:
+        return ()
+    own = [identity for identity, it in mapper.polymorphic_map.items() if it.isa(mapper) and it not in others]
+    return (discriminator.in_(own),)
+
+
+def _discriminator(inspected: Any) -> Any:
+    """None if the class has none, or if its alias is a subquery that leaves the discriminator out."""
+    # A subclass with a table of its own does not inherit a discriminator that is an expression.
+    declared = [it.polymorphic_on for it in (inspected, *inspected.mapper.iterate_to_root()) if it.polymorphic_on is not None]
+    if not declared:
+        return None
+    adapted = ClauseAdapter(inspected.selectable).traverse(declared[0])
+    if not set(adapted._from_objects) <= set(inspected.selectable._from_objects):
+        return None
+    # `joinedload` moves only the columns that name their class to the alias of its join.
+    return _deep_annotate(adapted, {"parententity": inspected, "parentmapper": inspected.mapper})
 
 
 def _key_names(model: Any) -> list[str]:
@@ -160,9 +188,6 @@ def _describe(session: Any, model: Any) -> Model:
         key_columns = list(table.primary_key)
     else:
         mapper = inspected.mapper
-        loaded = inspected.with_polymorphic_mappers
-        subclasses = (it.class_ for it in mapper.self_and_descendants if not it.concrete or it in loaded)
-        require_fitting(mapper.class_, subclasses, _key_names)
         name, declared = mapper.class_.__name__, getattr(mapper.class_, "__quorate__", None)
         columns, attributes, bind = mapper.columns, None, {"mapper": mapper}
         key_columns = [mapper.columns[mapper.get_property_by_column(column).key] for column in mapper.primary_key]
