@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator
+from contextlib import suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
@@ -13,6 +14,7 @@ from ._base import BaseClient
 from ._errors import QuorateError
 from ._results import NoTruthValue
 from ._steps import Emit, Flow, ItemFlow
+from ._watches import Watch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -75,8 +77,34 @@ class AsyncItems(NoTruthValue, AsyncIterator[T]):
             raise
 
     async def aclose(self) -> None:
-        """Ends the iteration, and closes the connection of a watch."""
+        """Ends the iteration, and closes the connection of a watch. A watch may be closed from any task or thread."""
         await self._items.aclose()
+
+
+class _WatchItems(AsyncItems[T]):
+    def __init__(self, items: AsyncGenerator[T, None], watch: Watch) -> None:
+        super().__init__(items)
+        self._watch = watch
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    async def __anext__(self) -> T:
+        self._loop = asyncio.get_running_loop()
+        try:
+            with self._watch.reading():
+                return await super().__anext__()
+        except RuntimeError:
+            # Another task is closing the generator.
+            if self._watch.has_ended:
+                raise StopAsyncIteration from None
+            raise
+
+    async def aclose(self) -> None:
+        if self._watch.is_reading or self._loop not in (None, asyncio.get_running_loop()):
+            return self._watch.end()
+        # An interruption would leave a task behind, in a loop that may be about to end.
+        self._watch.has_ended = True
+        with suppress(RuntimeError):  # Another task is closing the generator.
+            await super().aclose()
 
 
 def _coroutine_function(function: F) -> F:
@@ -106,10 +134,13 @@ def _iterating(
 ) -> "Callable[Concatenate[AsyncClient, P], AsyncItems[T]]":
     @wraps(flow)
     def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
+        self._watches.record_use()
         io = AsyncIo(self._channels)
-        if flow.__name__ == "watch":
-            self._add_watch(io)
-        return AsyncItems(_iterate(flow(self, *args, **kwargs), io))
+        items = _iterate(flow(self, *args, **kwargs), io)
+        if flow.__name__ != "watch":
+            return AsyncItems(items)
+        self._watches.add(watch := Watch(io.stop))
+        return _WatchItems(items, watch)
 
     return call
 
@@ -149,17 +180,21 @@ class AsyncClient(BaseClient):
 
     async def close(self) -> None:
         """Ends this client's watches. The original client ends all, and closes this loop's connections until the next call."""
-        self._stop_watches()
+        self._watches.end()
         if self._is_original:
             await self._channels.close()
 
     async def __aenter__(self) -> "Self":
+        self._watches.enter_block()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.close()
+        """Like `close`. But if the original client was used before the block, only this task's watches from the block end."""
+        with self._watches.leaving_block():
+            await self.close()
 
     async def _run(self, flow: Flow[T]) -> T:
+        self._watches.record_use()
         io = AsyncIo(self._channels)
         try:
             step = next(flow)

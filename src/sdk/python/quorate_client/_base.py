@@ -6,9 +6,8 @@ import os
 import string
 import time
 import uuid
-import weakref
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 from urllib.parse import quote
 
 from ._api import Method, method
@@ -18,6 +17,7 @@ from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
 from ._retries import call_after_probe, call_hedged, call_once
 from ._steps import Attempt, Flow, Metadata
+from ._watches import Watches
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -28,10 +28,6 @@ Zookies: TypeAlias = _Zookie | Iterable[_Zookie]
 _FULL = {"fully_consistent": True}
 _MAX_ZOOKIES = 1_000
 _KEY_HEADER = "quorate-idempotency-key"
-
-
-class _Watch(Protocol):
-    def stop(self) -> None: ...
 
 
 class BaseClient:
@@ -79,9 +75,7 @@ class BaseClient:
         self._spelling = Spelling(escape_ids)
         self._timeout, self._wait_timeout = seconds(timeout, 0), seconds(wait_timeout, 0)
         self._channels, self._is_original = self._channels_class(), True
-        # This client's watches, and those of the original client and of all that were derived from it.
-        self._watches: set[weakref.ref[_Watch]] = set()
-        self._all_watches = self._watches
+        self._watches = Watches()
 
     @classmethod
     def from_env(cls, **overrides: Any) -> "Self":
@@ -100,17 +94,8 @@ class BaseClient:
 
     def _derived(self, metadata: Metadata) -> "Self":
         other = copy.copy(self)
-        other._metadata, other._is_original, other._watches = replaced(self._metadata, metadata), False, set()
+        other._metadata, other._is_original, other._watches = replaced(self._metadata, metadata), False, self._watches.derived()
         return other
-
-    def _add_watch(self, watch: _Watch) -> None:
-        for watches in self._watches, self._all_watches:
-            watches.add(weakref.ref(watch, watches.discard))
-
-    def _stop_watches(self) -> None:
-        for reference in self._watches.copy():
-            if watch := reference():
-                watch.stop()
 
     def _consistency(self, at_least: Zookies) -> Mapping[str, Any]:
         if at_least is None:

@@ -1,6 +1,7 @@
 """The blocking client."""
 
 from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
 from functools import wraps
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
@@ -10,6 +11,7 @@ from ._blocking_io import BlockingIo, ProcessChannels
 from ._errors import QuorateError
 from ._results import NoTruthValue
 from ._steps import Emit, Flow, ItemFlow
+from ._watches import Watch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -40,8 +42,30 @@ class Items(NoTruthValue, Iterator[T]):
             raise
 
     def close(self) -> None:
-        """Ends the iteration, and closes the connection of a watch."""
+        """Ends the iteration, and closes the connection of a watch. A watch may be closed from any thread."""
         self._items.close()
+
+
+class _WatchItems(Items[T]):
+    def __init__(self, items: Generator[T, None, None], watch: Watch) -> None:
+        super().__init__(items)
+        self._watch = watch
+
+    def __next__(self) -> T:
+        try:
+            with self._watch.reading():
+                return super().__next__()
+        except ValueError as error:
+            # Another thread is closing the generator.
+            if self._watch.has_ended and not isinstance(error, QuorateError):
+                raise StopIteration from None
+            raise
+
+    def close(self) -> None:
+        self._watch.end()
+        # If another thread is running the generator, that thread finishes it.
+        with suppress(ValueError):
+            super().close()
 
 
 def _blocking(flow: Callable[Concatenate[BaseClient, P], Flow[T]]) -> "Callable[Concatenate[Client, P], T]":
@@ -55,10 +79,13 @@ def _blocking(flow: Callable[Concatenate[BaseClient, P], Flow[T]]) -> "Callable[
 def _iterating(flow: Callable[Concatenate[BaseClient, P], ItemFlow[T]]) -> "Callable[Concatenate[Client, P], Items[T]]":
     @wraps(flow)
     def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Items[T]:
+        self._watches.record_use()
         io = BlockingIo(self._channels)
-        if flow.__name__ == "watch":
-            self._add_watch(io)
-        return Items(_iterate(flow(self, *args, **kwargs), io))
+        items = _iterate(flow(self, *args, **kwargs), io)
+        if flow.__name__ != "watch":
+            return Items(items)
+        self._watches.add(watch := Watch(io.stop))
+        return _WatchItems(items, watch)
 
     return call
 
@@ -97,17 +124,21 @@ class Client(BaseClient):
 
     def close(self) -> None:
         """Ends this client's watches. The original client ends all watches, and closes the connections until the next call."""
-        self._stop_watches()
+        self._watches.end()
         if self._is_original:
             self._channels.close()
 
     def __enter__(self) -> "Self":
+        self._watches.enter_block()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        """Like `close`. But if the original client was used before the block, only this thread's watches from the block end."""
+        with self._watches.leaving_block():
+            self.close()
 
     def _run(self, flow: Flow[T]) -> T:
+        self._watches.record_use()
         io = BlockingIo(self._channels)
         try:
             step = next(flow)
