@@ -58,6 +58,47 @@ def a_slow_call_has_its_whole_timeout(store: Store) -> None:
         succeeds_once(slow_everywhere)
 
 
+def a_steadily_slow_node_gets_each_call_once(store: Store) -> None:
+    def refuse_slowly(call: Call) -> Iterator[bytes]:
+        time.sleep(0.3)
+        return call.forward()
+
+    with Relay(store.cluster.clients[0]) as relay:
+
+        def sends_once() -> bool:
+            client = store.connect(relay.port)
+            # The first answer is a refusal, and of another method.
+            relay.script("WriteRelationships", refuse_slowly)
+            with raises("QuorateError", reason="UNKNOWN_DEFINITION"):
+                client.grant("memo:1", "viewer", "user:ann")
+            relay.script(CHECK, then=answer_after(0.3))
+            for _ in range(2):
+                client.check(*ANN, timeout=1)
+                # Quick answers of another method say nothing about checks.
+                for _ in range(5):
+                    client.call("ReadSchema")
+            return len(relay.sent(CHECK, KEY_HEADER)) == 2
+
+        succeeds_once(sends_once)
+
+
+def a_quick_node_that_freezes_is_overtaken_within_a_short_timeout(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+
+        def is_overtaken() -> bool:
+            client = store.connect(one.port, other.port)
+            # One slow answer is soon forgotten.
+            one.script(CHECK, answer_after(0.5))
+            other.script(CHECK, answer_after(0.5))
+            assert not any(client.check(*ANN) for _ in range(12))
+            one.script(CHECK, freeze)
+            other.script_like(one)
+            client.check(*ANN, timeout=0.9)
+            return len(one.calls) == len(other.calls) == 1
+
+        succeeds_once(is_overtaken)
+
+
 def a_slow_call_after_quick_ones_has_most_of_its_timeout(store: Store) -> None:
     limits: list[float] = []
 
@@ -285,6 +326,8 @@ def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
 SCENARIOS = [
     a_short_timeout_reaches_a_second_node,
     a_slow_call_has_its_whole_timeout,
+    a_steadily_slow_node_gets_each_call_once,
+    a_quick_node_that_freezes_is_overtaken_within_a_short_timeout,
     a_slow_call_after_quick_ones_has_most_of_its_timeout,
     a_slow_creation_does_not_collide_with_itself,
     a_refusal_beside_a_running_attempt_has_an_unknown_effect,

@@ -168,3 +168,21 @@ test('closing the only derived client frees the connection, and fails no call', 
   }
   assert.equal(ends.length, 2, 'a client for each request keeps the shared connection');
 });
+
+test("closing a store's client frees the connection, but not the original's watch", { timeout: PATIENT_MS }, async (t) => {
+  const [host, port] = process.env.QUORATE_ENDPOINT.split(':');
+  const ends = [];
+  const proxy = createServer((socket) => ends.push(new Promise((end) => pipeline(socket, connect(port, host), socket, end))));
+  const quorate = clientOf(t, { endpoints: await listen(t, proxy) });
+  for (const _ of [1, 2]) {
+    const store = await quorate.createStore('acme', SCHEMA).catch(() => quorate.withStore('acme'));
+    await store.withActor('ann').check(...ANN);
+    store.close();
+    await Promise.all(ends);
+  }
+  const changes = quorate.watch({ after: await quorate.writeSchema(SCHEMA) });
+  const first = changes.next();
+  quorate.withStore('acme').close();
+  await quorate.grant(...ANN);
+  assert.equal((await first).done, false);
+});

@@ -24,6 +24,10 @@ LOG.addHandler(logging.NullHandler())
 
 _AVOID_SECONDS = 10
 _QUICK_SECONDS = 0.1
+# An attempt is late after twice the endpoint's usual time, and at most after a second.
+_LATE_FACTOR, _MAX_LATE_SECONDS = 2, 1
+# The usual time is that of the slowest recent answer: each quicker answer shrinks it by this factor.
+_USUAL_DECAY = 0.75
 # The time between two lookups of a name: after a failure, and otherwise.
 _MIN_LOOKUP_SECONDS, _MAX_LOOKUP_SECONDS = 1, 30
 _FIRST_LOOKUP_SECONDS = 0.5
@@ -53,6 +57,7 @@ class Endpoint:
         self.failed_at = -math.inf
         # The process whose last call here got a quick answer. A fork may break gRPC.
         self.quick_pid: int | None = None
+        self._late_after: dict[str, float] = {}
 
     def __str__(self) -> str:
         where = "" if self.ip == self.host.name else f" at {self.ip}"
@@ -64,6 +69,15 @@ class Endpoint:
     def is_standby(self) -> bool:
         """A name's IPv4 and IPv6 addresses are usually the same nodes, and often only one family works, as with `localhost`."""
         return self.is_ipv6 != self.host.prefers_ipv6
+
+    def late_after(self, method: str) -> float:
+        """The seconds within which an answer is usual here. For a new method, those of the quickest; 0 before any answer."""
+        return self._late_after.get(method) or min(self._late_after.copy().values(), default=0)
+
+    def record_answer_time(self, method: str, seconds: float) -> None:
+        """Of a response, or of a final refusal."""
+        earlier = self._late_after.get(method, 0) * _USUAL_DECAY
+        self._late_after[method] = min(max(_LATE_FACTOR * seconds, earlier), _MAX_LATE_SECONDS)
 
     def record_success(self, seconds: float) -> None:
         self.failed_at, self.host.prefers_ipv6 = -math.inf, self.is_ipv6

@@ -2,6 +2,7 @@
 
 Attempts are hedged. With a timeout of 10 seconds and silent nodes, they start after 0, 2 and 6 seconds, and each may run until
 the deadline. The first answer counts. So a frozen node leaves time for the others, and a slow query has the whole timeout.
+A hedge also waits until the answer is late for its endpoint. Otherwise a short timeout would double the calls of a distant node.
 
 Waiting for several attempts takes a thread or a task, which adds a third to the CPU time of a check. So the first attempt of the
 most frequent calls is *direct* if the timeout is long and the endpoint has been quick: it ends shortly before a hedge
@@ -192,9 +193,11 @@ class _HedgedCall:
             and endpoint.quick_pid == os.getpid()
         )
         seconds = self._timeout * _DIRECT_SHARE if attempt.is_direct else self._hedge_after
-        attempt.serial_seconds, attempt.is_hedge = max(start + seconds - attempt.started_at, least), bool(busy)
+        late_after = endpoint.late_after(self._method.name)
+        attempt.serial_seconds, attempt.is_hedge = max(start + seconds - attempt.started_at, late_after, least), bool(busy)
         self._running.append(attempt)
-        hedge_at = attempt.started_at + attempt.serial_seconds if self._method.name in _HEDGED_LATE else start + self._hedge_after
+        patience = attempt.serial_seconds if self._method.name in _HEDGED_LATE else late_after
+        hedge_at = max(start + self._hedge_after, attempt.started_at + patience)
         self._next_at, self._is_retry = hedge_at if hedge_at < self._deadline else math.inf, False
         ended: Attempt | None = yield attempt
         return ended
@@ -203,8 +206,8 @@ class _HedgedCall:
         if self._is_retry:
             LOG.info("retrying %s after: %s", self._method.name, self._failure)
             return
-        slow = self._running[-1].endpoint
-        LOG.info("retrying %s, since %s has not answered for %.3g s", self._method.name, slow, self._hedge_after)
+        slow, waited = self._running[-1].endpoint, time.monotonic() - self._running[-1].started_at
+        LOG.info("retrying %s, since %s has not answered for %.3g s", self._method.name, slow, waited)
         slow.host.expire()
         self._edges, self._hedge_after = None, self._hedge_after * 2
 
@@ -220,14 +223,16 @@ class _HedgedCall:
         # For a probe, a refusal such as a proxy's is a response too.
         if self._method is HEALTH and not isinstance(error, Unavailable):
             error = None
+        seconds = time.monotonic() - attempt.started_at
         if error is None:
-            attempt.endpoint.record_success(time.monotonic() - attempt.started_at)
+            attempt.endpoint.record_success(seconds)
         else:
             _record(attempt, error)
             self._failure = _combined(self._failure, error)
             if (pause := self._pause_after(attempt, error)) is not None:
                 self._retry_after(pause)
                 return False
+        attempt.endpoint.record_answer_time(self._method.name, seconds)
         for slow in overtaken:
             if slow.endpoint is not attempt.endpoint:
                 slow.endpoint.record_failure(f"{attempt.endpoint} was asked later, and answered first")

@@ -16,6 +16,11 @@ const CONNECT_MS = 3_000;
 /** The age at which a name is looked up again: when it is used, and after a failure. */
 const LOOKUP_MS = 30_000;
 const LOOKUP_AFTER_FAILURE_MS = 1_000;
+/** An attempt is late after twice the endpoint's usual time, and at most after a second. */
+const LATE_FACTOR = 2;
+const MAX_LATE_MS = 1_000;
+/** The usual time is that of the slowest recent answer: each quicker answer shrinks it by this factor. */
+const USUAL_DECAY = 0.75;
 
 type Security = TlsFiles & Pick<Settings, 'key'>;
 
@@ -109,6 +114,7 @@ export class Host implements Server {
 export class Endpoint {
   /** When the endpoint last failed, unless it has answered since. */
   failedAt: number | undefined;
+  readonly #lateAfterMs = new Map<string, number>();
   #openSockets = 0;
   #lastSocketClosedAt = -Infinity;
   #connection: Connection | undefined;
@@ -157,7 +163,14 @@ export class Endpoint {
     return true;
   }
 
-  noteAnswer(): void {
+  /** The time within which an answer is usual here. For a new method, that of the quickest; 0 before any answer. */
+  lateAfterMs(method: string): number {
+    return this.#lateAfterMs.get(method) ?? (this.#lateAfterMs.size > 0 ? Math.min(...this.#lateAfterMs.values()) : 0);
+  }
+
+  noteAnswer(method: string, tookMs: number): void {
+    const earlierMs = (this.#lateAfterMs.get(method) ?? 0) * USUAL_DECAY;
+    this.#lateAfterMs.set(method, Math.min(Math.max(LATE_FACTOR * tookMs, earlierMs), MAX_LATE_MS));
     this.failedAt = undefined;
     if (this.host.endpoints.includes(this)) this.host.family = isIP(this.ip);
   }

@@ -2,6 +2,7 @@
 //
 // Every attempt has the whole remaining deadline. A failed attempt is replaced. A slow attempt is hedged: it keeps running,
 // and another starts beside it. With a deadline of 10 seconds and no answer, attempts start after 0, 2 and 6 seconds.
+// A hedge also waits until the answer is late for its endpoint. A short deadline would else double a distant node's calls.
 //
 // Invariant: a write without a key is sent again only if it certainly had no effect. Only its probe is hedged.
 
@@ -49,6 +50,8 @@ export interface Pending<T> {
 }
 
 export interface Actions<T> {
+  /** The name of the method that `send` calls. */
+  readonly method: string;
   send(endpoint: Endpoint, timeoutMs: number): Pending<T>;
   /** Succeeds if the endpoint answers at all. Nothing that cannot be repeated is sent to a frozen node. */
   probe(endpoint: Endpoint, timeoutMs: number): Pending<unknown>;
@@ -110,7 +113,7 @@ export class Failover<T> {
           this.#cancelRunning();
           const sent = this.#start(attempt.endpoint, 'send');
           this.#needsProbe = this.call.kind === 'write';
-          this.#next = this.call.kind === 'write' ? { at: Infinity } : { at: performance.now() + this.#hedgeMs, slow: sent };
+          this.#next = this.call.kind === 'write' ? { at: Infinity } : this.#hedgeOf(sent);
         }
       }
     } finally {
@@ -146,7 +149,7 @@ export class Failover<T> {
   #startNext(now: number): void {
     const { slow } = this.#next;
     if (slow) {
-      this.actions.report(slow.endpoint, silence(slow, `within ${Math.round(this.#hedgeMs)} ms`));
+      this.actions.report(slow.endpoint, silence(slow, `within ${Math.round(now - slow.startedAt)} ms`));
       slow.endpoint.renew();
       this.#hedgeMs *= 2;
       this.#prefersEdges = false;
@@ -154,12 +157,20 @@ export class Failover<T> {
     }
     const endpoint = this.#choose();
     if (endpoint) {
-      this.#next = { at: now + this.#hedgeMs, slow: this.#start(endpoint, this.#needsProbe ? 'probe' : 'send') };
+      this.#next = this.#hedgeOf(this.#start(endpoint, this.#needsProbe ? 'probe' : 'send'));
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };
       this.#pauseMs = Math.min(2 * this.#pauseMs, MAX_PAUSE_MS);
       this.#failed.clear();
     }
+  }
+
+  #hedgeOf(slow: Attempt): { at: number; slow: Attempt } {
+    return { at: slow.startedAt + Math.max(this.#hedgeMs, slow.endpoint.lateAfterMs(this.#methodOf(slow))), slow };
+  }
+
+  #methodOf({ action }: Attempt): string {
+    return action === 'send' ? this.actions.method : action;
   }
 
   /** A healthy endpoint; or else the one whose failure is the oldest; or else one with a slow attempt, which may be a proxy. */
@@ -233,7 +244,7 @@ export class Failover<T> {
   /** Ends an attempt that got a result or a final refusal. The earlier attempts that it has overtaken count as failed. */
   #noteAnswer(attempt: Attempt): void {
     for (const { endpoint } of this.#running.slice(0, this.#running.indexOf(attempt))) endpoint.noteFailure();
-    attempt.endpoint.noteAnswer();
+    attempt.endpoint.noteAnswer(this.#methodOf(attempt), performance.now() - attempt.startedAt);
     this.#running = this.#running.filter((it) => it !== attempt);
   }
 

@@ -68,7 +68,6 @@ export class Session {
 
   /** A session that shares this one's connections. */
   with(settings: Pick<Settings, 'store' | 'actor'>): Session {
-    this.transport.derivedClients++;
     return new Session({ ...this.#settings, ...settings }, this.transport);
   }
 
@@ -82,7 +81,7 @@ export class Session {
     this.#closing = undefined;
     if (this.#ownsTransport) this.transport.close();
     // After `Client.fromEnv().withStore(…)`, nobody has the original client to close it.
-    else if (this.transport.derivedClients === 1) this.transport.disconnectWhenIdle();
+    else this.transport.disconnectWhenIdle();
   }
 
   read(options: ReadOptions, kind: 'check' | 'read' = 'read'): Read {

@@ -22,6 +22,8 @@ const NEW_METADATA = new Map([
   ['Suspend', MAY_SHORTEN],
 ]);
 const HEALTH_CHECK = '/grpc.health.v1.Health/Check';
+/** How long the connections wait for another call, in a program that closes a derived client after each request. */
+const IDLE_MS = 1_000;
 
 export type Method<Input extends DescMessage, Output extends DescMessage> = DescMethod & { input: Input; output: Output };
 
@@ -49,10 +51,10 @@ export function encode<Input extends DescMessage>(schema: Input, request: Messag
 export class Transport implements Servers {
   readonly #closing = new AbortController();
   readonly closing: AbortSignal = this.#closing.signal;
-  /** How many clients were ever derived from the original one. */
-  derivedClients = 0;
   #runningCalls = 0;
   #wantsToDisconnect = false;
+  #hasDisconnected = false;
+  #idleTimer: NodeJS.Timeout | undefined;
   #turn = Math.floor(Math.random() * 1_000);
 
   constructor(
@@ -69,13 +71,23 @@ export class Transport implements Servers {
     this.#disconnect();
   }
 
-  /** Closes the connections as soon as no call runs. A later call connects again. */
+  /** Closes the connections once no call runs: at once the first time, and then after `IDLE_MS`. A later call connects again. */
   disconnectWhenIdle(): void {
-    this.#wantsToDisconnect = this.#runningCalls > 0;
-    if (!this.#wantsToDisconnect) this.#disconnect();
+    this.#wantsToDisconnect = true;
+    if (this.#runningCalls > 0) return;
+    if (this.#hasDisconnected) this.#idleTimer ??= setTimeout(() => this.#disconnect(), IDLE_MS).unref();
+    else this.#disconnect();
+  }
+
+  #stopIdleTimer(): void {
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = undefined;
   }
 
   #disconnect(): void {
+    this.#stopIdleTimer();
+    this.#wantsToDisconnect = false;
+    this.#hasDisconnected = true;
     for (const endpoint of [...this.nodes, ...this.edges].flatMap((host) => host.endpoints)) endpoint.close();
   }
 
@@ -103,11 +115,13 @@ export class Transport implements Servers {
   async retry<T>(method: DescMethod, call: Call, send: Actions<T>['send']): Promise<T> {
     if (this.closing.aborted) throw new InvalidRequest('the client is closed');
     const actions: Actions<T> = {
+      method: method.name,
       send,
       probe: (endpoint, timeoutMs) => probe(endpoint, call, timeoutMs),
       report: (endpoint, failure) => this.report(method, endpoint, failure),
     };
     this.#runningCalls++;
+    this.#stopIdleTimer();
     try {
       return await new Failover(this, call, actions, this.#turn++).run();
     } finally {
