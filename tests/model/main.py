@@ -41,6 +41,7 @@ MUTANTS = {
     "undo-ignores-defaults": ["an undo lets somebody in", "an undo ignores a revocation", "an undo lets somebody in by a later schema"],
     "undo-keys-forgotten": ["relationships", "the answer to a repetition"],
     "suspension-keys-forgotten": ["suspensions", "the answer to a repetition"],
+    "fixed-keys-remembered": ["suspensions"],
     "object-keeps-usersets": ["relationships"],
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],

@@ -170,7 +170,7 @@ class Generator:
             (2, lambda: [["lapse", f"document:{choose(DOCUMENTS)}#{choose(['viewer', 'banned'])}@user:{person}"]]),
             (1, lambda: [["toggle_floor", choose(["document", "group"])]]),
             (4, lambda: [["undo", number]]),
-            (4, lambda: [["suspend", suspension, choose([None, 1, 7]), choose(["operator", "alarm"])] for _ in range(2)]),
+            (4, lambda: [["suspend", suspension, choose([None, 1, 7]), choose(["operator", "alarm", "job"])] for _ in range(2)]),
             (8, lambda: [["resume", number]]),
             (8, lambda: [["put_row", person, self.row()]]),
             (1, lambda: [["delete_row", person]]),

@@ -253,8 +253,12 @@ class World:
         body = {"subjects": [reference(f"user:{person}")], "reason": "incident", "origin": origin, "allStores": all_stores}
         key = self.alarm_key if caller == "alarm" else KEY
         end = {"until": rfc3339(until)} if days else {}
-        headers = {"Authorization": f"Bearer {key}", "quorate-may-shorten": "true"}
-        self.keyed_calls.send("/quorate/v1/subjects/suspend", body | end, headers)
+        path, headers = "/quorate/v1/subjects/suspend", {"Authorization": f"Bearer {key}"}
+        if caller == "job":
+            # Its key is fixed, so each call must run, and shortens nothing.
+            self.cluster.call(path, body | end, headers | {"quorate-idempotency-key": f"suspend-{person}"})
+        else:
+            self.keyed_calls.send(path, body | end, headers | ({"quorate-may-shorten": "true"} if caller == "operator" or days else {}))
         self.model.suspend((person, origin, all_stores), until, may_resume=caller == "operator")
 
     def resume(self, number: int) -> None:

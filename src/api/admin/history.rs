@@ -16,7 +16,7 @@ use super::Handlers;
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, read_call, to_consistency, to_filter};
 use crate::call_info::CallInfo;
-use crate::headers::{self, awaits, idempotency_key, parse_operation, respond};
+use crate::headers::{self, awaits, idempotency_key, is_single_use, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
@@ -96,7 +96,7 @@ impl HistoryService for Handlers {
     ) -> Result<Response<wire::UndoRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
-        let key = idempotency_key(request.metadata())?;
+        let key = idempotency_key(request.metadata())?.filter(|key| is_single_use(key, std::iter::empty()));
         let undo = to_undo(request.into_inner(), key).map_err(to_status)?;
         note_request(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
         let UndoAnswer { tuples, write, cursor, zookie, replayed, has_intents, operation_since } =

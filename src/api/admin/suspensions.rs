@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary::changed;
 use crate::authzed::{call, fresh_call};
 use crate::call_info::CallInfo;
-use crate::headers::{self, IDEMPOTENCY_KEY, MAY_SHORTEN, awaits, idempotency_key, may_shorten};
+use crate::headers::{self, IDEMPOTENCY_KEY, MAY_SHORTEN, awaits, idempotency_key, is_single_use, may_shorten};
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -76,6 +76,9 @@ impl SuspensionService for Suspensions {
         let given_key = idempotency_key(request.metadata())?;
         let (may_be_retry, may_shorten) = (given_key.is_some(), may_shorten(request.metadata())?);
         let call = self.call(&request, asked.all_stores).await?;
+        let subject_ids = || asked.subjects.iter().map(|subject| subject.object_id.as_str());
+        // A caller that sends `quorate-may-shorten` relies on the key: a late retry must not shorten a newer suspension.
+        let given_key = given_key.filter(|key| may_shorten || is_single_use(key, subject_ids()));
         let remembered_key = self.remembered_key(call, given_key, may_shorten.then_some(MAY_SHORTEN)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {

@@ -1,6 +1,7 @@
 //! Tests that a write with an idempotency key takes effect once: when retried at any node, after a change of leader,
 //! and after restarts and snapshots.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -43,6 +44,12 @@ fn keyed<T>(key: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("quorate-idempotency-key", key.parse().expect("plain text"));
     request
+}
+
+/// A key in the form of a random UUID, which is the same for the same `name`.
+fn uuid_of(name: &str) -> String {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
+    format!("{:08x}-0000-4000-8000-{:012x}", hash >> 32, hash & 0xffff_ffff)
 }
 
 fn is_replayed<T>(response: &tonic::Response<T>) -> bool {
@@ -231,7 +238,7 @@ async fn a_late_suspend_or_resume_changes_nothing_and_gets_its_first_answer() {
             let (subjects, until) = (subjects.clone(), until.map(Into::into));
             let message =
                 SuspendRequest { subjects, reason: reason.to_owned(), until, all_stores, origin: String::new() };
-            let mut request = authorized(&format!("{reason} {all_stores}"), message);
+            let mut request = authorized(&uuid_of(&format!("{reason} {all_stores}")), message);
             if may_shorten {
                 request.metadata_mut().insert("quorate-may-shorten", "true".parse().expect("plain text"));
             }
@@ -239,7 +246,7 @@ async fn a_late_suspend_or_resume_changes_nothing_and_gets_its_first_answer() {
         };
         let resume = async |key: &str| {
             let message = ResumeRequest { subjects: subjects.clone(), all_stores, origin: String::new() };
-            suspensions.clone().resume(authorized(&format!("{key} {all_stores}"), message)).await.unwrap()
+            suspensions.clone().resume(authorized(&uuid_of(&format!("{key} {all_stores}")), message)).await.unwrap()
         };
         suspend("stolen", None, false).await.unwrap();
         assert_eq!(suspend("ill", Some(in_an_hour), false).await.unwrap().into_inner().longer_suspended, subjects);
@@ -261,6 +268,49 @@ async fn a_late_suspend_or_resume_changes_nothing_and_gets_its_first_answer() {
         // The key of a `Suspend` is free for other requests.
         assert!(!is_replayed(&suspend("leave", None, true).await.unwrap()));
         assert_eq!(resume("leave").await.into_inner().ended, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_or_an_undo_with_a_fixed_key_takes_effect_each_time() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    let address = format!("http://{}", cluster.nodes[0].client_address);
+    let mut suspensions = SuspensionServiceClient::connect(address.clone()).await.unwrap();
+    let id = uuid_of("a user");
+    client.write([touch(&format!("document:plan#viewer@user:{id}"))]).await.unwrap();
+    let check = format!("document:plan#view@user:{id}");
+    let subjects = vec![ObjectReference { object_type: "user".to_owned(), object_id: id.clone() }];
+    let suspend = SuspendRequest { subjects, reason: "unpaid".to_owned(), ..Default::default() };
+    let random = uuid_of("one call");
+    for (key, may_shorten, is_remembered) in
+        [("job-17", false, false), (id.as_str(), false, false), (random.as_str(), false, true), ("job-18", true, true)]
+    {
+        for is_repetition in [false, is_remembered] {
+            let mut request = authorized(key, suspend.clone());
+            if may_shorten {
+                request.metadata_mut().insert("quorate-may-shorten", "true".parse().expect("plain text"));
+            }
+            assert_eq!(is_replayed(&suspensions.suspend(request).await.unwrap()), is_repetition, "{key}");
+            assert_eq!(client.check(&check, fully()).await.unwrap().allowed, is_repetition, "{key}");
+            let resumed = run_at(&cluster, 0, &["subject", "resume", &format!("user:{id}")]).await;
+            assert_eq!(resumed.code, Some(0), "{resumed:?}");
+        }
+    }
+
+    // A grant is undone, the undo is reversed, and the grant is undone again.
+    let mut history = HistoryServiceClient::connect(address).await.unwrap();
+    let mut undo = async |key: &str, zookie: String| {
+        let request = UndoRelationshipsRequest { zookie, allow_new_access: true, ..Default::default() };
+        history.undo_relationships(authorized(key, request)).await.unwrap()
+    };
+    for (key, is_remembered) in [("undo-17", false), (random.as_str(), true)] {
+        let grant = client.write([touch(TUPLE)]).await.unwrap().token;
+        let undone = undo(key, grant.clone()).await.into_inner().zookie;
+        undo(&uuid_of(key), undone).await;
+        assert!(client.check(CHECK, fully()).await.unwrap().allowed);
+        assert_eq!(is_replayed(&undo(key, grant).await), is_remembered, "{key}");
+        assert_eq!(client.check(CHECK, fully()).await.unwrap().allowed, is_remembered, "{key}");
     }
 }
 
