@@ -20,6 +20,7 @@ use crate::harness::{
 
 mod interruptions;
 mod large;
+mod standby;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const MAPPING: &str = r#"
