@@ -231,6 +231,17 @@ fn is_harmless(OriginalRequest { method, headers, .. }: &OriginalRequest<'_>) ->
 /// Checks that a page of the request's own host made it.
 fn is_own_page(original: &OriginalRequest<'_>) -> Result<(), String> {
     let origin = single(original.headers, &ORIGIN)?;
+    // Under `Referrer-Policy: no-referrer`, browsers hide the origin of a form. No page can set `Sec-Fetch-Site`, which is
+    // `same-site` for a sibling domain, and `cross-site` for a sandboxed frame or after a redirect through another site.
+    if origin == "null" {
+        let site = single(original.headers, &HeaderName::from_static("sec-fetch-site"));
+        let is_own = site.is_ok_and(|site| site == "same-origin");
+        return if is_own {
+            Ok(())
+        } else {
+            Err("`Origin` is null, and `Sec-Fetch-Site` is not same-origin".to_owned())
+        };
+    }
     let host = original.host.ok_or("the gateway does not say which host the request is for")?;
     let port = |scheme: &str| match scheme {
         "https" => Some("443"),

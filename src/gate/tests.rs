@@ -471,6 +471,8 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
     let twice = format!("token=x; token={token}");
     let header = format!("Bearer {token}");
     let host = ("host", "shop.example.com");
+    let hidden = ("origin", "null");
+    let site = |value: &'static str| ("sec-fetch-site", value);
     for (request, given, passes) in [
         ("GET /", &[("cookie", cookie.as_str())][..], true),
         ("HEAD /", &[("cookie", &cookie), ("origin", "https://evil.example")], true),
@@ -489,7 +491,13 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
         ("POST /", &[("cookie", &cookie), host, ("origin", "https://Shop.example.com:443")], true),
         ("POST /", &[("cookie", &cookie), host, ("origin", "https://shop.example.com:8443")], false),
         ("POST /", &[("cookie", &cookie), host, ("origin", "https://shop.example.com.evil.example")], false),
-        ("POST /", &[("cookie", &cookie), host, ("origin", "null")], false),
+        ("POST /", &[("cookie", &cookie), host, hidden], false),
+        ("POST /", &[("cookie", &cookie), host, hidden, site("same-origin")], true),
+        ("POST /", &[("cookie", &cookie), host, hidden, site("same-site")], false),
+        ("POST /", &[("cookie", &cookie), host, hidden, site("cross-site")], false),
+        ("POST /", &[("cookie", &cookie), host, hidden, site("none")], false),
+        ("POST /", &[("cookie", &cookie), host, hidden, site("same-origin"), site("cross-site")], false),
+        ("POST /", &[("cookie", &cookie), host, ("origin", "https://evil.example"), site("same-origin")], false),
         ("POST /", &[("cookie", &cookie), ("origin", "https://shop.example.com")], false),
         ("OPTIONS /", &[("cookie", &cookie), host], false),
     ] {
@@ -527,12 +535,10 @@ open = true
         assert_eq!(grant("Delete /users", &host).await, None, "{host}");
         assert_eq!(grant("patch /users", &host).await, Some(Grant::Open), "{host}");
     }
-    for host in ["H:x", "H:+80", "H:80:80", "H:80.", "H: 80", "a:b@H", "[::1]x", "[::1", "a:1,H:x"].map(spelled) {
-        assert_eq!((grant("DELETE /users", &host).await, grant("GET /", &host).await), (None, None), "{host}");
-    }
-    for host in
-        ["[H]:80", "H..", ".H", "ann@H", "H,shop", "H shop", "H/", "H%2e", ":80", "a|b", "H:1,[::1]:2"].map(spelled)
-    {
+    let ports =
+        ["H:x", "H:None", "H:+80", "H:80:80", "H:80.", "H: 80", "a:b@H", "[::1]x", "[::1", "fd00::5:80", "a:1,H:x"];
+    let names = ["[H]:80", "H..", ".H", "ann@H", "H,shop", "H shop", "H/", "H%2e", ":80", "a|b", "H:1,[::1]:2"];
+    for host in ports.into_iter().chain(names).map(spelled) {
         assert_eq!(grant("DELETE /users", &host).await, None, "{host}");
         assert_eq!(grant("GET /", &host).await, Some(Grant::Open), "no rule for this path reads {host}");
     }

@@ -186,7 +186,7 @@ mod tests {
             ("127.0.0.1", "127.0.0.1:8080", Some("")),
             ("localhost", "", None),
         ] {
-            let named = HostPattern::parse(pattern).expect(pattern).find(host_name(host).expect(host));
+            let named = HostPattern::parse(pattern).expect(pattern).find(host_name(host));
             let shown =
                 named.map(|named| named.iter().map(|(name, text)| format!("{name}={text} ")).collect::<String>());
             assert_eq!(shown.as_deref(), expected, "{pattern} {host}");

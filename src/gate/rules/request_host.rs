@@ -1,14 +1,14 @@
-//! Reads the host of an HTTP request, so that gateway rules can match it. A host that two programs could interpret differently is
-//! refused: a gateway may route `admin.example.com:x` to `admin.example.com`, whose rule must not be skipped.
+//! Reads the host of an HTTP request, so that gateway rules can match it. A rule with a `host` refuses a host that two programs
+//! could interpret differently: a gateway may route `admin.example.com:x` to `admin.example.com`, whose rule must not be skipped.
 
 use std::net::Ipv6Addr;
 
-/// The name in the value of a header `Host`: without the port, and without the dot that can end it. `None` if the port is malformed.
+/// The name in the value of a header `Host`: without the port, and without the dot that can end it.
 ///
-/// A gRPC client may send a list of addresses, such as `10.0.0.1:80,10.0.0.2:80`. The whole list is a name that is not well formed.
-pub(super) fn host_name(host: &str) -> Option<&str> {
-    let is_list = || host.split(',').all(|address| without_port(address).is_some_and(is_well_formed));
-    without_port(host).or_else(|| is_list().then_some(host))
+/// A value with a malformed port, such as `shop.example.com:None`, or a gRPC client's list of addresses, is returned whole. That name
+/// is not well formed, so each rule with a `host` refuses it; the other rules do not read it.
+pub(super) fn host_name(host: &str) -> &str {
+    without_port(host).unwrap_or(host)
 }
 
 fn without_port(host: &str) -> Option<&str> {

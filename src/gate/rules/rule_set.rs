@@ -169,10 +169,7 @@ impl Rules {
             Ok(path) => path,
             Err(odd) => return (RuleResult::Refused(odd.to_string()), None),
         };
-        let host = match host.map(host_name) {
-            Some(None) => return (RuleResult::Refused("the host has a malformed port".to_owned()), None),
-            name => name.flatten(),
-        };
+        let host = host.map(host_name);
         for (rule, line) in self.rules.iter().zip(&self.lines) {
             let mapped = match rule.find(RequestTarget { method, host, path: &path }) {
                 RuleMatch::No => continue,

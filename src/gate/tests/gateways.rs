@@ -1,6 +1,6 @@
 //! Tests real gateways in front of an application, with the configurations and the rules from the documentation: however a
 //! gateway changes a query or its answer, only allowed requests may reach the application, and the application must be
-//! told the allowed subject.
+//! told the allowed subject. The same holds behind a load balancer.
 //!
 //! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/third-party/gateways` fetches
 //! them. One that `QUORATE_GATEWAYS_REQUIRED` names must not be missing: `nginx caddy`.
@@ -9,10 +9,11 @@ mod backends;
 mod gateway;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use backends::{Backends, ServedRequest};
-use gateway::{Gateway, Kind, TIMEOUT};
+use backends::{Backends, ServedRequest, UPLOAD_BYTES};
+use gateway::{Gateway, Kind, Peer, TIMEOUT};
 
 /// The longest time in which a gateway must refuse a request while the edge hangs.
 const HUNG: Duration = Duration::from_millis(1_500);
@@ -80,8 +81,15 @@ async fn everything_is_decided(kind: Kind) {
         println!("{kind:?} is not on this machine: skipped");
         return;
     };
+    for peer in [Peer::Client, Peer::Balancer] {
+        println!("{kind:?}, to which a {peer:?} connects");
+        requests_are_decided(kind, &program, peer).await;
+    }
+}
+
+async fn requests_are_decided(kind: Kind, program: &Path, peer: Peer) {
     let sites = Backends::start(kind).await;
-    let gateway = Gateway::start(kind, &program, &sites).await;
+    let gateway = Gateway::start(kind, program, &sites, peer).await;
     let tokens = Tokens::new(&sites);
     let groups = [
         ordinary(&tokens),
@@ -95,9 +103,12 @@ async fn everything_is_decided(kind: Kind) {
     }
     paths_are_decided(&gateway, &sites, &tokens, kind).await;
     hosts_are_decided(&gateway, &sites, &tokens, kind).await;
+    an_upload_passes(&gateway, &sites, &tokens, kind).await;
     let addresses = sites.addresses();
-    assert!(!addresses.is_empty() && addresses.iter().all(|at| at == "127.0.0.1"), "{kind:?}: {addresses:?}");
-    nothing_passes_without_an_answer(&gateway, &sites, &tokens, kind).await;
+    assert!(!addresses.is_empty() && addresses.iter().all(|at| at == peer.client_address()), "{kind:?}: {addresses:?}");
+    if peer == Peer::Client {
+        nothing_passes_without_an_answer(&gateway, &sites, &tokens, kind).await;
+    }
 }
 
 async fn try_case(gateway: &Gateway, sites: &Backends, case: &Case<'_>, kind: Kind) {
@@ -114,13 +125,16 @@ async fn try_case(gateway: &Gateway, sites: &Backends, case: &Case<'_>, kind: Ki
     let host = host(line, headers).trim_end_matches('.');
     let heard = served.iter().flat_map(|request| request.hears("host"));
     assert!(heard.map(|heard| heard.trim_end_matches('.')).eq(served.iter().map(|_| host)), "{about}, expected {host}");
+    // Many applications prefer this header to `Host`.
+    let mut forwarded = served.iter().flat_map(|request| request.hears("x-forwarded-host"));
+    assert!(forwarded.all(|heard| heard.trim_end_matches('.') == host), "{about}, expected {host}");
     match (expected, served.as_slice()) {
         (Refused(expected), []) => assert_eq!(code, *expected, "{about}"),
         (Passes(subject), [request]) => {
             let asks = headers.iter().any(|(name, value)| *name == "Upgrade" && is_of_websockets(value));
             assert_eq!(code, if asks { 101 } else { 200 }, "{about}");
             assert_eq!(request.hears("x-quorate-subject"), [*subject], "{about}");
-            assert_eq!(request.hears("x-real-ip"), ["127.0.0.1"], "{about}");
+            assert_eq!(request.hears("x-real-ip"), [gateway.peer.client_address()], "{about}");
             assert_eq!(request.body, *body, "{about}");
         }
         // Gateways answer some of these themselves.
@@ -203,6 +217,11 @@ fn forged_circumstances(tokens: &Tokens) -> Vec<Case<'_>> {
         case("POST /reports HTTP/1.1", &[&[("X-Service", "billing")], &address], Refused(401)),
         case("POST /reports HTTP/1.1", &[&billing, &address], Passes("service:billing")),
         case("POST /reports HTTP/1.1", &[&billing], Passes("service:billing")),
+        case("POST /reports HTTP/1.1", &[&billing, &address, &address], Passes("service:billing")),
+        // A quote must not hide the address that a balancer adds.
+        case("POST /reports HTTP/1.1", &[&billing, &[("X-Forwarded-For", "10.0.0.7 \"")]], Passes("service:billing")),
+        case("DELETE /health HTTP/1.1", &[&open], Refused(403)),
+        case("GET /health HTTP/1.1", &[&office], Passes("-")),
         case("GET /orders/8 HTTP/1.1", &[&ann, &open], Refused(403)),
         case("GET /orders/7 HTTP/1.1", &[&open], Refused(401)),
         case("GET /orders/7 HTTP/1.1", &[&ann, &open], Passes("user:ann")),
@@ -227,6 +246,7 @@ fn odd_requests(tokens: &Tokens) -> Vec<Case<'_>> {
     let cookie = [("Cookie", tokens.ann_cookie.as_str())];
     let own = [("Origin", "http://shop.example.com")];
     let foreign = [("Origin", "https://evil.example")];
+    let hidden = [("Origin", "null")];
     let preflight = [("Access-Control-Request-Method", "PUT")];
     let websocket = [
         ("Connection", "Upgrade"),
@@ -252,6 +272,8 @@ fn odd_requests(tokens: &Tokens) -> Vec<Case<'_>> {
         case("GET /orders/7 HTTP/1.1", &[&cookie, &foreign], Passes("user:ann")),
         case("PUT /orders/7 HTTP/1.1", &[&cookie, &own], Passes("user:ann")),
         case("PUT /orders/7 HTTP/1.1", &[&cookie, &foreign], Refused(401)),
+        case("PUT /orders/7 HTTP/1.1", &[&cookie, &hidden, &[("Sec-Fetch-Site", "same-origin")]], Passes("user:ann")),
+        case("PUT /orders/7 HTTP/1.1", &[&cookie, &hidden, &[("Sec-Fetch-Site", "same-site")]], Refused(401)),
         case("DELETE /orders/7 HTTP/1.1", &[&cookie], Refused(401)),
         Case { body: "a body without a length", ..case("PUT /orders/7 HTTP/1.1", &[&ann], Passes("user:ann")) },
         Case { body: "a body without a length", ..case("PUT /orders/8 HTTP/1.1", &[&ann], Refused(403)) },
@@ -330,13 +352,13 @@ async fn paths_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens,
 /// A gateway may repair a malformed host, but the application must not get a host that the edge has read as another one.
 async fn hosts_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
     const HOST: &str = "office.example.com";
-    let ports = ["H:x", "H:+80", "H:80:80"].map(|form| ("/orders/7", form));
-    let names = ["shop.example.com,H", "H,shop.example.com", "[H]", "ann@H", "H.."].map(|form| ("/reports/1", form));
-    for (path, form) in ports.into_iter().chain(names) {
+    let ports = ["H:x", "H:+80", "H:80:80"];
+    let names = ["shop.example.com,H", "H,shop.example.com", "[H]", "ann@H", "H.."];
+    for form in ports.into_iter().chain(names) {
         sites.served();
         let host = form.replace('H', HOST);
         let code =
-            gateway.send(&format!("GET {path} HTTP/1.1"), &[("Authorization", &tokens.ann), ("Host", &host)], "").await;
+            gateway.send("GET /reports/1 HTTP/1.1", &[("Authorization", &tokens.ann), ("Host", &host)], "").await;
         let served = sites.served();
         let mut heard = served.iter().flat_map(|request| request.hears("host"));
         assert!(
@@ -344,6 +366,16 @@ async fn hosts_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens,
             "{kind:?} {host}: {code} {served:?}"
         );
     }
+}
+
+/// The query to the edge has no body, so no limit for the size of that query may refuse an upload.
+async fn an_upload_passes(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
+    sites.served();
+    let length = UPLOAD_BYTES.to_string();
+    let headers = [("Authorization", tokens.ann.as_str()), ("Content-Length", length.as_str())];
+    let code = gateway.send("PUT /orders/7 HTTP/1.1", &headers, &"x".repeat(UPLOAD_BYTES)).await;
+    let lengths: Vec<usize> = sites.served().iter().map(|request| request.body.len()).collect();
+    assert_eq!((code, lengths), (200, vec![UPLOAD_BYTES]), "{kind:?}");
 }
 
 /// Tests what happens while the edge hangs, and after it has ended.

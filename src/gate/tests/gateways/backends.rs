@@ -25,6 +25,9 @@ use crate::gate::Gate;
 use crate::reloadable_rules::ReloadableRules;
 use crate::testing::FixedDecider;
 
+/// The largest body in the tests; more than nginx accepts by default.
+pub(super) const UPLOAD_BYTES: usize = 1_500_000;
+
 const ALLOWED: [&str; 4] = [
     "order:7#view@user:ann",
     "order:7#edit@user:ann",
@@ -79,7 +82,7 @@ impl Backends {
         let seen = Arc::clone(&served);
         let serve = async move |request: Request<Body>| {
             let (parts, body) = request.into_parts();
-            let body = to_bytes(body, 1_000).await.expect("a whole body");
+            let body = to_bytes(body, UPLOAD_BYTES).await.expect("a whole body");
             let protocol = parts.headers.get(UPGRADE).cloned();
             let body = String::from_utf8(body.to_vec()).expect("text");
             seen.lock().push(ServedRequest { target: parts.uri.to_string(), body, headers: parts.headers });
