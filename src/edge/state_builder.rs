@@ -5,6 +5,7 @@
 //! relation that is not sent is *not held*, so that missing data is never taken for an absence of relationships.
 
 mod addition;
+mod rebuild;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use quorate_core::graph::{GraphFull, GraphRevision, GraphView, GraphWriter, Rela
 use quorate_core::model::{
     ClockGuard, EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, Lineage, RelationName, Revision,
     Rollout, RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart,
-    SuspensionUpdateKind, TimestampMs, TypeEnforcementMode, TypeName, TypeRelation,
+    SuspensionUpdateKind, TimestampMs, TupleUpdate, TypeEnforcementMode, TypeName, TypeRelation, UpdateKind,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema;
@@ -30,6 +31,7 @@ use quorate_wire::quorate::v1::{
 };
 
 use self::addition::Addition;
+use self::rebuild::Rebuilds;
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 
 /// Why messages do not result in a state. Everything from their stream must be discarded.
@@ -75,6 +77,7 @@ pub(crate) struct StateBuilder {
 struct Content {
     writer: GraphWriter,
     reached: GraphRevision,
+    rebuilds: Rebuilds,
     schemas: Arc<Schemas>,
     /// Relations that are not held, but may have outdated relationships in the graph.
     leftovers: Relations,
@@ -140,7 +143,12 @@ impl StateBuilder {
                 }
             }
             Some(_) | None if message.adds => return Err(StateBuilderError::OutOfOrder("added relations")),
-            Some(_) | None => self.loading = Some(Content::new(schemas, index)),
+            held => {
+                if let Some(held) = held {
+                    held.rebuilds.cancel();
+                }
+                self.loading = Some(Content::new(schemas, index));
+            }
         }
         Ok(())
     }
@@ -226,16 +234,9 @@ impl StateBuilder {
             self.held.as_mut().filter(|_| self.loading.is_none()).ok_or(StateBuilderError::OutOfOrder("changes"))?;
         let index = Revision::new(message.index);
         held.advance(index, message.history_hash)?;
-        for RelationshipUpdate { operation, relationship } in message.updates {
-            let tuple = to_stored_tuple(relationship.unwrap_or_default())?;
-            match Operation::try_from(operation) {
-                Ok(Operation::Create | Operation::Touch) => held.writer.put(index, &tuple)?,
-                Ok(Operation::Delete) => held.writer.delete(index, &tuple.key),
-                Ok(Operation::Unspecified) | Err(_) => {
-                    return Err(StateBuilderError::NotUnderstood(format!("the operation {operation}")));
-                }
-            }
-        }
+        let updates = message.updates.into_iter().map(tuple_update).collect::<Result<Vec<_>, _>>()?;
+        held.writer.update_all(index, &updates)?;
+        held.rebuilds.record(index, updates);
         held.changed = index;
         held.is_new = true;
         Ok(())
@@ -315,10 +316,15 @@ impl StateBuilder {
         if self.is_adding() { Err(StateBuilderError::OutOfOrder(what)) } else { Ok(()) }
     }
 
-    /// The newest state, if it was not returned before.
+    /// The newest state, if it was not returned before. Rebuilds of the graph begin and end here, so call this regularly.
     pub(crate) fn state(&mut self) -> Option<State> {
-        let held = self.held.as_mut().filter(|held| held.is_new)?;
-        held.is_new = false;
+        let held = self.held.as_mut()?;
+        if self.loading.is_none() && self.addition.is_none() {
+            held.free_unused_ids();
+        }
+        if !std::mem::take(&mut held.is_new) {
+            return None;
+        }
         let view = held.publish();
         let zookie =
             Zookie { lineage: Lineage(self.lineage), shard: 0, revision: held.at, store: StoreId::new(self.store) };
@@ -348,6 +354,7 @@ impl Content {
         Self {
             writer,
             reached,
+            rebuilds: Rebuilds::default(),
             schemas,
             leftovers: Relations::new(),
             at,
@@ -402,6 +409,18 @@ impl Content {
         self.is_new = true;
         Ok(())
     }
+}
+
+fn tuple_update(sent: RelationshipUpdate) -> Result<TupleUpdate, StateBuilderError> {
+    let tuple = to_stored_tuple(sent.relationship.unwrap_or_default())?;
+    let kind = match Operation::try_from(sent.operation) {
+        Ok(Operation::Create | Operation::Touch) => UpdateKind::Touch,
+        Ok(Operation::Delete) => UpdateKind::Delete,
+        Ok(Operation::Unspecified) | Err(_) => {
+            return Err(StateBuilderError::NotUnderstood(format!("the operation {}", sent.operation)));
+        }
+    };
+    Ok(TupleUpdate { kind, tuple })
 }
 
 fn silence_limit(sent: &PointSilenceLimit) -> Result<SilenceLimit, StateBuilderError> {

@@ -111,11 +111,18 @@ impl Tree {
 
     /// The same tree with full leaves.
     pub(super) fn packed(&self) -> Self {
+        self.filter_map(|entry| Some(*entry))
+    }
+
+    /// A tree with full leaves, from the entries that `map` returns. `map` must keep their order.
+    pub(super) fn filter_map(&self, mut map: impl FnMut(&Entry) -> Option<Entry>) -> Self {
         let mut packer = BtreeBuilder::default();
         let _ = self.walk(
             |_| false,
             |entry| {
-                packer.push(*entry);
+                if let Some(entry) = map(entry) {
+                    packer.push(entry);
+                }
                 ControlFlow::Continue(())
             },
         );

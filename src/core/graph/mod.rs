@@ -20,11 +20,12 @@
 //!
 //! Inside the graph, object ids are numbers, assigned in order of arrival; they never reach a disk or the network. A
 //! number belongs to its id for the life of the graph. So the text of an id stays in memory after its last relationship
-//! was deleted, until the graph is rebuilt.
+//! was deleted, until the graph is filled again from a store, or rebuilt from a view ([`UsedIds`]).
 
 mod btree;
 mod entry;
 mod id_interner;
+mod rebuild;
 mod recent_states;
 mod relationship_kinds;
 mod state;
@@ -34,6 +35,7 @@ mod view;
 mod writer;
 
 pub use entry::GraphFull;
+pub use rebuild::UsedIds;
 pub use recent_states::{Graph, GraphRevision, GraphSize};
 pub use state::RelationSet;
 pub use view::GraphView;

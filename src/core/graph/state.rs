@@ -144,7 +144,7 @@ impl State {
         Ok(())
     }
 
-    fn qualify(&mut self, entry_key: EntryKey, qualifiers: &Qualifiers) {
+    pub(super) fn qualify(&mut self, entry_key: EntryKey, qualifiers: &Qualifiers) {
         self.qualified_bytes += bytes_of(qualifiers);
         self.qualified.insert_mut(entry_key, Arc::new(qualifiers.clone()));
     }

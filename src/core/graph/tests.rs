@@ -4,6 +4,7 @@
 mod histories;
 mod kinds;
 mod readers;
+mod rebuilds;
 mod scopes;
 mod trees;
 

@@ -16,7 +16,7 @@ use crate::store::{Probe, ProbeHint, ScanOrder, StoreError, SubjectRow, TupleRea
 /// All that a graph holds at one revision.
 pub struct GraphView {
     revision: Revision,
-    state: Arc<State>,
+    pub(super) state: Arc<State>,
 }
 
 /// Called with each row of a scan, from which it may take the qualifiers.

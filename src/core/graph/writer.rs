@@ -30,8 +30,12 @@ struct Changes {
 impl GraphWriter {
     /// Creates an empty graph for the relations in `scope`. Nothing can be read before it is published.
     pub fn new(scope: RelationSet, reached: GraphRevision) -> Self {
+        Self::starting_with(State::new(scope), reached)
+    }
+
+    pub(super) fn starting_with(next: State, reached: GraphRevision) -> Self {
         let graph = Arc::new(Graph::new(reached));
-        Self { graph, next: State::new(scope), published: false, changes: None }
+        Self { graph, next, published: false, changes: None }
     }
 
     pub fn graph(&self) -> Arc<Graph> {

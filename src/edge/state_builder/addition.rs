@@ -26,6 +26,7 @@ pub(super) struct Addition {
 impl Content {
     /// Begins to load the relations of `schemas` that are not held.
     pub(super) fn begin_addition(&mut self, schemas: Arc<Schemas>) -> Addition {
+        self.cancel_rebuild();
         let added = &schemas.relations - &self.schemas.relations;
         self.delete_leftovers(&added & &self.leftovers);
         self.leftovers.extend(added.iter().cloned());
@@ -46,6 +47,13 @@ impl Content {
             return Err(StateBuilderError::OutOfOrder("added relations of another index than their schema"));
         }
         self.set_schemas(addition.schemas)
+    }
+
+    fn cancel_rebuild(&mut self) {
+        if Mutant::RebuildOutlastsAddition.is_on() {
+            return;
+        }
+        self.rebuilds.cancel();
     }
 
     fn delete_leftovers(&mut self, relations: Relations) {
@@ -84,6 +92,7 @@ mod tests {
 
     use super::*;
     use crate::state_builder::StateBuilder;
+    use crate::state_builder::rebuild::RebuildJob;
     use crate::testing::{RELATIONS, SCHEMA, addition, changes, following, loaded, page, schema, take};
 
     /// A store after one entry of the log.
@@ -150,12 +159,14 @@ mod tests {
         log
     }
 
-    /// Follows a random log over streams that break at random. Returns whether every state equals the store at its index.
+    /// Follows a random log over streams that break at random, while rebuilds of the graph begin and end at random.
+    /// Returns whether every state equals the store at its index.
     fn agrees_with_the_store(seed: u64) -> bool {
         let mut random = StdRng::seed_from_u64(seed);
         let log = random_log(&mut random);
         let mut builder = StateBuilder::default();
         take(&mut builder, [following(false), schema(1, SCHEMA, &[], true), loaded(1)]).expect("in order");
+        let mut rebuild: Option<RebuildJob> = None;
         loop {
             let held = builder.held().expect("it has a state").1.index();
             let entry = |index: u64| &log[usize::try_from(index).expect("small")];
@@ -169,7 +180,15 @@ mod tests {
                 // New floors make a new state at any moment.
                 let floors = random.random_bool(0.5).then(|| Message::Floors(Default::default()));
                 take(&mut builder, [message].into_iter().chain(floors)).expect("in order");
-                let Some(state) = builder.state() else { continue };
+                if random.random_bool(0.4) {
+                    match rebuild.take() {
+                        Some(job) => job.force(),
+                        None if builder.is_adding() => {}
+                        None => rebuild = builder.held.as_mut().map(Content::begin_rebuild),
+                    }
+                }
+                // Several messages may arrive between two states.
+                let Some(state) = random.random_bool(0.7).then(|| builder.state()).flatten() else { continue };
                 let mut shown = BTreeMap::new();
                 state.all(&mut |row| {
                     shown.insert(row.tuple.key.to_string(), row.written_at.index());
@@ -187,9 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn every_state_equals_the_store_while_relations_are_dropped_and_added_over_streams_that_break() {
-        const SEEDS: u64 = 30;
+    fn every_state_equals_the_store_while_relations_are_dropped_and_added_and_the_graph_is_rebuilt() {
+        const SEEDS: u64 = 100;
         assert_eq!((0..SEEDS).find(|seed| !agrees_with_the_store(*seed)), None);
-        assert!(Mutant::EdgeKeepsDroppedRelation.during(|| !(0..SEEDS).all(agrees_with_the_store)));
+        for mutant in [Mutant::EdgeKeepsDroppedRelation, Mutant::RebuildMissesChanges, Mutant::RebuildOutlastsAddition]
+        {
+            assert!(mutant.during(|| !(0..SEEDS).all(agrees_with_the_store)), "{mutant:?}");
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use proptest::prelude::*;
 
 use super::{Fed, key, qualifiers, rev};
-use crate::graph::{GraphView, RelationSet};
+use crate::graph::{GraphRevision, GraphView, RelationSet, UsedIds};
 use crate::model::{
     ObjectRef, Qualifiers, RelationName, StoreId, SubjectFilter, SubjectRef, SubjectRelationFilter, TraitFilter, Tuple,
     TupleFilter, TupleKey, TypeName,
@@ -196,7 +196,7 @@ fn agree(graph: &GraphView, scope: &RelationSet, store: &MemoryStore) {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 24, ..ProptestConfig::default() })]
 
-    /// Compares views when they are made, and again after all writes.
+    /// Compares views when they are made, again after all writes, and as rebuilt graphs.
     #[test]
     fn views_agree_with_the_store(history in history(), scope in scope(), fill in 0..4_usize, pack in any::<bool>()) {
         let store = MemoryStore::new();
@@ -260,6 +260,14 @@ let mut firsts = None;
         for view in &views {
             agree(view, &scope, &store);
             prop_assert!(fed.writer.graph().view(view.revision()).is_ok(), "some states are kept");
+        }
+        // The first view has the fewest relationships, and the last one the most ids of deleted ones.
+        for view in [views.first(), views.last()].into_iter().flatten() {
+            let reached = GraphRevision::default();
+            let writer = UsedIds::of(view).rebuild(reached.clone(), || false).unwrap();
+            let mut rebuilt = Fed { writer, reached };
+            rebuilt.publish(view.revision());
+            agree(&rebuilt.view(view.revision()), &scope, &store);
         }
     }
 }
