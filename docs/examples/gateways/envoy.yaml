@@ -13,6 +13,8 @@ static_resources:
                 path_with_escaped_slashes_action: REJECT_REQUEST
                 # What a client claims must not reach the application. Many read X_Real_IP and X.Real.IP as X-Real-IP.
                 use_remote_address: true
+                # Behind a load balancer, enable the line with ##. Then nobody but the balancer may reach this listener.
+                ## xff_num_trusted_hops: 1
                 upgrade_configs: [{ upgrade_type: websocket }]
                 route_config:
                   virtual_hosts:
@@ -28,11 +30,12 @@ static_resources:
                       mutations:
                         request_mutations:
                           - remove_on_match: { key_matcher: { safe_regex: { regex: "[^:].*[^a-z0-9-].*" } } }
+                          - remove: x-forwarded-host # the application serves the host that was checked
                           - append: # only websockets have it here, and headers that it names would be dropped on the way
                               header: { key: connection, value: upgrade }
                               append_action: OVERWRITE_IF_EXISTS
                           - append: # trusted_headers of rules.toml
-                              header: { key: x-real-ip, value: "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%" }
+                              header: { key: x-real-ip, value: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" }
                               append_action: OVERWRITE_IF_EXISTS_OR_ADD
                   - name: envoy.filters.http.ext_authz
                     typed_config:

@@ -17,6 +17,7 @@ local function clean(r)
             r.headers_in[name] = nil
         end
     end
+    r.headers_in["X-Forwarded-Host"] = nil
     r.headers_in["X-Real-IP"] = r.useragent_ip -- trusted_headers of rules.toml
     -- Only websockets: through another protocol, such as h2c, a client would reach the application without further checks.
     if (r.headers_in["Upgrade"] or ""):lower() ~= "websocket" then

@@ -1,4 +1,5 @@
 # For the provider `file`.
+# A load balancer in the entry point's `forwardedHeaders.trustedIPs` must overwrite X-Real-IP: Traefik passes on what it gets there.
 http:
   routers:
     shop:
@@ -21,24 +22,35 @@ http:
     websocket:
       headers:
         customRequestHeaders: { Upgrade: websocket }
-    # Many applications read these as X-Quorate-Subject and so on. The entry point's `aliasHeadersStrategy: delete` removes all
-    # such names, also of other headers.
     names:
       headers:
         customRequestHeaders:
+          # Behind a load balancer, a client could choose with these headers which request the edge checks. Without them,
+          # Traefik describes the request itself.
+          X-Forwarded-Method: ""
+          X-Forwarded-Host: ""
+          X-Forwarded-Uri: ""
+          # Many applications read these as X-Quorate-Subject and so on. The entry point's `aliasHeadersStrategy: delete` removes
+          # all such names, also of other headers.
           X_Quorate_Decision: ""
           X_Quorate_Subject: ""
           X_Quorate_Resource: ""
           X_Quorate_Permission: ""
           X_Quorate_Zookie: ""
+          X_Real_IP: ""
+          X_Forwarded_Host: ""
           X.Quorate.Decision: ""
           X.Quorate.Subject: ""
           X.Quorate.Resource: ""
           X.Quorate.Permission: ""
           X.Quorate.Zookie: ""
+          X.Real.IP: ""
+          X.Forwarded.Host: ""
     quorate:
       forwardAuth:
         address: http://127.0.0.1:50201/auth
+        # Safe only after the middleware `names`. With `false`, the edge does not get X-Real-IP.
+        trustForwardHeader: true
         # Takes the place of whatever a client sent under such a name.
         authResponseHeadersRegex: ^X-Quorate-
   services:
