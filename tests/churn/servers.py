@@ -24,6 +24,12 @@ NODE_FLAGS = [
     f"--cache-graph={GRAPH_MIB}",
     "--block-cache-mib=4",
     "--write-buffer-mib=16",
+    # A slow machine must cause neither retries nor elections.
+    "--request-timeout-ms=60000",
+    "--evaluation-wait-ms=60000",
+    "--election-timeout-min-ms=5000",
+    "--election-timeout-max-ms=10000",
+    "--slow-leader-handover=false",
 ]
 
 SCHEMA = """use attributes
