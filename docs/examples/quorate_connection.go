@@ -138,6 +138,7 @@ type Method[In, Out any] func(context.Context, In, ...grpc.CallOption) (Out, err
 // Call calls the method, and retries for 20 seconds, or until ctx ends. Each attempt has 2 seconds.
 // All attempts have the same idempotency key: the one in the metadata of ctx, or else a new one.
 // Writes that are unsafe to retry refuse the key: call those on the client itself.
+// A stream would end with its attempt: use CallList or CallWatch.
 func Call[In, Out any](ctx context.Context, method Method[In, Out], request In) (Out, error) {
 	return Retry(ctx, method, request, 2*time.Second, 20*time.Second)
 }
@@ -158,9 +159,6 @@ func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In,
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		response, err := method(attempt, request)
 		cancel()
-		if _, isStream := any(response).(grpc.ClientStream); isStream && err == nil {
-			return response, errors.New("the stream has ended with its attempt: use CallList or CallWatch")
-		}
 		if !slices.Contains(transient, status.Code(err)) || time.Now().After(end) {
 			return response, err
 		}
