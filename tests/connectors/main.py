@@ -34,6 +34,9 @@ HEALTHY: Cases = {f"healthy-{name}": partial(postgres_conditions.run, it) for na
 HEALTHY["stand-in"] = postgres_conditions.a_stand_in_keeps_no_slot
 HEALTHY["lock-and-lease"] = postgres_conditions.a_lock_and_a_lease_exclude_each_other
 HEALTHY |= postgres_hosts.HEALTHY
+if RELEASED := os.environ.get("TEST_RELEASED"):
+    for pool in "session", "shared":
+        HEALTHY[f"rolling-update-{pool}"] = partial(postgres_conditions.a_rolling_update_keeps_the_tables_open, RELEASED, pool)
 CASES = FAULTS | HEALTHY | kafka_cluster.CASES
 
 

@@ -2,8 +2,7 @@
 
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
 
 import poolers
 from harness.network import fetch
@@ -21,31 +20,24 @@ def start(site: Site, pool: str) -> tuple[Database, Subject]:
     return database, output
 
 
-@contextmanager
-def application_in_the_session_of_the_lock(database: Database) -> Iterator[None]:
-    command, pipe = [*database.old.psql()[:-1], database.targets["pages"]], subprocess.PIPE
-    with ExitStack() as stack:
-
-        def begin() -> "subprocess.Popen[str] | None":
-            stack.close()
-            client = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, env={"PGPASSWORD": "first"}))
-            print(f"BEGIN; SELECT pg_backend_pid() IN ({LOCK_HOLDERS});", file=client.stdin, flush=True)
-            return client if client.stdout and client.stdout.readline() == "t\n" else None
-
-        client = wait_for("the application gets that session", begin, PATIENCE, 0.2)
-        yield
-        print("COMMIT;", file=client.stdin, flush=True)
-
-
 def pool_mode_changes(site: Site) -> None:
     database, output = start(site, "session")
     poolers.reload_pgbouncer(database, "pooler.ini", "[pgbouncer]", "[pgbouncer]\npool_mode=transaction")
-    with application_in_the_session_of_the_lock(database):
-        database.share("delete")
-        query = "SELECT quorate_pages.page_view('user:tom')"
-        wait_for("the tables are closed", lambda: "pooler that shares sessions" in database.old.try_sql(query).stderr, 60, 1)
-        check_rule([output])
-    await_healthy([output], False)
+    for operation, allows in ("delete", False), ("touch", True):
+        database.share(operation)
+        await_healthy([output], allows)
+    assert database.metric("pages", "failures_total") == 0
+    wait_for("no lock stays in the pool", lambda: not database.sql(LOCK_HOLDERS), 60, 1)
+
+
+def abandoned_locks(site: Site) -> None:
+    """An output of 1.5 or earlier has left the locks of its session in the pool."""
+    database = Database(site, sources=())
+    url = f"{poolers.pgbouncer(database)}/shared"
+    locks = ", ".join(f"pg_advisory_lock(hashtextextended('quorate_pages', {seed}))" for seed in (0, 2))
+    subprocess.run([*database.old.psql()[:-1], url, "-c", f"SELECT {locks}"], env={"PGPASSWORD": "first"}, check=True, capture_output=True)
+    assert database.sql(LOCK_HOLDERS)
+    await_healthy([database.output("pages", url)], True)
     wait_for("no lock stays in the pool", lambda: not database.sql(LOCK_HOLDERS), 60, 1)
 
 
@@ -80,6 +72,7 @@ def frozen_in_a_transaction(site: Site) -> None:
 
 FAULTS: dict[str, Callable[[Site], None]] = {
     "pooler-changes-its-mode": pool_mode_changes,
+    "pooler-keeps-an-abandoned-lock": abandoned_locks,
     "pooler-refuses-the-login": refused_login,
     "pooler-keeps-a-frozen-transaction": frozen_in_a_transaction,
 }

@@ -1,27 +1,48 @@
 """Starts PgBouncer or Pgpool-II in front of the test's database, and returns the URL for the role `quorate`."""
 
 import signal
+import socket
+from contextlib import ExitStack
+from itertools import cycle
 
 from harness.network import accepts, free_ports
 from harness.processes import wait_for
 from postgres_faults import Database
+from proxy import Proxy
 
 # The databases that PgBouncer offers.
 POOLS = {"session": "", "single": "pool_size=1", "shared": "pool_mode=transaction pool_size=4"}
 
 
-def pgbouncer(database: Database, settings: str = "") -> str:
+def pgbouncer(database: Database, settings: str = "", process: str = "pooler") -> str:
     """The URL lacks the name of one of POOLS."""
     folder, [port] = database.old.folder, free_ports(1)
     pools = "".join(f"{name}=host=127.0.0.1 port={database.old.port} dbname=postgres {more}\n" for name, more in POOLS.items())
     (folder / "users").write_text('"quorate" "first"\n')
-    (folder / "pooler.ini").write_text(
+    (folder / f"{process}.ini").write_text(
         f"[databases]\n{pools}[pgbouncer]\nlisten_addr=127.0.0.1\n"
         f"listen_port={port}\nunix_socket_dir=\nauth_type=scram-sha-256\nauth_file={folder}/users\n{settings}\n"
     )
-    database.site.cluster.spawn("pooler", ["pgbouncer", "-u", "nobody", str(folder / "pooler.ini")])
+    database.site.cluster.spawn(process, ["pgbouncer", "-u", "nobody", str(folder / f"{process}.ini")])
     wait_for("the pooler listens", lambda: accepts(port))
     return f"postgresql://quorate@127.0.0.1:{port}"
+
+
+class RoundRobin(Proxy):
+    def __init__(self, stack: ExitStack, ports: list[int]) -> None:
+        self.ports = cycle(ports)
+        super().__init__(stack, ("127.0.0.1", ports[0]))
+
+    def relay(self, client: socket.socket) -> None:
+        self.target = ("127.0.0.1", next(self.ports))
+        super().relay(client)
+
+
+def two_pgbouncers(database: Database) -> str:
+    """Both share sessions, and renew them often. Two connections in a row reach different poolers, and so never share a session."""
+    urls = [pgbouncer(database, "server_lifetime=5", process) for process in ("pooler", "other-pooler")]
+    balancer = RoundRobin(database.site.stack, [int(url.rpartition(":")[2]) for url in urls])
+    return f"postgresql://quorate@127.0.0.1:{balancer.port}/shared"
 
 
 def reload_pgbouncer(database: Database, file: str, old: str, new: str) -> None:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
+from itertools import pairwise
 
 import poolers
 from harness.postgres import Postgres
@@ -171,6 +172,14 @@ def busy_pool_with_a_second_process(deployment: Deployment) -> Iterator[None]:
 
 
 @contextmanager
+def with_a_session_lock(deployment: Deployment) -> Iterator[None]:
+    yield
+    exclusive_writers = """SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock'
+        AND ((classid::bigint << 32) | objid::bigint) = hashtextextended('quorate_pages', 2)"""
+    assert deployment.database.sql(exclusive_writers) == "1", "the output has a lease instead of a lock"
+
+
+@contextmanager
 def full_pgpool(deployment: Deployment) -> Iterator[None]:
     """Pgpool-II refuses clients as a full server does, although the server has free connections."""
     database = deployment.database
@@ -218,7 +227,7 @@ def two_sessions_in_turn(database: Database) -> str:
 LOCKED = dict.fromkeys(SOURCES, "the comparison of") | dict.fromkeys(OUTPUTS, "troubled")
 DOWN = dict.fromkeys(["on_primary", "limited"], "no connection to") | dict.fromkeys(OUTPUTS, "troubled")
 CONDITIONS = {
-    "idle": Condition(),
+    "idle": Condition(with_a_session_lock),
     "long-transaction": Condition(transaction("SELECT")),
     "bulk-load": Condition(transaction("INSERT INTO orders SELECT repeat('x', 100) FROM generate_series(1, 1000)")),
     "lock": Condition(locked_tables, LOCKED, blocks_deletions=True),
@@ -229,9 +238,10 @@ CONDITIONS = {
     "pooler-with-a-short-wait": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("single", "query_wait_timeout=1")),
     "pooler-for-one-client": Condition(sources=(), outputs=["pages"], target=behind_pgbouncer("session", "max_client_conn=1")),
     "round-robin-pooler": Condition(sources=(), outputs=["pages"], target=two_sessions_in_turn),
+    "two-poolers": Condition(sources=(), outputs=["pages"], target=poolers.two_pgbouncers),
     "transaction-pooler": Condition(busy_pool_with_a_second_process, sources=(), target=behind_pgbouncer("shared")),
     "revoked-monitoring-views": Condition(sources=(), outputs=["pages"], target=without_monitoring_views),
-    "pgpool": Condition(sources=(), target=poolers.pgpool),
+    "pgpool": Condition(with_a_session_lock, sources=(), target=poolers.pgpool),
     "full-pgpool": Condition(full_pgpool, sources=(), outputs=["pages"], target=poolers.pgpool),
     "primary-restarts": Condition(
         lambda deployment: stopped(deployment.primary),
@@ -302,6 +312,29 @@ def a_lock_and_a_lease_exclude_each_other(site: Site) -> None:
     wait_for("the direct process takes over", lambda: database.metric("pooled", "standby"), PATIENCE, 1)
     database.share("delete")
     await_healthy([database.output_subject("pages", "direct")], False)
+
+
+def a_rolling_update_keeps_the_tables_open(released: str, pool: str, site: Site) -> None:
+    """The processes of an output are replaced in turn behind PgBouncer: from the binary `released`, and back."""
+    database = Database(site, sources=())
+    url = f"{poolers.pgbouncer(database)}/{pool}"
+    binaries = {"released": released, "upgraded": site.binary, "rolled-back": released}
+    for former, process in pairwise(["", *binaries]):
+        site.binary = binaries[process]
+        output = database.output("pages", url, process)
+        site.binary = binaries["upgraded"]
+        if former:
+            # A process with a lock takes over from one with a lease at once.
+            both = (former, process)
+            wait_for("one is a standby", lambda both=both: any(database.metric(it, "standby") for it in both), PATIENCE, 1)
+            for operation, allows in ("delete", False), ("touch", True):
+                database.share(operation)
+                wait_for(f"the {operation} arrives", lambda it=output, allows=allows: it.allows() is allows, PATIENCE, 0.2)
+            site.cluster.stop(former)
+        for operation, allows in ("touch", True), ("delete", False), ("touch", True):
+            database.share(operation)
+            await_healthy([output], allows)
+        assert database.metric(process, "failures_total") == 0, site.cluster.log(process).read_text()
 
 
 def a_stand_in_keeps_no_slot(site: Site) -> None:

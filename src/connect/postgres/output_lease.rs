@@ -1,4 +1,4 @@
-//! Keeps the processes of an output apart behind a pooler that shares sessions, where no lock outlasts a transaction.
+//! Keeps the processes of an output apart behind a pooler, which may share sessions, so that no lock outlasts a transaction.
 //!
 //! Safety: each transaction takes a lock, and goes on only if the row of the position is still the *version* that this process
 //! last saw. So of two processes that both think that they are active, the first commit ends the other one.
@@ -6,8 +6,8 @@
 //! Liveness: the active process commits every few seconds, and the others wait until `written_at` is older than the lease.
 //!
 //! A process with a session of its own needs no lease, and has priority: while it holds the [`writer_key`], no transaction
-//! under a lease begins. It gets that lock only between two such transactions. If a pooler begins to share that session, the
-//! lock is *abandoned* in the pool. The next process that gets the session releases the lock.
+//! under a lease begins. It gets that lock only between two such transactions. Versions up to 1.5 also took that lock behind
+//! a pooler, and could *abandon* it in the pool. The next process that gets the session releases the lock.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

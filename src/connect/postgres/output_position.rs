@@ -22,7 +22,7 @@ const LOCAL_SETTINGS: &str = "SELECT set_config('IntervalStyle', 'postgres', tru
     WHERE current_setting(name, true) IS NOT NULL";
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_IS_LOST: &str = "the address leads to a pooler that shares sessions, and the output has lost the session with its \
-    lock: end that session, for example with RECONNECT in PgBouncer";
+    lock: end that session with pg_terminate_backend, and connect without that pooler";
 
 /// Each table and command to which row-level security applies for the user, and whether the policies hide no row from it.
 const POLICIES: &str = "(SELECT c.oid, coalesce((SELECT bool_or(polpermissive AND is_true) AND \
@@ -57,7 +57,7 @@ pub(crate) struct PositionTable {
     connection: Connection,
     session: Session,
     free_connections: FreeConnections,
-    /// Replaces the lock of the session, if a pooler shares the session.
+    /// Replaces the lock of the session, behind a pooler, which may share the session.
     lease: Option<OutputLease>,
     /// The statements that set up each transaction under the lease.
     local_settings: String,
@@ -85,7 +85,7 @@ impl PositionTable {
             connection.close().await;
             return Err(ConnectorError::Later(down.to_string()));
         }
-        let session = Session::of_output(&mut connection, address).await?;
+        let session = Session::of_output(&mut connection).await?;
         let is_chosen = connection.is_true(ROW_SECURITY_IS_CHOSEN).await?;
         let relies_on_policies =
             !is_chosen && connection.is_true(&format!("EXISTS (SELECT FROM {POLICIES} WHERE allows_all)")).await?;
@@ -260,7 +260,7 @@ impl PositionTable {
         self.version = Some(version.clone());
         if let Some(lease) = &mut self.lease {
             lease.note_commit(version);
-        } else if self.connection.announced_process == self.session.process {
+        } else {
             self.free_connections.answer(&mut self.connection).await;
         }
         Ok(())

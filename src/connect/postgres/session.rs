@@ -17,8 +17,8 @@ use crate::health::Health;
 const SERVER: &str = "extract(epoch FROM pg_postmaster_start_time()) || ' ' || current_database()";
 /// How long an output's second connection waits for a session of a pooler.
 const POOLER_TIMEOUT: Duration = Duration::from_secs(4);
-/// How often two connections take turns to reveal a pooler that shares sessions. In a busy pool, one turn may reveal nothing.
-const SHARING_TURNS: usize = 10;
+/// The highest id of a process in Linux. The ids that poolers invent are random, and nearly all higher.
+const MAX_PROCESS_ID: u32 = 1 << 22;
 
 /// Whether the server, the database and the role are all clearly below their limits of connections.
 const HAS_FREE_CONNECTIONS: &str = "NOT EXISTS (SELECT FROM pg_database d, pg_roles r, LATERAL (VALUES \
@@ -79,27 +79,14 @@ impl Session {
         session().ok_or(PostgresError::Protocol("it does not identify the session"))
     }
 
-    /// The same for an output, whose `address` may lead to a pooler.
-    pub(super) async fn of_output(connection: &mut Connection, address: &Address) -> Result<Self, PostgresError> {
+    /// The same for an output, whose address may lead to a pooler. A pooler announces a server process of its own invention. No
+    /// client can tell whether that pooler shares sessions: there may be several behind one address, and each can change its mode.
+    pub(super) async fn of_output(connection: &mut Connection) -> Result<Self, PostgresError> {
         // Some proxies stop sharing a session once it has a setting.
         connection.query("SET quorate.output = on").await?;
         let session = Self::of(connection).await?;
-        if connection.announced_process == session.process {
-            return Ok(session);
-        }
-        let shared = Self { process: None, ..session.clone() };
-        let Ok(mut other) = second_connection(address).await else { return Ok(shared) };
-        // A pooler hands an idle session to the next client, or else takes turns among its sessions. Two connections that
-        // alternate would each keep one of two such sessions, so the first connection asks twice in a row.
-        for _ in 0..SHARING_TURNS {
-            let is_apart = Self::of(&mut other).await.is_ok_and(|other| other.process != session.process);
-            if !is_apart || Self::of(connection).await? != session || Self::of(connection).await? != session {
-                other.close().await;
-                return Ok(shared);
-            }
-        }
-        other.close().await;
-        Ok(session)
+        let is_own = connection.announced_process == session.process || is_announced_by_pgpool(connection).await;
+        Ok(Self { process: session.process.filter(|_| is_own), ..session })
     }
 
     /// Whether the server of the `other` connection has this session.
@@ -119,7 +106,8 @@ impl Session {
     ) -> ConnectorError {
         let is_same = || async {
             let asking = async {
-                let mut other = second_connection(address).await?;
+                let mut other = Connection::open_for_output(address).await?;
+                other.response_timeout = Some(POOLER_TIMEOUT);
                 let is_seen = self.is_seen_by(&mut other).await;
                 let down = other.stands_in_for.take();
                 other.close().await;
@@ -148,8 +136,13 @@ impl Session {
     }
 }
 
-async fn second_connection(address: &Address) -> Result<Connection, PostgresError> {
-    let mut connection = Connection::open_for_output(address).await?;
-    connection.response_timeout = Some(POOLER_TIMEOUT);
-    Ok(connection)
+/// Whether the announced process is a real one of Pgpool-II. Pgpool-II gives each client a session of its own at each server, and
+/// may announce that of a standby.
+async fn is_announced_by_pgpool(connection: &mut Connection) -> bool {
+    // Behind other poolers, the query would leave an error in the server's log.
+    let Some(announced) = connection.announced_process.filter(|process| *process <= MAX_PROCESS_ID) else {
+        return false;
+    };
+    let pools = connection.query("SHOW pool_pools").await.unwrap_or_default();
+    pools.into_iter().flatten().flatten().any(|field| field.parse() == Ok(announced))
 }
