@@ -20,6 +20,8 @@ pub(in crate::engine) struct World<'a> {
 
 /// Decisions by id; what is denied is absent.
 type Decisions = BTreeMap<ObjectId, Decision>;
+/// The errors of the checks that have no answer, by id.
+type FailedChecks = BTreeMap<ObjectId, CheckError>;
 
 impl World<'_> {
     /// Asks everything; an error says where a lookup and the check disagree.
@@ -80,23 +82,25 @@ impl World<'_> {
         permission: &RelationName,
         subject: &SubjectRef,
     ) -> Result<(), String> {
-        let mut expected = Decisions::new();
-        // A list is complete unless it says otherwise, so a call never holds for an object that it cannot name.
-        let unnamed = ObjectRef::new(resource_type.as_str(), "unnamed").expect("valid");
-        for object in self.universe.iter().filter(|object| object.object_type == *resource_type).chain([&unnamed]) {
-            match self.check(object, permission, subject) {
-                Ok(Decision::Denied) => {}
-                Ok(decision) => drop(expected.insert(object.object_id.clone(), decision)),
-                // The lookup may meet the same; then it must not seem complete.
-                Err(_) => return Ok(()),
-            }
-        }
         let query = ResourceQuery {
             resource_type: resource_type.clone(),
             permission: permission.clone(),
             subject: subject.clone(),
         };
         let text = format!("resources {resource_type}#{permission}@{subject}");
+        let (mut expected, mut failed_checks) = (Decisions::new(), FailedChecks::new());
+        // A list is complete unless it says otherwise, so a call never holds for an object that it cannot name.
+        let unnamed = ObjectRef::new(resource_type.as_str(), "unnamed").expect("valid");
+        for object in self.universe.iter().filter(|object| object.object_type == *resource_type).chain([&unnamed]) {
+            match self.check(object, permission, subject) {
+                Ok(Decision::Denied) => {}
+                Ok(decision) => drop(expected.insert(object.object_id.clone(), decision)),
+                Err(error) => drop(failed_checks.insert(object.object_id.clone(), error)),
+            }
+        }
+        if !failed_checks.is_empty() {
+            return self.resources_agree_or_fail(&query, &expected, &failed_checks, &text);
+        }
         let (whole, is_of_known_objects) = match self.resources(&query, 0, usize::MAX, BY_CHECKS) {
             // A graph alone cannot name all objects of a type, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
@@ -124,6 +128,31 @@ impl World<'_> {
         }
         if found.len() != whole.len() || found != expected {
             return Err(format!("{text}: found {whole:?}, checks say {expected:?}"));
+        }
+        Ok(())
+    }
+
+    /// Where some checks fail, the lookup may fail too. If it succeeds, it must be as complete as it seems.
+    fn resources_agree_or_fail(
+        &self,
+        query: &ResourceQuery,
+        expected: &Decisions,
+        failed_checks: &FailedChecks,
+        text: &str,
+    ) -> Result<(), String> {
+        for method in [BY_CHECKS, BY_CIRCUIT] {
+            let Ok((found, is_of_known_objects)) = self.resources(query, 0, usize::MAX, method) else { continue };
+            let is_covered = |id: &ObjectId| !is_of_known_objects || self.is_known(&query.resource_type, id);
+            if failed_checks.iter().any(|(id, error)| must_fail_a_lookup(error) && is_covered(id)) {
+                return Err(format!("{text}: {found:?} seems complete, but these checks fail: {failed_checks:?}"));
+            }
+            let is_listed = |id: &ObjectId| found.iter().any(|found| found.id == *id);
+            let is_right = |found: &FoundResource| {
+                failed_checks.contains_key(&found.id) || expected.get(&found.id) == Some(&found.decision)
+            };
+            if !found.iter().all(is_right) || expected.keys().any(|id| !is_listed(id) && is_covered(id)) {
+                return Err(format!("{text}: found {found:?}, checks say {expected:?} and {failed_checks:?}"));
+            }
         }
         Ok(())
     }
@@ -157,8 +186,11 @@ impl World<'_> {
             ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.subject.object, &query.permission));
         loop {
-            let turn = method.batch(lookup.seen_objects());
-            let Some(batch) = advance_resources(&mut lookup, (self.plan, self.view), &turn, usize::MAX)? else { break };
+            let batch_context = method.batch(lookup.seen_objects());
+            let Some(batch) = advance_resources(&mut lookup, (self.plan, self.view), &batch_context, usize::MAX)?
+            else {
+                break;
+            };
             all.extend(batch);
             if forgets() {
                 lookup.forget(self.plan);
@@ -170,20 +202,22 @@ impl World<'_> {
 
     fn subjects_agree(&self, query: &SubjectQuery) -> Result<(), String> {
         let SubjectQuery { resource, permission, subject_type, subject_relation } = query;
-        let mut expected = BTreeMap::new();
-        // A subject that no tuple names has what everyone has; if that has no answer, a lookup has none either.
+        let (mut expected, mut failed_checks) = (Decisions::new(), FailedChecks::new());
+        // A subject that no tuple names has what everyone has.
         let unnamed = ObjectRef::new(subject_type.as_str(), "unnamed").expect("valid");
         let of_type = self.universe.iter().filter(|object| object.object_type == *subject_type);
         for object in of_type.chain([&unnamed]) {
             let subject = SubjectRef { object: object.clone(), relation: subject_relation.clone() };
             match self.check(resource, permission, &subject) {
                 Ok(decision) => drop(expected.insert(object.object_id.clone(), decision)),
-                Err(_) => return Ok(()),
+                Err(error) => drop(failed_checks.insert(object.object_id.clone(), error)),
             }
         }
         let kind = subject_relation.as_ref().map(|name| format!("#{name}")).unwrap_or_default();
         let text = format!("subjects {resource}#{permission}@{subject_type}{kind}");
-        [BY_CHECKS, BY_CIRCUIT].into_iter().try_for_each(|method| self.subjects_are(query, method, &expected, &text))
+        [BY_CHECKS, BY_CIRCUIT]
+            .into_iter()
+            .try_for_each(|method| self.subjects_are(query, method, &expected, &failed_checks, &text))
     }
 
     /// Beside a wildcard, the size of the batches can decide whether a subject that it stands for is also listed by name.
@@ -192,15 +226,22 @@ impl World<'_> {
         query: &SubjectQuery,
         method: Method,
         expected: &Decisions,
+        failed_checks: &FailedChecks,
         text: &str,
     ) -> Result<(), String> {
         let found = match self.subjects(query, method) {
             // A graph alone cannot name all holders of an attribute, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
+            Err(_) if !failed_checks.is_empty() => return Ok(()),
             found => found.map_err(|error| format!("{text}: {error}"))?,
         };
+        // If the check of a subject has no answer, the lookup has none either. Usersets are exempt, as below.
+        if query.subject_relation.is_none() && failed_checks.values().any(must_fail_a_lookup) {
+            return Err(format!("{text}: {found:?} seems complete, but these checks fail: {failed_checks:?}"));
+        }
         let listed: BTreeMap<&ObjectId, &FoundSubject> = found.iter().map(|found| (&found.id, found)).collect();
-        if listed.len() != found.len() || listed.keys().any(|id| !id.is_wildcard() && !expected.contains_key(*id)) {
+        let was_checked = |id: &ObjectId| expected.contains_key(id) || failed_checks.contains_key(id);
+        if listed.len() != found.len() || listed.keys().any(|id| !id.is_wildcard() && !was_checked(id)) {
             return Err(format!("{text}: strange or repeated subjects in {found:?}"));
         }
         let everyone = listed.get(&ObjectId::wildcard());
@@ -227,8 +268,10 @@ impl World<'_> {
         let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
         let (mut all, mut forgets) = (Vec::new(), forgets_once(&query.resource, &query.permission));
         loop {
-            let turn = method.batch(lookup.seen_objects());
-            let Some(batch) = advance_subjects(&mut lookup, (self.plan, self.view), &turn, usize::MAX)? else { break };
+            let batch_context = method.batch(lookup.seen_objects());
+            let Some(batch) = advance_subjects(&mut lookup, (self.plan, self.view), &batch_context, usize::MAX)? else {
+                break;
+            };
             all.extend(batch);
             if forgets() {
                 lookup.forget(self.plan);
@@ -236,6 +279,11 @@ impl World<'_> {
         }
         Ok(all)
     }
+}
+
+/// A check gives up at a cycle through an exclusion, even if another operand decides the answer. A lookup may never enter that cycle.
+fn must_fail_a_lookup(error: &CheckError) -> bool {
+    !matches!(error, CheckError::CycleThroughExclusion { .. })
 }
 
 fn same_kind(a: &Decision, b: &Decision) -> bool {
