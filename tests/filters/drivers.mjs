@@ -42,6 +42,10 @@ async function whereAll(requests, values) {
   return conditions.join(' AND ');
 }
 
+async function permittedRows(table, requests, values) {
+  return `(SELECT * FROM ${table} WHERE ${await whereAll(requests, values)}) AS ${table}`;
+}
+
 const filterResources = (request) => quorate.call('FilterResources', request);
 const numbers = (rows) => rows.map((row) => row.n).sort((one, other) => one - other);
 const inPostgres = async (...query) => numbers((await pool.query(...query)).rows);
@@ -120,7 +124,7 @@ const WAYS = {
       const [one, other] = [await filterOf(lines[0], 'a'), await filterOf(lines[1], 'b')];
       const joined = sql`SELECT a.n FROM TABLE a JOIN TABLE b ON a.n = b.n AND ${one} WHERE a.n >= ${0} AND ${other.into(sql)}`;
       const values = [0];
-      const plain = `SELECT n FROM ${table} WHERE n >= $1 AND ${await whereAll(lines.map(requestOf), values)}`;
+      const plain = `SELECT n FROM ${await permittedRows(table, lines.map(requestOf), values)} WHERE n < $1 OR n >= $1`;
       const rows = await inPostgres(forTable(table, joined));
       if (libraries) await compareLibraries(lines, rows);
       return [rows, await inPostgres(plain, values)];

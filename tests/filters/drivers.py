@@ -32,6 +32,8 @@ from random_tables import DIALECTS, Table
 Json = dict[str, Any]
 # A driver's name, its dialect, what it adds to a request, and how it gets the numbers of the rows from a response.
 Driver = tuple[str, str, Json, Callable[[Json], Any]]
+# An application's own condition, which is true for every row. Beside a filter, without parentheses, it would select them all.
+SEARCH = "n < 0 OR n >= 0"
 
 
 class TooManyParameters(Exception):
@@ -40,7 +42,8 @@ class TooManyParameters(Exception):
 
 def sqlalchemy_by_sql(table: sqlalchemy.Table, sql: Json) -> Any:
     parameters = [sqlalchemy.bindparam(*pair, unique=True) for pair in zip(sql["parameterNames"], sql["parameters"])]
-    return sqlalchemy.select(table).where(sqlalchemy.text(sql["condition"]).bindparams(*parameters))
+    condition = sqlalchemy.text(sql["condition"]).bindparams(*parameters)
+    return sqlalchemy.select(table).join(sqlalchemy.select(1).subquery(), condition)
 
 
 def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
@@ -54,7 +57,8 @@ def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
     operators = {op: lambda c, v, op=op: getattr(operator, op)(c, typed(c, v)) for op in ("eq", "lt", "le", "gt", "ge")}
     operators["in"] = lambda c, values: c.in_([typed(c, v) for v in values])
     plan = PlanResourcesResponse("", "view", "document", "", PlanResourcesFilter.from_dict(answer["filter"]))
-    return get_query(plan, table, columns, operator_override_fns=operators)
+    condition = get_query(plan, table, columns, operator_override_fns=operators).whereclause
+    return sqlalchemy.select(table).join(sqlalchemy.select(1).subquery(), sqlalchemy.true() if condition is None else condition)
 
 
 def django_by_sql(Document: Any, sql: Json) -> Any:
@@ -175,8 +179,16 @@ class Databases:
             names = answer["sql"]["parameterNames"]
             condition = " AND ".join(["1 = 1", *(f":{name} = 'other'" for name in names)])
             other = {"condition": condition, "parameterNames": names, "parameters": ["other"] * len(names)}
-            both = sqlalchemy_by_sql(reflected, answer["sql"]).where(sqlalchemy_by_sql(reflected, other).whereclause)
-            return self.sqlalchemy.execute(both)
+            [joined] = sqlalchemy_by_sql(reflected, other).get_final_froms()
+            return search_in_sqlalchemy(sqlalchemy_by_sql(reflected, answer["sql"]).where(joined.onclause))
+
+        def search_in_sqlalchemy(permitted: Any) -> Any:
+            return self.sqlalchemy.execute(permitted.where(sqlalchemy.text(SEARCH)))
+
+        def search_in_django(answer: Json) -> Any:
+            permitted = django_by_sql(model, answer["sql"])
+            search = RawSQL(SEARCH, [], output_field=models.BooleanField())
+            return permitted.filter(search).filter(models.Q(n__lt=0) | models.Q(n__gte=0)).extra(where=[SEARCH]).values_list("n")
 
         for name, options, run in [
             ("psycopg", {"placeholder": "%(p1)s"}, lambda it: self.postgres.execute(query(it), named(it))),
@@ -188,14 +200,14 @@ class Databases:
             ),
             ("node-pg", {}, lambda it: self.in_node({"table": table.name, "sql": it["sql"]})),
             ("SQLAlchemy", {"placeholder": ":p1"}, beside_another_filter),
-            ("Django", {"placeholder": "%s"}, lambda it: django_by_sql(model, it["sql"]).values_list("n")),
+            ("Django", {"placeholder": "%s"}, search_in_django),
         ]:
             yield name, "POSTGRESQL", options, run
         yield "PyMySQL", "MYSQL", {"placeholder": "%s"}, lambda it: self.in_mysql(query(it), listed(it))
         yield "a prepared statement", "MYSQL", {}, lambda it: self.prepared_in_mysql(query(it), listed(it))
         yield "sqlite3", "SQLITE", {"placeholder": "@p1"}, lambda it: self.sqlite.execute(query(it), named(it))
         if all(column.suits_plans for column in table.columns.values()):
-            yield "SQLAlchemy", "PLAN", {}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_plan(reflected, it))
+            yield "SQLAlchemy", "PLAN", {}, lambda it: search_in_sqlalchemy(sqlalchemy_by_plan(reflected, it))
         if table.name in ("optional", "required", "lengthy"):
             yield "Prisma", "PLAN", {}, lambda it: self.in_node({"table": table.name, "filter": it["filter"]})
 
