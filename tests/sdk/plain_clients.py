@@ -24,8 +24,8 @@ from harness import KEY, PartitionedCluster, Processes, end_on_signals, free_por
 
 HERE = Path(__file__).parent
 DOCS = HERE.parents[1] / "docs"
-# What to add to the manual's health check, which takes three failures at intervals of a second.
-BALANCERS = {"manual": "", "late": " fall 13"}
+# The intervals of the health checks. HAProxy gives a node up after three failures, so the late balancer notices ten seconds later.
+BALANCERS = {"manual": "inter 1s", "late": "inter 5s"}
 APIS = ("spicedb", "openfga")
 TOM = ("document:plan", "viewer", "user:tom")
 
@@ -35,9 +35,11 @@ def haproxy_configuration(cluster: PartitionedCluster, ports: dict[tuple[str, st
     defaults, listen = (DOCS / "develop/clients.md").read_text().partition("```\ndefaults")[2].split("```")[0].split("listen quorate")
     text = f"global\n    stats socket ipv4@127.0.0.1:{statistics}\ndefaults{defaults}"
     for (balancer, api), port in ports.items():
-        section = listen.replace("bind :8443", f"bind 127.0.0.1:{port}").replace("inter 1s", f"inter 1s{BALANCERS[balancer]}")
+        section = listen.replace("bind :8443", f"bind 127.0.0.1:{port}").replace("inter 1s", BALANCERS[balancer])
         for number, gateway in enumerate(cluster.gateways):
-            address = f"127.0.0.1:{gateway}" if api == "openfga" else f"127.0.0.1:{cluster.clients[number]} port {gateway}"
+            # The port for gRPC has no /readyz.
+            grpc = f"127.0.0.1:{cluster.clients[number]} no-check track {balancer}-openfga/node-{number + 1}"
+            address = f"127.0.0.1:{gateway}" if api == "openfga" else grpc
             section = section.replace(f"node-{number + 1}.internal:8443", address)
         text += f"listen {balancer}-{api}{section}"
     assert ".internal" not in text, text
