@@ -95,6 +95,13 @@ impl MemberDisks {
         self.own.load(Ordering::Relaxed)
     }
 
+    /// The nodes that were below their reserve when they were last heard of; `me` is this node.
+    pub(crate) fn below_reserve(&self, me: NodeId) -> BTreeSet<NodeId> {
+        let others = self.others.lock();
+        let below = others.iter().filter(|(_, report)| report.is_below_reserve).map(|(id, _)| *id);
+        below.chain(self.is_below_reserve().then_some(me)).collect()
+    }
+
     /// The warning of a node that is below its reserve.
     pub(crate) fn warning(&self) -> Option<Warning> {
         self.is_below_reserve().then(|| WarningKind::DiskFull.says(BELOW_RESERVE))
@@ -205,5 +212,6 @@ mod tests {
         assert_eq!(short(&[&[1, 2, 3]]), None);
         disks.own.store(true, Ordering::Relaxed);
         assert!(short(&[&[1]]).is_some());
+        assert_eq!(disks.below_reserve(NodeId(1)), [1, 4].map(NodeId).into());
     }
 }

@@ -144,6 +144,12 @@ pub enum MemberChangeError {
          may be a copy; its status says what to do"
     )]
     MoveUnconfirmed { node_id: NodeId, address: String },
+    /// With this voter, no majority would have room on its disks.
+    #[error(
+        "nothing was changed: node {node_id} stays a learner, because its disk is nearly full, and with its vote the cluster would \
+         refuse all grants; make room on that disk, and try again"
+    )]
+    BelowReserve { node_id: NodeId },
 }
 
 impl MemberChangeError {
@@ -170,6 +176,7 @@ impl MemberChangeError {
             | Self::MoveUnconfirmed { .. }
             | Self::LeaderTooOld { .. }
             | Self::CannotLead { .. }
+            | Self::BelowReserve { .. }
             | Self::Unknown(_) => false,
         }
     }
@@ -195,6 +202,7 @@ impl MemberChangeError {
             | Self::MoveUnconfirmed { .. }
             | Self::LeaderTooOld { .. }
             | Self::CannotLead { .. }
+            | Self::BelowReserve { .. }
             | Self::Interrupted => Self::Interrupted,
             known @ (Self::AnotherLeads { .. } | Self::Unknown(_)) => known,
         }
@@ -215,6 +223,7 @@ impl From<MemberChangeError> for Error {
             | MemberChangeError::OriginalAnswers { .. }
             | MemberChangeError::MoveUnconfirmed { .. }
             | MemberChangeError::LeaderTooOld { .. }
+            | MemberChangeError::BelowReserve { .. }
             | MemberChangeError::CannotLead { .. } => ErrorCode::WrongState,
             MemberChangeError::QuorumAtRisk { .. } | MemberChangeError::LastVoter => ErrorCode::QuorumAtRisk,
             MemberChangeError::NotAnswering { .. }
@@ -262,6 +271,7 @@ mod tests {
             (MemberChangeError::NotThere { node_id, why: "nobody".into() }, false, false),
             (MemberChangeError::LeaderTooOld { leader: NodeId(3) }, false, false),
             (MemberChangeError::CannotLead { node_id, why: "too far".into() }, false, false),
+            (MemberChangeError::BelowReserve { node_id }, false, false),
             (unknown, false, false),
         ];
         for (error, at_first, after_beginning) in cases {

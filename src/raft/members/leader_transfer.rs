@@ -14,7 +14,7 @@ use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 
 use super::MemberChanges;
-use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
+use super::change::{MemberChangeError, MemberChangeResult};
 use super::safety_rules;
 use super::safety_rules::MembershipView;
 use crate::enforcement::ask_if_applied;
@@ -28,6 +28,14 @@ const ELECTIONS: u32 = 4;
 /// How often the next leader is asked whether it has applied its log. Each query waits for half a second.
 const APPLY_QUERIES: usize = 4;
 
+/// Whether a leader may keep leading if no other voter has applied its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    MayStay,
+    /// The leader is about to stop, or is damaged: a slow successor is better than an election.
+    MustLeave,
+}
+
 impl MemberChanges {
     /// For a node that is about to stop: if it leads, makes another voter the leader and returns its id. `None` if it
     /// does not lead, or is the only voter: then nobody waits for it.
@@ -37,7 +45,8 @@ impl MemberChanges {
             if !membership.leads || membership.voters.iter().all(|id| *id == membership.me) {
                 return Ok(None);
             }
-            match self.change_members_here(MemberChange::TransferLeader { to: None }).await {
+            let members = Arc::clone(self);
+            match self.run_in_turn(Box::pin(async move { members.transfer(None, Urgency::MustLeave).await })).await {
                 Ok(done) => return Ok(Some(done.leader)),
                 Err(MemberChangeError::Busy) => tokio::time::sleep(CHECK_INTERVAL).await,
                 Err(error) => return Err(error),
@@ -46,8 +55,12 @@ impl MemberChanges {
     }
 
     /// On the leader: makes `to` the leader, or by default a voter of the home region, or the voter with the most of
-    /// the log.
+    /// the log. The next leader must have applied its log.
     pub(super) async fn transfer_here(&self, to: Option<NodeId>) -> Result<MemberChangeResult, MemberChangeError> {
+        self.transfer(to, Urgency::MayStay).await
+    }
+
+    async fn transfer(&self, to: Option<NodeId>, urgency: Urgency) -> Result<MemberChangeResult, MemberChangeError> {
         let settings = self.tables.settings();
         let at_home = |id| settings.is_home(id);
         let (mut membership, node_id) =
@@ -55,14 +68,17 @@ impl MemberChanges {
         let Some(mut node_id) = node_id else {
             return Ok(MemberChangeResult { leader: membership.me, term: membership.term, changed: false });
         };
-        if self.is_still_applying(&membership, node_id).await {
+        // Each round rules out one voter.
+        while self.is_still_applying(&membership, node_id).await {
             let why = "it is still applying the log; try again when it has caught up".to_owned();
-            if to.is_some() {
-                return Err(MemberChangeError::CannotLead { node_id, why });
+            membership.cannot_lead.insert(node_id, why.clone());
+            let next = safety_rules::successor(&membership, to, at_home).ok().flatten();
+            if urgency == Urgency::MustLeave {
+                // There is no time to ask a second voter.
+                node_id = next.unwrap_or(node_id);
+                break;
             }
-            // A leader that is about to stop needs a successor, even if all are slow.
-            membership.cannot_lead.insert(node_id, why);
-            node_id = safety_rules::successor(&membership, None, at_home).ok().flatten().unwrap_or(node_id);
+            node_id = next.ok_or(MemberChangeError::CannotLead { node_id, why })?;
         }
         let timeout = election_timeout(&self.raft);
         let pause = self.proposer.pause(monotonic() + timeout).await;
@@ -122,7 +138,8 @@ impl MemberChanges {
         if membership.leads {
             membership.recent_commit = self.recent_commits.observe(monotonic(), membership.recent_commit, timeout);
         }
-        MembershipView { cannot_lead: self.peers.cannot_lead(), ..membership }
+        let below_reserve = self.peers.disks().below_reserve(membership.me);
+        MembershipView { cannot_lead: self.peers.cannot_lead(), below_reserve, ..membership }
     }
 
     pub(super) fn not_leader(&self) -> MemberChangeError {

@@ -174,6 +174,7 @@ mod tests {
             joint: false,
             members: (1..=5).map(health).collect(),
             cannot_lead: BTreeMap::new(),
+            below_reserve: Default::default(),
         };
         let addresses = (1..=5).map(|id| (NodeId(id), id.to_string())).collect();
         let node =

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::codec;
@@ -63,15 +64,13 @@ impl MemberChanges {
         }
     }
 
-    /// Makes `change` on the leader. Runs in a task of its own: the requester may disconnect, and a half-made change
-    /// would remain.
+    /// Makes `change` on the leader.
     pub(crate) async fn change_members_here(
         self: &Arc<Self>,
         change: MemberChange,
     ) -> Result<MemberChangeResult, MemberChangeError> {
         let members = Arc::clone(self);
-        let changing = spawn_for_call(async move {
-            let _turn = members.turn.try_lock().map_err(|_| MemberChangeError::Busy)?;
+        self.run_in_turn(Box::pin(async move {
             match change {
                 MemberChange::TransferLeader { to } => members.transfer_here(to).await,
                 MemberChange::Promote { node_id } => members.promote_member(node_id).await,
@@ -79,6 +78,20 @@ impl MemberChanges {
                 MemberChange::Remove { node_id } => members.remove_member(node_id).await,
                 MemberChange::RaiseLevel { to } => members.raise_level(to).await,
             }
+        }))
+        .await
+    }
+
+    /// Runs `change` unless another change is under way. It gets a task of its own: the requester may disconnect, and a half-made
+    /// change would remain.
+    pub(super) async fn run_in_turn(
+        self: &Arc<Self>,
+        change: BoxFuture<'static, Result<MemberChangeResult, MemberChangeError>>,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
+        let members = Arc::clone(self);
+        let changing = spawn_for_call(async move {
+            let _turn = members.turn.try_lock().map_err(|_| MemberChangeError::Busy)?;
+            change.await
         });
         changing.await.unwrap_or_else(|_| Err(MemberChangeError::Unknown("this node is stopping".into())))
     }

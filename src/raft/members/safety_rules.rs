@@ -130,7 +130,19 @@ pub(super) fn may_vote(membership: &MembershipView, node_id: NodeId, since: Inst
     if !answers_since(membership, node_id, since) {
         return Err(MemberChangeError::NotAnswering { node_id });
     }
-    keeps_quorum(membership, &next, since)
+    keeps_quorum(membership, &next, since)?;
+    // A cluster that refuses grants already loses nothing, and may need the voter to replace another.
+    let stops_grants = has_room(membership, &membership.voters) && !has_room(membership, &next);
+    if stops_grants && membership.below_reserve.contains(&node_id) {
+        return Err(MemberChangeError::BelowReserve { node_id });
+    }
+    Ok(())
+}
+
+/// Whether a majority of `voters` answers and has room on its disks, as every grant requires.
+fn has_room(membership: &MembershipView, voters: &BTreeSet<NodeId>) -> bool {
+    let with_room = |id: &NodeId| answers(membership, *id).is_ok() && !membership.below_reserve.contains(id);
+    is_quorum(slice::from_ref(voters), &voters.iter().copied().filter(with_room).collect())
 }
 
 /// Like [`may_vote`], but a learner also needs what was `committed` before the request. It may lack later entries, unless the
@@ -190,6 +202,8 @@ pub(super) struct MembershipView {
     pub members: BTreeMap<NodeId, MemberHealth>,
     /// The members that report that they could not lead, and why.
     pub cannot_lead: BTreeMap<NodeId, String>,
+    /// The members whose free disk space is below their reserve.
+    pub below_reserve: BTreeSet<NodeId>,
 }
 
 /// One member, as the leader sees it.
@@ -236,6 +250,7 @@ impl MembershipView {
             joint: membership.get_joint_config().len() > 1,
             members: membership.nodes().map(|(id, _)| (*id, health(*id))).collect(),
             cannot_lead: BTreeMap::new(),
+            below_reserve: BTreeSet::new(),
         }
     }
 
@@ -285,6 +300,7 @@ mod tests {
                 })
                 .collect(),
             cannot_lead: BTreeMap::new(),
+            below_reserve: BTreeSet::new(),
         }
     }
 
@@ -494,6 +510,25 @@ mod tests {
         assert_eq!(verdict(true, matched), Ok(()));
         assert_eq!(verdict(true, matched + 1), behind, "it lacks data from before the request");
         assert_eq!(verdict(false, matched), behind, "the quorum would need it");
+    }
+
+    #[test]
+    fn a_learner_below_its_reserve_gets_no_vote_that_grants_would_need() {
+        let (asked, node_id) = (Instant::now(), NodeId(4));
+        // Whether each other voter answers, and the nodes below their reserve.
+        let verdict = |answering: &[bool], below: &[u64]| {
+            let voters = (2..).zip(answering).map(|(id, answers)| (id, true, END, *answers));
+            let others: Vec<_> = voters.chain([(4, false, END, true)]).collect();
+            let below_reserve = below.iter().copied().map(NodeId).collect();
+            may_vote(&MembershipView { below_reserve, ..roster_at(asked, &others) }, node_id, asked)
+        };
+        let refused = Err(MemberChangeError::BelowReserve { node_id });
+        assert_eq!(verdict(&[], &[4]), refused, "two voters are both needed");
+        assert_eq!(verdict(&[true, false], &[4]), refused, "one of the others is down");
+        assert_eq!(verdict(&[true, true], &[3, 4]), refused, "one of the others is full");
+        assert_eq!([verdict(&[true], &[4]), verdict(&[true, true], &[4])], [Ok(()), Ok(())], "the others suffice");
+        assert_eq!(verdict(&[], &[1, 4]), Ok(()), "nodes that share one full disk still form a cluster");
+        assert_eq!(verdict(&[], &[1]), Ok(()), "a larger disk replaces a full one");
     }
 
     #[test]

@@ -171,7 +171,7 @@ async fn why_unreached(connection: &ConnectionArgs) -> Option<String> {
 async fn ask_disk_warning(connection: &ConnectionArgs) -> Option<String> {
     let status = ask(&connection.open(CONTACT_TIMEOUT).ok()?).await.ok()?;
     let warning = warnings_of(&status).find(|problem| problem.warning == WarningKind::DiskFull.code())?;
-    Some(format!("; {}", warning.message))
+    Some(format!("; {}. A node below its reserve gets no vote that the quorum would need", warning.message))
 }
 
 /// Tells the user about an old id of the node. A node that lost its data gets a new id; the old one stays a member, and
