@@ -8,6 +8,7 @@ use quorate_core::store::StoreError;
 
 /// An answer, and the state that it comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a check that succeeds may still deny: compare the decision with `Decision::Allowed`"]
 pub struct Answer {
     /// The decision.
     pub decision: Decision,

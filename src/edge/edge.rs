@@ -124,7 +124,8 @@ impl Edge {
         self.shared.state.load().as_ref().map(|state| state.zookie)
     }
 
-    /// Answers from memory on the calling thread, and never waits.
+    /// Answers from memory on the calling thread, and never waits. So a check of more than 256 steps, such as one through hundreds
+    /// of groups, fails with [`NoAnswer::Large`]. After any error but [`NoAnswer::Wrong`], ask a node.
     pub fn check(&self, item: &CheckItem) -> Result<Answer, NoAnswer> {
         self.shared.check_inline(item)
     }
