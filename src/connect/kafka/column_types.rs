@@ -16,6 +16,10 @@ use crate::row::{ColumnKind, ColumnValue, ElementKind};
 const UNAVAILABLE_VALUE: &str = "__debezium_unavailable_value";
 /// The same placeholder in a column of bytes, in Base64.
 const UNAVAILABLE_VALUE_BASE64: &str = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==";
+/// The same placeholder as the only element of a `uuid[]`: the UUID of version 3 that has the placeholder as its name.
+const UNAVAILABLE_VALUE_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
+/// The same placeholder in an `hstore` that is sent as JSON.
+const UNAVAILABLE_VALUE_HSTORE: &str = r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#;
 /// The most digits before or after a decimal point that a schema may add.
 const MAX_SCALE: u32 = 20_000;
 
@@ -162,7 +166,7 @@ impl ValueFormat {
         if *value == Json::Null {
             return ColumnValue::Null;
         }
-        if is_left_out(value) {
+        if is_placeholder(value) {
             return ColumnValue::Unchanged;
         }
         let text = match (self, value) {
@@ -196,10 +200,17 @@ impl ValueFormat {
     }
 }
 
-fn is_left_out(value: &Json) -> bool {
+/// Whether `value` is one of the forms that Debezium's `UnchangedToastedPlaceholder` has for the types of columns.
+pub(super) fn is_placeholder(value: &Json) -> bool {
     match value {
-        Json::String(text) => text == UNAVAILABLE_VALUE || text == UNAVAILABLE_VALUE_BASE64,
-        Json::Array(values) => matches!(values.as_slice(), [one @ Json::String(_)] if is_left_out(one)),
+        Json::String(text) => {
+            [UNAVAILABLE_VALUE, UNAVAILABLE_VALUE_BASE64, UNAVAILABLE_VALUE_HSTORE].contains(&text.as_str())
+        }
+        Json::Array(values) => match values.as_slice() {
+            [one @ Json::String(text)] => text == UNAVAILABLE_VALUE_UUID || is_placeholder(one),
+            // An array of numbers has one for each byte of the placeholder.
+            numbers => numbers.iter().map(Json::as_f64).eq(UNAVAILABLE_VALUE.bytes().map(|byte| Some(f64::from(byte)))),
+        },
         Json::Object(values) => values.len() == 1 && values.contains_key(UNAVAILABLE_VALUE),
         Json::Null | Json::Bool(_) | Json::Number(_) => false,
     }
@@ -349,15 +360,31 @@ mod tests {
                 "{value}"
             );
         }
-        for left_out in [
-            json!(UNAVAILABLE_VALUE),
-            json!(UNAVAILABLE_VALUE_BASE64),
-            json!([UNAVAILABLE_VALUE]),
-            json!({ UNAVAILABLE_VALUE: UNAVAILABLE_VALUE }),
-        ] {
-            assert_eq!(ValueFormat::Unknown.read(&left_out), ColumnValue::Unchanged, "{left_out}");
-        }
         assert_eq!(ValueFormat::Unknown.read(&Json::Null), ColumnValue::Null);
+    }
+
+    #[test]
+    fn the_placeholder_is_recognised_in_each_type_of_column_but_only_as_a_whole_value() {
+        let list = |kind| ValueFormat::List(Box::new(ValueFormat::Plain(kind)));
+        let (bytes, uuid) = (UNAVAILABLE_VALUE.as_bytes(), UNAVAILABLE_VALUE_UUID);
+        for (form, placeholder) in [
+            (ValueFormat::Plain(ColumnKind::Text), json!(UNAVAILABLE_VALUE)),
+            (ValueFormat::Plain(ColumnKind::Text), json!(STANDARD.encode(bytes))),
+            (ValueFormat::Plain(ColumnKind::Json), json!({ UNAVAILABLE_VALUE: UNAVAILABLE_VALUE })),
+            (ValueFormat::Plain(ColumnKind::Json), json!(json!({ UNAVAILABLE_VALUE: UNAVAILABLE_VALUE }).to_string())),
+            (list(ColumnKind::Text), json!([UNAVAILABLE_VALUE])),
+            (list(ColumnKind::Text), json!([STANDARD.encode(bytes)])),
+            (list(ColumnKind::Text), json!([uuid])),
+            (list(ColumnKind::Int), json!(bytes)),
+            (ValueFormat::List(Box::new(ValueFormat::Moment(Count::Days))), json!(bytes)),
+        ] {
+            for form in [form, ValueFormat::Unknown] {
+                assert_eq!(form.read(&placeholder), ColumnValue::Unchanged, "{placeholder}");
+            }
+        }
+        for value in [json!(uuid), json!([uuid, uuid]), json!([]), json!(bytes[1..]), json!([bytes, &[7]].concat())] {
+            assert_ne!(ValueFormat::Unknown.read(&value), ColumnValue::Unchanged, "{value}");
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use tokio::process::{Child, Command};
 
 use super::revocation_watch::Passes;
 use super::{Alterations, EXPECTED, MAPPING, SCHEMA, TABLES, transaction};
+use crate::harness::wire::cluster::ReadSourceRowsRequest;
 use crate::harness::{
     Cluster, Debezium, KEY, MariaDb, Postgres, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at,
     run_command, say, seed,
@@ -326,6 +327,101 @@ fn the_page_has_the_settings_of_the_examples() {
         BTreeSet::from_iter(blocks.flat_map(settings)),
         BTreeSet::from_iter(examples.into_iter().flat_map(settings))
     );
+}
+
+/// Types with a placeholder, and the SQL for a value or an element, in terms of the number `i`.
+const WITH_PLACEHOLDER: [(&str, &str); 21] = [
+    ("text", "md5(i::text)"),
+    ("varchar(40)", "md5(i::text)"),
+    ("char(32)", "md5(i::text)"),
+    ("bytea", "md5(i::text)"),
+    ("json", "to_json(md5(i::text))"),
+    ("jsonb", "to_json(md5(i::text))"),
+    ("citext", "md5(i::text)"),
+    ("hstore", "hstore('a', md5(i::text))"),
+    ("xml", "md5(i::text)"),
+    ("ltree", "md5(i::text)"),
+    ("tsvector", "md5(i::text)"),
+    ("text[]", "i"),
+    ("varchar(40)[]", "i"),
+    ("char(32)[]", "i"),
+    ("bytea[]", "i::text"),
+    ("json[]", "i::text"),
+    ("jsonb[]", "i::text"),
+    ("uuid[]", "md5(i::text)"),
+    ("int[]", "i"),
+    ("bigint[]", "i"),
+    ("date[]", "current_date + i"),
+];
+
+/// Some types for which the page demands `REPLICA IDENTITY FULL`.
+const WITHOUT_PLACEHOLDER: [(&str, &str); 4] =
+    [("citext[]", "i::text"), ("smallint[]", "i"), ("numeric[]", "i"), ("timestamptz[]", "now()")];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_keeps_the_long_values_that_it_does_not_change() {
+    if std::env::var_os("QUORATE_DEBEZIUM").is_none() {
+        return;
+    }
+    let mut cluster = Cluster::form(1).await;
+    let ((database, rest), (broker, controller)) = (cluster.spare_addresses(), cluster.spare_addresses());
+    let (secured, _) = cluster.spare_addresses();
+    let Some(postgres) = Postgres::start(database).await else { return };
+    postgres.sql("CREATE EXTENSION citext; CREATE EXTENSION hstore; CREATE EXTENSION ltree");
+    let types: Vec<_> = WITH_PLACEHOLDER.iter().chain(&WITHOUT_PLACEHOLDER).collect();
+    let mut mapping = "source = 'crm'\n".to_owned();
+    for (at, (name, value)) in types.iter().enumerate() {
+        let identity = if at < WITH_PLACEHOLDER.len() { "DEFAULT" } else { "FULL" };
+        let value = match name.strip_suffix("[]") {
+            Some(element) => format!("array_agg(({value})::{element}) FROM generate_series(1, 20) i"),
+            None => format!("({value})::{name} FROM generate_series(1, 1) i"),
+        };
+        // The filler makes PostgreSQL store the value outside of the row.
+        postgres.sql(&format!(
+            "CREATE TABLE t{at} (id int PRIMARY KEY, title text, filler text, v {name}); \
+             ALTER TABLE t{at} ALTER filler SET STORAGE PLAIN, ALTER v SET STORAGE EXTERNAL, REPLICA IDENTITY {identity}; \
+             INSERT INTO t{at} SELECT 1, 'old', repeat('x', 2100), {value}"
+        ));
+        let entry =
+            format!("relationship = 'doc:{at}#title@user:{{title}}', caveat = 'with_value', context.v = '{{v}}'");
+        writeln!(mapping, "tables.t{at}.relationships = [{{ {entry} }}]").expect("a string takes everything");
+    }
+    let settings =
+        format!("{}table.include.list=public.t[0-9]+\ntopic.creation.default.partitions=1\n", settings(&postgres));
+    let Some(debezium) = Debezium::start([broker, secured, controller, rest], [("crm", settings)]).await else {
+        return;
+    };
+    let schema = "caveat with_value(v string) { v != '' }\ndefinition user {}\ndefinition doc { relation title: user with with_value }";
+    cluster.client(0).write_schema(schema).await.expect("a valid schema");
+    let home = TempDir::new().expect("there is room");
+    std::fs::write(home.path().join("crm.toml"), mapping).expect("writable");
+
+    let values = async |title: &str| {
+        let (source, password) = debezium.source("crm", "PLAIN");
+        let mut command = binary();
+        command.args(["connect", "run", "--once", "--source", &source, "--key", KEY]).env("KAFKA_PASSWORD", password);
+        command.args(["--endpoint", &cluster.nodes[0].client_address]).arg(home.path().join("crm.toml"));
+        let ran = run_command(command, PATIENCE).await;
+        let request = ReadSourceRowsRequest { source: "crm".to_owned(), limit: 100, ..Default::default() };
+        let rows = cluster.client(0).clone().connectors.read_source_rows(request).await;
+        let relationships = rows.into_iter().flat_map(|page| page.into_inner().rows).flat_map(|row| row.relationships);
+        let values: BTreeMap<usize, _> = relationships
+            .filter_map(|it| {
+                let at = it.resource?.object_id.parse().ok()?;
+                (it.subject?.object?.object_id == title).then_some((at, it.optional_caveat))
+            })
+            .collect();
+        if values.len() == types.len() {
+            Ok(values)
+        } else {
+            Err(format!("{:?} {ran:?} {}", values.keys(), debezium.log()))
+        }
+    };
+    let before = eventually("the snapshot", PATIENCE, async || values("old").await).await;
+    postgres.sql(&String::from_iter((0..types.len()).map(|at| format!("UPDATE t{at} SET title = 'new';"))));
+    let after = eventually("the updates", PATIENCE, async || values("new").await).await;
+    let changed: Vec<&str> = (0..types.len()).filter(|at| before[at] != after[at]).map(|at| types[at].0).collect();
+    assert!(changed.is_empty(), "{changed:?}");
 }
 
 const SCENE: &str = "
