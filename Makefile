@@ -283,10 +283,10 @@ test-clients: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/clients/run $(PROGRAM)
 
-## test-sdk: the packages for Python and TypeScript, installed outside the checkout, against three nodes that fail.
-## ARGS=--long adds old dependencies and benchmarks
+## test-sdk: the packages for Python and TypeScript, installed outside the checkout, against three nodes that fail; the
+## Rust client goes through the failures too. ARGS=--long adds old dependencies and benchmarks
 test-sdk: packages-test
-	$(BINARIES)
+	$(BINARIES) --example sdk_driver
 	$(LIMITED) tests/sdk/run $(PROGRAM) $(ARGS)
 
 ## test-console: the web console in a headless Chromium, against a live cluster

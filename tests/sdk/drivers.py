@@ -28,8 +28,9 @@ from harness import KEY
 PATIENT = {"timeout": 300, "wait_timeout": 300}
 RETURN_A_HANDLE = ("with_store", "with_actor", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
 PACKAGES = ("python", "asyncio", "node")
-# By driver. `effect` is the field of an error that says what a failed write has changed.
-LACKS = {"go": {"effect"}, "java": {"effect"}}
+# By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
+# until its timeout while no node is up; the others fail at once.
+LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"watch", "waiting"}}
 
 
 class Failure(Exception):

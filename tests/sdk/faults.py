@@ -117,7 +117,8 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
     def is_refused(store: Store) -> None:
         with raises("Unavailable", effect="none"):
             store.client.check(*ANN, timeout=1)
-        with raises("Unavailable", effect="unknown"):
+        # A client that fails at once may know that it has sent nothing.
+        with raises("Unavailable", **{"effect": "unknown"} if store.driver.has("waiting") else {}):
             store.client.grant("note:1", "owner", "user:bob", timeout=1)
         if store.driver.is_package:
             with raises("Unavailable", effect="none"):
@@ -131,8 +132,9 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
     together(stores, is_refused)
     for number in cluster.numbers:
         cluster.start(number)
-    assert all(together(stores, lambda store: store.client.check(*ANN)))
+    assert all(together([store for store in stores if store.driver.has("waiting")], lambda store: store.client.check(*ANN)))
     restart(cluster)
+    assert all(together(stores, lambda store: store.client.check(*ANN)))
 
 
 def a_revocation_is_enforced_beside_an_edge(stores: list[Store]) -> None:
