@@ -4,6 +4,7 @@ mod address_changes;
 mod apply_panic;
 mod clock_jumps;
 mod copies_in_a_minority;
+mod cut_off_node;
 mod fencing;
 mod forwarding;
 mod identity;

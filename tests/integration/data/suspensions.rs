@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::harness::{
-    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exactly, filter, fully, minimize, reason_of, run,
-    run_at, touch,
+    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exactly, filter, fully, metric, minimize, reason_of,
+    run, run_at, touch,
 };
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
@@ -205,6 +205,18 @@ async fn older_data_opens_and_suspensions_need_the_raised_feature_level() {
     eventually("the level is raised", SETTLE_LIMIT, async || cluster.client(0).upgrade(0).await).await;
     done(&cluster, SUSPEND).await;
     assert_eq!(allows(&cluster, 0).await, Ok(false));
+}
+
+/// A call without its key is sent only once, so a dead server behind a load balancer would fail the command.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn below_level_16_only_a_suspension_with_an_end_is_sent_again_without_its_key() {
+    const REFUSED: &str = "quorate_calls_total{method=\"Suspend\",code=\"INVALID_ARGUMENT\"}";
+    let settings = Settings { flags: vec!["--metrics-listen=127.0.0.1:0".to_owned()], ..Settings::default() };
+    let cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(15)).await;
+    done(&cluster, SUSPEND).await;
+    assert_eq!(metric(&cluster.nodes[0], REFUSED).await, 0.0);
+    done(&cluster, &format!("{SUSPEND} --until 1h")).await;
+    assert_eq!(metric(&cluster.nodes[0], REFUSED).await, 1.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
