@@ -72,8 +72,9 @@ def a_transaction_over_4_mib_arrives(store: Store) -> None:
     store.command("relationship", "import", str(viewers))
     changes = store.client.watch(after=store.client.grant("note:1", "owner", "user:ann")["zookie"])
     every_viewer = {"relationshipFilter": {"resourceType": "note", "optionalRelation": "viewer"}}
-    gateway, metadata = store.cluster.gateways[0], {"quorate-store": store.name}
-    assert call(gateway, "POST", "/v1/relationships/delete", every_viewer, 60, KEY, metadata=metadata)[0] == 200
+    gateway, metadata = store.cluster.gateways[0], {"quorate-store": store.name, "grpc-timeout": "60S"}
+    status, answer = call(gateway, "POST", "/v1/relationships/delete", every_viewer, 60, KEY, metadata=metadata)
+    assert status == 200, answer
     assert len(next_updates(changes, 1)) == count
     changes.close()
 
