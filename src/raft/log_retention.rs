@@ -289,10 +289,12 @@ fn needed(members: &BTreeMap<NodeId, u64>, transfers: &BTreeMap<NodeId, u64>, pu
     needs.min_by_key(|(_, after)| *after)
 }
 
-/// The size of the files in a directory; 0 if it does not exist, as in a simulation.
+/// The size of the log in a directory; 0 if it does not exist, as in a simulation. RocksDB's diagnostic files do not count:
+/// no purge shrinks them, and those of earlier versions can be large.
 pub(crate) fn size_of(dir: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else { return 0 };
-    entries.filter_map(|entry| entry.ok()?.metadata().ok()).filter(fs::Metadata::is_file).map(|file| file.len()).sum()
+    let entries = entries.flatten().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"LOG"));
+    entries.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_file).map(|file| file.len()).sum()
 }
 
 /// Updates the metrics of the disk with this directory; not in a simulation, which has none.

@@ -12,8 +12,8 @@ use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_warn;
 use quorate_storage::store::{EngineHealth, rewrite_files};
 use rocksdb::{
-    BlockBasedOptions, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBRecoveryMode, Options,
-    ReadOptions, WriteBatch,
+    BlockBasedOptions, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBRecoveryMode, LogLevel,
+    Options, ReadOptions, WriteBatch,
 };
 
 use super::device::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
@@ -250,7 +250,10 @@ fn options(recovery: DBRecoveryMode, preallocates: bool) -> Result<Options, rock
     // stay in memory until hundreds of megabytes of log had gathered, which would be kept, and read at each start.
     options.set_atomic_flush(true);
     options.set_max_total_wal_size(256 << 20);
+    // At the level `Info`, RocksDB adds its statistics to the file LOG every ten minutes.
+    options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
+    options.set_max_log_file_size(1 << 20);
     options.set_max_background_jobs(2);
     Ok(options)
 }
@@ -288,6 +291,19 @@ mod tests {
         let (sender, done) = std::sync::mpsc::channel();
         device.sync(Box::new(move |outcome| sender.send(outcome.is_ok()).unwrap()));
         assert!(done.recv().unwrap());
+    }
+
+    #[test]
+    fn the_diagnostic_file_is_rotated_and_gets_no_routine_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let device = open(dir.path());
+        device.rewrite_files().unwrap();
+        drop(device);
+        let text = std::fs::read_to_string(dir.path().join("LOG")).unwrap();
+        assert!(text.contains("max_log_file_size: 1048576") && !text.contains("EVENT_LOG"), "{text}");
+        let counted = crate::log_retention::size_of(dir.path());
+        std::fs::write(dir.path().join("LOG.old.1"), text).unwrap();
+        assert_eq!(crate::log_retention::size_of(dir.path()), counted, "it is no part of the log's budget");
     }
 
     /// Tests a log of earlier versions: its files did not name their predecessors, and no synced position was recorded.
