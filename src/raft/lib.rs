@@ -34,6 +34,7 @@ mod golden;
 mod graph_loader;
 mod handover;
 mod history_retention;
+mod history_samples;
 mod identity;
 mod recovery;
 

@@ -32,7 +32,8 @@ use crate::enforcement::{EnforcementPoints, PointDependencies};
 use crate::expiration::ExpirationTask;
 use crate::fencing::{Fencing, Standing};
 use crate::handover::Handovers;
-use crate::history_retention::{HistoryOptions, WatermarkTask};
+use crate::history_retention::{HistoryOptions, Retention, WatermarkTask};
+use crate::history_samples::SampleFile;
 use crate::leader::LeaderWatch;
 use crate::log::LogStore;
 use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
@@ -74,6 +75,7 @@ pub struct Replica {
     graphs: Arc<Graphs>,
     recent_changes: Arc<RecentChanges>,
     history: HistoryOptions,
+    retention: Arc<parking_lot::Mutex<Retention>>,
     proposer: Arc<Proposer>,
     read_index: ReadIndex,
     points: Arc<EnforcementPoints>,
@@ -126,7 +128,9 @@ impl Replica {
         let requests = Some(Arc::clone(&state) as Arc<dyn RequestIndex>);
         let replica = Self::start(options, log, Arc::clone(&state), requests, transport, Arc::new(SystemClock)).await?;
         let collector = Arc::new(parking_lot::Mutex::new(Collector::new(state)));
-        replica.run_beside(history_retention::collect(Arc::clone(&collector), look_every));
+        let retention = Arc::clone(&replica.retention);
+        replica.run_beside(history_retention::collect(Arc::clone(&collector), Arc::clone(&retention), look_every));
+        replica.run_beside(SampleFile::new(&state_dir(&dir), replica.lineage()).keep_saving(retention, look_every));
         replica.watch_disk(&dir, disk, device, collector);
         replica.fencing.check_own_address().await;
         Ok(replica)
@@ -216,6 +220,7 @@ impl Replica {
             longest_silence,
             heartbeat_limit,
         );
+        let samples = SampleFile::new(&state_dir(&options.dir), options.membership.lineage).load(store.applied());
         let replica = Arc::new(Self {
             members: Arc::new(assemble!(MemberChanges {
                 raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery;
@@ -237,6 +242,7 @@ impl Replica {
             disk,
             compactor: OnceLock::new(),
             history: options.history,
+            retention: Arc::new(parking_lot::Mutex::new(Retention::new(options.history, monotonic(), samples))),
             raft,
             peers,
             leader,
@@ -264,13 +270,15 @@ impl Replica {
 
     /// Starts the tasks that keep the log, the leader's followers and the state in order.
     fn start_upkeep(&self, options: &ReplicaOptions) {
-        let Self { raft, leader, tables, store, proposer, stopping, .. } = self;
+        let Self { raft, leader, tables, store, retention, proposer, stopping, .. } = self;
         let AppliedTables { applied, settings, suspensions, .. } = tables;
         let Snapshots { kept_log: log, directory: snapshots, .. } = &*self.snapshots;
         self.run_beside(assemble!(LogPurger { raft, log, snapshots, store; entries: options.keep_entries }).run());
         self.run_beside(heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat));
         self.run_beside(announce_demand(Arc::clone(&self.peers), leader.clone()));
-        let advance = assemble!(WatermarkTask { store, applied, leader, proposer; options: self.history, node_id: self.node_id() });
+        let advance = assemble!(WatermarkTask {
+            store, applied, suspensions, retention, leader, proposer; options: self.history, node_id: self.node_id()
+        });
         self.run_beside(advance.run());
         self.run_beside(
             assemble!(ExpirationTask { store, applied, settings, leader, proposer; options: self.history }).run(),

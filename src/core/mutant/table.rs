@@ -135,6 +135,8 @@ mutants! {
         ReplaceAnySchema,
         /// The graph in memory misses some entries of the log.
         GraphMissesEntry,
+        /// The writer's cache of an attribute keeps only the value that was written last.
+        AttributeCacheKeepsOneValue,
     }
 
     /// The waiting rules of an overloaded node. The simulation in `service/line/` must catch each.

@@ -469,6 +469,14 @@ pub trait StateBatch: ModelBatch {
     /// Like [`StateBatch::lookup`], with the revision that wrote the qualifiers.
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError>;
 
+    /// The tuples that `values` replace as values of attributes: for each of them, the other tuples with its resource and
+    /// relation, also expired ones, in the order of a scan. Reads the committed state, *without* this batch's writes.
+    fn other_values(
+        &mut self,
+        store: StoreId,
+        values: &mut dyn Iterator<Item = &TupleKey>,
+    ) -> Result<Vec<TupleKey>, StoreError>;
+
     /// What the key-value table has under `key`, this batch's writes included.
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 

@@ -15,11 +15,11 @@ use super::writer::{WriterPermit, WriterSlot};
 use super::{
     ChangeRecord, CommitObserver, ExpiredChanges, ExpiredPage, ExpiringTuple, Footprint, KeyValueVisitor, KeyValues,
     MetaKey, ModelBatch, Models, ReadView, RequestRecord, StateBatch, StateStore, StoreCatalog, StoreChange,
-    StoreError, StoredModel,
+    StoreError, StoredModel, TupleReader as _,
 };
 use crate::model::{
     Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
-    StoreRef, StoreUlid, TimestampMs, TupleKey, WriteRecord,
+    StoreRef, StoreUlid, TimestampMs, TupleFilter, TupleKey, WriteRecord,
 };
 
 /// A store that exists as long as the process. Expired revisions are refused, but their data is kept.
@@ -211,6 +211,29 @@ impl StateBatch for MemoryBatch<'_> {
         let state = read(&self.state);
         let latest = state.stores.get(&store).and_then(|tenant| tenant.versions(key)?.iter().next_back());
         Ok(latest.and_then(|(at, what)| Some((*at, what.clone()?))))
+    }
+
+    fn other_values(
+        &mut self,
+        store: StoreId,
+        values: &mut dyn Iterator<Item = &TupleKey>,
+    ) -> Result<Vec<TupleKey>, StoreError> {
+        let revision = read(&self.state).applied;
+        let view = MemoryView { state: Arc::clone(&self.state), store, revision };
+        let mut others = Vec::new();
+        for value in values {
+            let filter = TupleFilter {
+                resource_type: Some(value.resource.object_type.clone()),
+                resource_id: Some(value.resource.object_id.clone()),
+                relation: Some(value.relation.clone()),
+                ..TupleFilter::default()
+            };
+            view.scan(&filter, None, &mut |row| {
+                others.extend((row.tuple.key != *value).then_some(row.tuple.key));
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(others)
     }
 
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

@@ -141,6 +141,8 @@ metrics! {
         pub apply: Histogram = latency(), "apply" in Seconds;
         /// Log entries applied since the start.
         pub entries_applied: Counter, "entries_applied";
+        /// Log entries whose history may be released, and that this node has not garbage-collected yet.
+        pub history_backlog: Gauge, "history_backlog_entries";
         /// Expired relationships that the node removed as the leader.
         pub expired_removed: Counter, "expired_removed";
         /// Expired relationships that are due to be removed, counted up to 100000; only reported by the leader.

@@ -122,8 +122,8 @@ pub(super) fn undo<S: StateStore>(
     let view = store.view(write.store, store.applied())?;
     for update in &write.updates {
         let key = &update.tuple.key;
-        let replaced = if update.kind.replaces() { tuples::other_values(&*view.tuples(), key)? } else { Vec::new() };
-        for key in replaced.iter().map(|other| &other.tuple.key).chain([key]) {
+        let replaced = batch.other_values(write.store, &mut update.kind.replaces().then_some(key).into_iter())?;
+        for key in replaced.iter().chain([key]) {
             if view.metadata().last_change(key, view.revision())?.is_some_and(|(at, _)| at > *planned_at) {
                 return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             }

@@ -4,12 +4,11 @@
 //! (caveat and expiry) of the tuple. Below that level, each function behaves as it did before the level existed, byte
 //! for byte.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
 use quorate_core::mutant::Mutant;
-use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreChange, StoreError, TupleReader};
+use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreChange, StoreError};
 
 use super::command_context::CommandContext;
 use super::intents::{self, IdleUpdates};
@@ -54,12 +53,10 @@ pub(super) fn write<S: StateStore>(
     let mut changed = Vec::with_capacity(write.updates.len());
     let mut events = DeleteEvents::at(context.level);
     if write.replaces_values() {
-        let view = before(store, write.store)?;
-        let tuples = view.tuples();
-        for update in write.updates.iter().filter(|update| update.kind.replaces()) {
-            for other in other_values(&*tuples, &update.tuple.key)? {
-                changed.extend(apply_update(batch, write.store, context, &other, &mut events)?);
-            }
+        let values = write.updates.iter().filter(|update| update.kind.replaces());
+        for other in batch.other_values(write.store, &mut values.map(|update| &update.tuple.key))? {
+            let deletion = TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(other) };
+            changed.extend(apply_update(batch, write.store, context, &deletion, &mut events)?);
         }
     }
     let mut idle = IdleUpdates::default();
@@ -77,22 +74,6 @@ pub(super) fn write<S: StateStore>(
         batch.report(write.store, context.at, StoreChange::Updates(change.updates));
     }
     Ok(Outcome::Done)
-}
-
-/// The deletions of the other tuples with the resource and relation of `key`.
-pub(super) fn other_values(tuples: &dyn TupleReader, key: &TupleKey) -> Result<Vec<TupleUpdate>, StoreError> {
-    let filter = TupleFilter {
-        resource_type: Some(key.resource.object_type.clone()),
-        resource_id: Some(key.resource.object_id.clone()),
-        relation: Some(key.relation.clone()),
-        ..TupleFilter::default()
-    };
-    let mut others = Vec::new();
-    tuples.scan(&filter, None, &mut |row| {
-        others.extend((row.tuple.key != *key).then_some(TupleUpdate { kind: UpdateKind::Delete, tuple: row.tuple }));
-        ControlFlow::Continue(())
-    })?;
-    Ok(others)
 }
 
 /// Applies an update, and returns what to report to watchers and to the store's observer; nothing if it changed nothing.

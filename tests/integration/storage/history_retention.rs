@@ -8,7 +8,8 @@ use tonic::{Code, Status};
 
 use crate::harness::wire::authzed::{WatchRequest, ZedToken};
 use crate::harness::{
-    Cluster, SCHEMA, SETTLE_LIMIT, Settings, delete, eventually, exactly, filter, minimize, reason_of, touch, within,
+    Cluster, SCHEMA, SETTLE_LIMIT, Settings, delete, eventually, exactly, filter, minimize, reason_of, run_at, touch,
+    within,
 };
 
 /// How many of the newest states are certainly kept, however slow the machine is; of the others, a second's worth.
@@ -151,6 +152,51 @@ async fn an_idle_cluster_is_left_alone() {
     let later = cluster.status(0).await;
     assert!(later.last_log_index <= settled.last_log_index + 3, "{settled:?}, then {later:?}");
     assert!(cluster.client(0).check("document:last#view@user:tom", exactly(&zookie)).await.unwrap().allowed);
+}
+
+/// Each process is killed after its first save of the samples, which comes long before the end of the retention time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_is_released_although_the_node_keeps_restarting() {
+    let mut cluster = Cluster::form_with(1, Settings { history: Some((3_000, 1)), ..Settings::default() }).await;
+    let old = cluster.client(0).write([touch("document:old#viewer@user:tom")]).await.unwrap();
+    let index = cluster.assert_same_state().await;
+    let file = cluster.nodes[0].data.join("state/history-samples");
+    for life in 0..20 {
+        cluster.client(0).write([touch(&format!("document:{life}#viewer@user:tom"))]).await.unwrap();
+        let before = std::fs::read(&file).ok();
+        eventually("the samples are saved", SETTLE_LIMIT, async || {
+            if std::fs::read(&file).ok() == before { Err("the file has not changed") } else { Ok(()) }
+        })
+        .await;
+        if cluster.status(0).await.oldest_index > index {
+            return assert_gone(&cluster, &old).await;
+        }
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start().await;
+        cluster.leader().await;
+    }
+    panic!("nothing was released: {:?}", cluster.status(0).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ended_suspension_leaves_the_history_of_a_quiet_cluster() {
+    let cluster = Cluster::form_with(1, Settings { history: Some((1_000, 1)), ..Settings::default() }).await;
+    let must = async |args: &[&str]| {
+        let ran = run_at(&cluster, 0, args).await;
+        assert_eq!(ran.code, Some(0), "{args:?}: {ran:?}");
+    };
+    let before_write = cluster.assert_same_state().await;
+    cluster.client(0).write([touch("document:last#viewer@user:tom")]).await.unwrap();
+    must(&["subject", "suspend", "user:ada", "--reason", "left"]).await;
+    wait_until_expired(&cluster, before_write).await;
+    let before_end = cluster.assert_same_state().await;
+    must(&["subject", "resume", "user:ada"]).await;
+    wait_until_expired(&cluster, before_end).await;
+    let settled = cluster.status(0).await;
+    // Three times as long as anything is kept for.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let later = cluster.status(0).await;
+    assert!(later.last_log_index <= settled.last_log_index + 1, "watermarks go on: {settled:?}, then {later:?}");
 }
 
 /// Bytes of all files below `folder`. Files come and go while it is read.

@@ -186,6 +186,14 @@ impl StateBatch for RocksBatch<'_> {
         Ok(self.tuples.live(position).clone())
     }
 
+    fn other_values(
+        &mut self,
+        store: StoreId,
+        values: &mut dyn Iterator<Item = &TupleKey>,
+    ) -> Result<Vec<TupleKey>, StoreError> {
+        self.generation.attributes().other_values(self.generation.db(), store, values)
+    }
+
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let disk_key = key_values::disk_key(store, key);
         if let Some(known) = self.written_values.get(&disk_key).or_else(|| self.read_values.get(&disk_key)) {
@@ -442,7 +450,6 @@ impl StateBatch for RocksBatch<'_> {
     fn commit(mut self, applied: Revision) -> Result<(), StoreError> {
         let retained = self.order.finish(applied);
         self.tuples.write(&self.generation, &mut self.batch);
-        *self.generation.spare_overlay() = self.tuples.recycled();
         for (disk_key, value) in &self.written_values {
             key_values::put(&self.generation, &mut self.batch, disk_key, value.as_deref());
         }
@@ -462,6 +469,8 @@ impl StateBatch for RocksBatch<'_> {
         } else {
             self.generation.db().write(self.batch).map_err(engine)?;
         }
+        self.generation.attributes().follow(self.tuples.versions())?;
+        *self.generation.spare_overlay() = self.tuples.recycled();
         self.generation.values().update(self.written_values);
         if self.expirations {
             self.generation.index_expirations();
@@ -471,6 +480,7 @@ impl StateBatch for RocksBatch<'_> {
         }
         for store in self.outdated_stores {
             self.generation.stores().forget(store);
+            self.generation.attributes().forget(store);
         }
         self.generation.publish(retained);
         self.permit.committed(applied);

@@ -33,6 +33,20 @@ pub(super) fn visit(
     iterator.status().map_err(engine)
 }
 
+/// The revision of the oldest record in the changelog of any store.
+pub(super) fn first_revision(db: &Database) -> Result<Option<Revision>, StoreError> {
+    let mut first: Option<Revision> = None;
+    let mut iterator = db.raw_iterator_cf(handle(db, Family::Changelog));
+    iterator.seek_to_first();
+    while let Some(key) = iterator.key() {
+        let (store, at) = keys::split_change_key(key)?;
+        first = Some(first.map_or(at, |first| first.min(at)));
+        let Some(next) = Prefix::new(store).end() else { break };
+        iterator.seek(next);
+    }
+    iterator.status().map_err(engine).map(|()| first)
+}
+
 /// Whether the changelog has a record in `(after, through]`, and so whether there is history to remove.
 pub(super) fn changed_within(db: &Database, after: Revision, through: Revision) -> Result<bool, StoreError> {
     let after = Revision::new(after.index().saturating_add(1));

@@ -45,7 +45,8 @@ use super::keys::{Prefix, TupleNames};
 use super::mvcc::{RawIterator, SeekRange, iterate, iterate_tuples};
 use super::options::Family;
 use super::{
-    FullCompaction, RocksStore, expiration_index, key_values, keys, schema_releases, store_catalog, values, write_times,
+    FullCompaction, RocksStore, changelog, expiration_index, key_values, keys, schema_releases, store_catalog, values,
+    write_times,
 };
 
 /// Changelog updates after which a step ends. A record is never split.
@@ -80,6 +81,8 @@ pub struct Collector {
     generation: Option<GenerationId>,
     /// The revision up to which history is collected.
     through: Revision,
+    /// How far earlier processes, or the sender of a snapshot, had collected the changelog. Only for the backlog.
+    inherited: Revision,
     /// Records removed since space was last reclaimed.
     removed: u64,
     /// The part of `removed` that each store had.
@@ -98,6 +101,7 @@ impl Collector {
             store,
             generation: None,
             through: Revision::ZERO,
+            inherited: Revision::ZERO,
             removed: 0,
             emptied: BTreeMap::new(),
             pass: None,
@@ -112,7 +116,10 @@ impl Collector {
     pub fn step(&mut self) -> Result<bool, StoreError> {
         let generation = self.store.generation();
         if self.generation != Some(generation.id()) {
-            *self = Self { generation: Some(generation.id()), ..Self::new(Arc::clone(&self.store)) };
+            let oldest = generation.retained().oldest;
+            let before_first = |first: Revision| oldest.min(Revision::new(first.index().saturating_sub(1)));
+            let inherited = changelog::first_revision(generation.db())?.map_or(oldest, before_first);
+            *self = Self { generation: Some(generation.id()), inherited, ..Self::new(Arc::clone(&self.store)) };
         }
         let more = expiration_index::backfill_step(&generation)? | self.collect(&generation)?;
         if !more || self.merged.is_none_or(|at| at.elapsed() >= MERGE_EVERY) {
@@ -120,6 +127,12 @@ impl Collector {
             self.merged = Some(Instant::now());
         }
         Ok(more)
+    }
+
+    /// The number of revisions whose history is not collected yet, among those that are unreadable or below `releasable`.
+    pub fn backlog(&self, releasable: Revision) -> u64 {
+        let limit = self.store.generation().retained().oldest.max(releasable);
+        limit.index().saturating_sub(self.through.max(self.inherited).index())
     }
 
     /// The compaction that removes from the files what has been collected so far.

@@ -16,6 +16,7 @@ use rocksdb::{Cache, ColumnFamily};
 
 use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
+use super::attribute_cache::AttributeCache;
 use super::data_directory::{DataDirectory, GenerationId};
 use super::database::{Database, engine, handle, read_meta, write_times_unknown_through};
 use super::empty_ranges::EmptyRanges;
@@ -69,6 +70,8 @@ pub(super) struct DatabaseInstance {
     stores: StoreCache,
     values: ValueCache,
     empty_ranges: EmptyRanges,
+    /// Only the writer uses it.
+    attributes: Mutex<AttributeCache>,
     /// The empty overlay of the last batch, for its buffers.
     spare_overlay: Mutex<TupleOverlay>,
     files: InstanceFiles,
@@ -165,6 +168,7 @@ impl DatabaseInstance {
             stores,
             values,
             empty_ranges: EmptyRanges::default(),
+            attributes: Mutex::default(),
             spare_overlay,
             files,
         })
@@ -230,6 +234,10 @@ impl DatabaseInstance {
         &self.empty_ranges
     }
 
+    pub(super) fn attributes(&self) -> MutexGuard<'_, AttributeCache> {
+        self.attributes.lock()
+    }
+
     pub(super) fn spare_overlay(&self) -> MutexGuard<'_, TupleOverlay> {
         self.spare_overlay.lock()
     }
@@ -275,6 +283,12 @@ impl DatabaseInstance {
     pub(super) fn note_releases(&self, store: StoreId, newest: schema_releases::DatedReleases) {
         self.releases.write().insert(store, Some(newest));
         self.has_releases.store(true, Ordering::Release);
+    }
+
+    /// Drops what is cached about the schemas of a store whose data is removed.
+    pub(super) fn forget_schemas(&self, store: StoreId) {
+        self.schemas.write().remove(&store);
+        self.releases.write().remove(&store);
     }
 
     pub(super) fn retained(&self) -> ReadableRevisions {

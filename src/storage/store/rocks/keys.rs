@@ -193,6 +193,11 @@ impl Prefix {
     }
 }
 
+/// The key prefix, by resource, of all tuples of `resource#relation`.
+pub(super) fn relation_prefix(store: StoreId, resource: &ObjectRef, relation: &RelationName) -> Prefix {
+    Prefix::new(store).name(resource.object_type.as_str()).name(resource.object_id.as_str()).name(relation.as_str())
+}
+
 /// A tuple's key without the version.
 pub(super) fn tuple_prefix(store: StoreId, order: ScanOrder, names: TupleNames<'_>) -> Prefix {
     names.in_order(order).into_iter().fold(Prefix::new(store), Prefix::name)

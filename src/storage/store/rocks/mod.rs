@@ -1,6 +1,7 @@
 //! The durable storage of a node's state: MVCC over RocksDB. See [`keys`] for the disk format, and [`view`] for why a
 //! read at one revision needs no RocksDB snapshot.
 
+mod attribute_cache;
 mod batch;
 mod byte_list;
 mod changelog;

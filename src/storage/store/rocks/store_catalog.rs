@@ -249,6 +249,7 @@ pub(super) fn remove_data(generation: &DatabaseInstance, store: StoreId) -> Resu
     batch.delete_cf(generation.handle(Family::Meta), numbered(DELETED, store));
     generation.db().write(batch).map_err(engine)?;
     generation.values().clear();
+    generation.forget_schemas(store);
     Ok(())
 }
 

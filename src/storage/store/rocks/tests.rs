@@ -1,6 +1,7 @@
 //! Tests of the RocksDB storage. This file tests that it behaves like the in-memory implementation. The submodules test
-//! crashes, checkpoints, readers, garbage collection, and deleted stores.
+//! crashes, checkpoints, readers, garbage collection, deleted stores, and the cache of attributes.
 
+mod attributes;
 mod checkpoints;
 mod crashes;
 mod damage;

@@ -165,6 +165,11 @@ impl TupleOverlay {
         }
     }
 
+    /// The key by resource and the value of each new version, in the order in which they were added.
+    pub(super) fn versions(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        (0..self.values.len()).map(|position| (self.by_resource.get(position), self.values.get(position)))
+    }
+
     /// Empties the overlay for the next batch.
     pub(super) fn recycled(mut self) -> Self {
         let Self { keys, known, positions, previous, by_resource, by_subject, values, ranked } = &mut self;

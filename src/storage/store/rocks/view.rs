@@ -61,10 +61,7 @@ impl RocksView {
 
     /// The key prefix of all tuples of `resource#relation`.
     fn group(&self, resource: &ObjectRef, relation: &RelationName) -> Prefix {
-        Prefix::new(self.store)
-            .name(resource.object_type.as_str())
-            .name(resource.object_id.as_str())
-            .name(relation.as_str())
+        keys::relation_prefix(self.store, resource, relation)
     }
 
     pub(super) fn generation(&self) -> &DatabaseInstance {

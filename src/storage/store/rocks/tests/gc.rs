@@ -237,6 +237,30 @@ fn a_power_cut_in_a_collection_leaves_an_earlier_whole_state() {
     }
 }
 
+#[test]
+fn the_backlog_counts_what_is_not_collected_also_after_a_restart() {
+    let (store, _dir) = fresh();
+    let store = Arc::new(store);
+    let write =
+        |count: usize| (0..count).for_each(|n| write_entry(&*store, &Entry::Tuples(STORE, vec![(0, n % 2 == 0)])));
+    write(40);
+    let mut collector = Collector::new(Arc::clone(&store));
+    collect(&mut collector);
+    assert_eq!([0, 30].map(|releasable| collector.backlog(rev(releasable))), [0, 30], "no leader has released it");
+    write_entry(&*store, &Entry::Expire(11));
+    assert_eq!(collector.backlog(rev(0)), 30);
+    collect(&mut collector);
+    assert_eq!(collector.backlog(rev(30)), 0);
+
+    write(40);
+    write_entry(&*store, &Entry::Expire(2));
+    let mut restarted = Collector::new(Arc::clone(&store));
+    assert!(restarted.step().unwrap());
+    assert_eq!(restarted.backlog(rev(0)), 80 - 30);
+    collect(&mut restarted);
+    assert_eq!(restarted.backlog(rev(0)), 0);
+}
+
 /// A reader that was delayed before its pin took effect is checked against the revisions that have expired meanwhile.
 #[test]
 fn a_reader_is_checked_after_it_pinned() {

@@ -15,7 +15,7 @@ use crate::store::conformance::{STORE, key, rev, user_subjects};
 use crate::store::rocks::Collector;
 use crate::store::{ChangeRecord, ReadView, StateBatch, StateStore};
 
-fn comparisons(work: impl FnOnce()) -> u64 {
+pub(super) fn comparisons(work: impl FnOnce()) -> u64 {
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut context = PerfContext::default();
     context.reset();

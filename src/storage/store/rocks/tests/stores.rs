@@ -71,6 +71,7 @@ fn the_data_of_a_deleted_store_goes_when_no_state_shows_it() {
     drop(reader);
     collect(&mut collector);
     assert_eq!(keys_of(&store, gone.id), 0);
+    assert_eq!(store.generation().newest_schema(gone.id).unwrap(), None, "nothing stays in memory");
     for id in [stays.id, StoreId::DEFAULT] {
         assert_eq!(all(&*store.view(id, rev(6)).unwrap()), [TUPLE]);
         assert_eq!(keys_of(&store, id), 4, "all but the change");
