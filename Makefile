@@ -314,6 +314,11 @@ test-bystanders-sample: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/bystanders/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --sample --only "$(ONLY)" $(if $(SEED),--seed $(SEED))
 
+## test-churn-short: `make test-churn` for one node and one edge, within a minute; judges only counts and gauges
+test-churn-short: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/churn/run $(PROGRAM) --short
+
 ## test-deploy: certificates, configurations, manifests and runbooks, checked against the binary and each other
 test-deploy: packages-test
 	$(BINARIES)
