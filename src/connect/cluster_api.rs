@@ -4,6 +4,7 @@
 
 use std::future::Future;
 
+use prost::Message as _;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -18,6 +19,13 @@ pub struct ClusterError {
     pub is_transient: bool,
     /// Whether the key lacks the permission for this call.
     pub is_denied: bool,
+}
+
+/// An `Ingest` above this size can outlast the usual time limit and the lease, on a slow link or a busy node.
+const LARGE_INGEST_BYTES: usize = 256 << 10;
+
+pub fn ingest_bytes_if_large(request: &wire::IngestRequest) -> Option<usize> {
+    Some(request.encoded_len()).filter(|bytes| *bytes > LARGE_INGEST_BYTES)
 }
 
 pub type ClusterResult<T> = Result<T, ClusterError>;

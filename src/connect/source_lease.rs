@@ -10,7 +10,7 @@ use quorate_wire::quorate::v1::{
 };
 use tokio::sync::watch;
 
-use crate::cluster_api::ConnectorApi;
+use crate::cluster_api::{ClusterResult, ConnectorApi, ingest_bytes_if_large};
 use crate::error::ConnectorError;
 
 /// How long a call is retried before the source is released: nothing in the source should wait for a cluster that
@@ -225,7 +225,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     async fn send(&mut self, request: wire::IngestRequest) -> Result<wire::IngestStored, ConnectorError> {
         let since = Instant::now();
         loop {
-            let error = match self.cluster.ingest(request.clone()).await {
+            let error = match Box::pin(self.ingest(&request)).await {
                 Ok(answer) => return self.apply_response(answer, request),
                 Err(error) => error,
             };
@@ -234,6 +234,25 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 return Err(error.into());
             }
             tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Makes the call. While a large one is on its way, heartbeats keep a standby from taking over.
+    async fn ingest(&self, request: &wire::IngestRequest) -> ClusterResult<wire::IngestResponse> {
+        let mut call = std::pin::pin!(self.cluster.ingest(request.clone()));
+        if ingest_bytes_if_large(request).is_none() {
+            return call.await;
+        }
+        loop {
+            // The cluster refuses a heartbeat that arrives after the call, and the call tells whether the source is lost.
+            let heartbeat = async {
+                tokio::time::sleep(self.heartbeat).await;
+                self.cluster.ingest(self.request(self.position.clone())).await
+            };
+            tokio::select! {
+                answer = &mut call => return answer,
+                _ = heartbeat => {}
+            }
         }
     }
 

@@ -17,7 +17,7 @@ mod sources;
 mod verify;
 mod wait;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use quorate_cli_common::call_error::CallError;
@@ -26,7 +26,7 @@ use quorate_cli_common::connection::Connection;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::id_spelling;
-use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi};
+use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi, ingest_bytes_if_large};
 use quorate_connect::row_relationships::relationships_of;
 use quorate_wire::quorate::v1;
 use tonic::Code;
@@ -81,6 +81,8 @@ impl Run for ConnectArgs {
 /// Short, so that a source does not wait for a node that hangs: another one may answer. But not shorter than the
 /// 4.2 s for which a holder of a read lease may delay a write.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A large `Ingest` that has timed out is sent again, with a further second for each of these parts of its size.
+const INGEST_BYTES_PER_SECOND: usize = 64 << 10;
 
 /// A cluster to which a connector writes, and the settings for connections to it that need a longer time limit.
 struct ConnectorClient(Connection, ConnectionArgs);
@@ -124,7 +126,15 @@ impl ConnectorApi for ConnectorClient {
     async fn ingest(&self, request: v1::IngestRequest) -> ClusterResult<v1::IngestResponse> {
         let warning = id_spelling::first_warning(request.changes.iter().flat_map(relationships_of));
         id_spelling::warn(&self.1, warning).await;
-        call!(self, request, ingest)
+        let since = Instant::now();
+        let answer = call!(self, request, ingest);
+        let has_timed_out = answer.as_ref().is_err_and(|error| error.is_transient) && since.elapsed() >= CALL_TIMEOUT;
+        let Some(bytes) = ingest_bytes_if_large(&request).filter(|_| has_timed_out) else { return answer };
+        // Smaller calls would fit the time limit, but would not become visible together.
+        let timeout = CALL_TIMEOUT + Duration::from_secs((bytes / INGEST_BYTES_PER_SECOND) as u64);
+        let Ok(connection) = self.1.open(timeout) else { return answer };
+        let patient = Self(connection, self.1.clone());
+        call!(patient, request, ingest)
     }
 
     async fn begin_reconcile(&self, request: v1::BeginReconcileRequest) -> ClusterResult<v1::BeginReconcileResponse> {
