@@ -96,7 +96,7 @@ pub(crate) fn text_of_tuples(tuples: &[Tuple]) -> RelationshipsText {
     text_of(wired.iter())
 }
 
-fn text_of<'r>(relationships: impl Iterator<Item = &'r authzed::Relationship>) -> RelationshipsText {
+pub(crate) fn text_of<'r>(relationships: impl Iterator<Item = &'r authzed::Relationship>) -> RelationshipsText {
     let text = |given: &authzed::Relationship| {
         let Ok(Tuple { key, qualifiers }) = to_stored_tuple(given.clone()) else { return format!("{given:?}") };
         let mut text = key.to_string();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quorate_wire::quorate::v1::{self as wire, row_change};
 
-use super::message::{DecodedMessage, Decoder, Origin, RowEvent, SnapshotMarker};
+use super::message::{DecodedMessage, Decoder, Envelope, Origin, RowEvent, SnapshotMarker};
 use super::position::TopicsPosition;
 use super::tables::Tables;
 use crate::change::{Change, PendingChanges, RowVersion, State};
@@ -27,6 +27,19 @@ pub(super) struct Message {
     pub(super) time: i64,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
+}
+
+impl Message {
+    pub(super) fn envelope(&self) -> Option<Envelope> {
+        Envelope::read(self.value.as_ref()?)
+    }
+}
+
+/// The decoded value of a message, `None` for a tombstone, or why the value is unreadable.
+pub(super) type Decoded = Result<Option<DecodedMessage>, String>;
+
+pub(super) fn is_deletion(decoded: &Decoded) -> bool {
+    matches!(decoded, Ok(None | Some(DecodedMessage { row_event: RowEvent::Gone, .. })))
 }
 
 /// The changes up to a position.
@@ -105,20 +118,26 @@ impl BatchBuilder {
         batch
     }
 
+    pub(super) fn decode(&mut self, message: &Message) -> Decoded {
+        message.value.as_ref().map_or(Ok(None), |value| self.decoder.value(&message.topic, value))
+    }
+
     /// Processes one message. An error says why the source cannot be followed.
     pub(super) fn read(&mut self, message: &Message) -> Result<(), String> {
+        let decoded = self.decode(message);
+        self.read_decoded(message, decoded)
+    }
+
+    pub(super) fn read_decoded(&mut self, message: &Message, decoded: Decoded) -> Result<(), String> {
         let Message { topic, partition, offset, .. } = message;
         self.batch.messages += 1;
-        let event = match &message.value {
-            None => None,
-            Some(value) => match self.decoder.value(topic, value) {
-                Ok(event) => event,
-                Err(reason) => {
-                    self.fail(message, &reason);
-                    self.position.pass(topic, *partition, offset + 1);
-                    return Ok(());
-                }
-            },
+        let event = match decoded {
+            Ok(event) => event,
+            Err(reason) => {
+                self.fail(message, &reason);
+                self.position.pass(topic, *partition, offset + 1);
+                return Ok(());
+            }
         };
         let at = |problem: String| format!("topic {topic}, partition {partition}, offset {offset}: {problem}");
         match event {
@@ -130,11 +149,8 @@ impl BatchBuilder {
     }
 
     /// Learns the columns of a table from a row that is gone. Such a row need not fit the mapping of today.
-    pub(super) fn learn(&mut self, message: &Message) -> Result<(), String> {
-        let value = message.value.as_ref().and_then(|value| self.decoder.value(&message.topic, value).ok()?);
-        if let Some(DecodedMessage { row_event: RowEvent::Row(row), .. }) = value
-            && self.tables.state(&message.topic, &row).is_ok()
-        {
+    pub(super) fn learn(&mut self, message: &Message, decoded: &Decoded) -> Result<(), String> {
+        if matches!(self.row_state(&message.topic, decoded), Some(State::Present { .. })) {
             self.key(message)?;
         }
         Ok(())
@@ -145,12 +161,17 @@ impl BatchBuilder {
         self.decoder.key(&message.topic, message.key.as_deref()?).ok().map(|(key, _)| key)
     }
 
-    /// The state of the row after a message, if the message is readable.
-    pub(super) fn row_state(&mut self, message: &Message) -> Option<State> {
-        let Some(value) = &message.value else { return Some(State::Gone) };
-        match self.decoder.value(&message.topic, value).ok()?.map(|event| event.row_event) {
+    /// The key under which the cluster stores a message: that of its row, or else the message's position.
+    pub(super) fn stored_key(&mut self, message: &Message) -> RowKey {
+        let Message { topic, partition, offset, .. } = message;
+        self.row_key(message).unwrap_or_else(|| RowKey::new([format!("{topic}/{partition}/{offset}").as_str()]))
+    }
+
+    /// The state of the row after a message, if the message is readable and fits the mapping.
+    pub(super) fn row_state(&mut self, topic: &str, decoded: &Decoded) -> Option<State> {
+        match decoded.as_ref().ok()?.as_ref().map(|event| &event.row_event) {
             None | Some(RowEvent::Gone) => Some(State::Gone),
-            Some(RowEvent::Row(row)) => self.tables.state(&message.topic, &row).ok(),
+            Some(RowEvent::Row(row)) => self.tables.state(topic, row).ok(),
             Some(RowEvent::Emptied | RowEvent::Nothing) => None,
         }
     }
@@ -209,7 +230,8 @@ impl BatchBuilder {
     /// Handles a message with a key only: the row is deleted. Usually, the previous message has already reported that.
     fn tombstone(&mut self, message: &Message) -> Result<(), String> {
         let key = self.key(message)?;
-        if !self.follows_deletion(message, false) {
+        // A reload reads either a deletion or its tombstone.
+        if self.is_loading || !self.follows_deletion(message, false) {
             let version = self.position.order.latest();
             self.add(message, key, Change { version, state: State::Gone });
         }
@@ -239,10 +261,15 @@ impl BatchBuilder {
         Ok(key)
     }
 
-    pub(super) fn add(&mut self, message: &Message, key: RowKey, change: Change) {
-        let is_deletion = matches!(change.state, State::Gone);
-        let is_forgotten = message.time < self.forgets_before && is_deletion;
-        if let Some(table) = self.tables.name(&message.topic).filter(|_| !is_forgotten) {
+    fn add(&mut self, message: &Message, key: RowKey, change: Change) {
+        let is_forgotten = message.time < self.forgets_before && matches!(change.state, State::Gone);
+        if !is_forgotten {
+            self.add_change(&message.topic, key, change);
+        }
+    }
+
+    pub(super) fn add_change(&mut self, topic: &str, key: RowKey, change: Change) {
+        if let Some(table) = self.tables.name(topic) {
             self.batch.changes.add(table, key, change);
         }
     }
@@ -312,8 +339,7 @@ impl BatchBuilder {
     fn fail(&mut self, message: &Message, reason: &str) {
         let Message { topic, partition, offset, .. } = message;
         let Some(table) = self.tables.name(topic).map(ToString::to_string) else { return };
-        let known = message.key.as_deref().and_then(|key| self.decoder.key(topic, key).ok());
-        let key = known.map_or_else(|| RowKey::new([format!("{topic}/{partition}/{offset}").as_str()]), |(key, _)| key);
+        let key = self.stored_key(message);
         let reason = format!("partition {partition}, offset {offset}: {reason}");
         let RowVersion { commit, part } = self.position.order.latest();
         let change = Some(row_change::Change::Fails(wire::RowFails { reason, ..wire::RowFails::default() }));

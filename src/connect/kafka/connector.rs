@@ -2,7 +2,6 @@
 //! the connector is stopped. The cluster stores the relationships that are derived from the messages.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use quorate_core::model::limits;
 use quorate_core::mutant::Mutant;
@@ -12,12 +11,14 @@ use tokio_util::sync::CancellationToken;
 use super::address::Address;
 use super::broker_state::{BrokerState, ExcusedLoss};
 use super::change_batches::BatchBuilder;
+use super::comparison::{DailyComparison, serve_calls};
 use super::held_rows::OpenReconcile;
 use super::ingest::{TopicIngester, Topics, time_text};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::tables::{Tables, stored_columns};
+use super::transactions::Transactions;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
@@ -27,9 +28,6 @@ use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::SourceClaim;
 use crate::source_registration::{Registration, reason_text};
-
-/// How often all topics are read again, to compare them with the cluster.
-const COMPARISON_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Clone)]
 pub struct KafkaConnector {
@@ -43,7 +41,7 @@ pub struct KafkaConnector {
     pub once: bool,
     /// Read the topics, even if their beginning is missing at the start, or expires after it was read.
     pub is_full: bool,
-    /// Read all topics again once a day, to compare them with the cluster.
+    /// Compare all topics with the cluster once a day.
     pub compares: bool,
 }
 
@@ -65,11 +63,6 @@ impl KafkaConnector {
         follow_with_retries(Attempts { job: self, excused: OnceLock::new() }, reload_reason, cluster, listener, stop)
             .await
     }
-}
-
-/// Whether a comparison at this time, in milliseconds since 1970, is due again.
-fn is_old(compared_at: u64, now: u64) -> bool {
-    Duration::from_millis(now.saturating_sub(compared_at)) >= COMPARISON_INTERVAL
 }
 
 impl Connector for Attempts {
@@ -147,7 +140,7 @@ impl Connector for Attempts {
                 validated => validated?,
             }
             listener(ConnectorEvent::Reading { reason });
-            let Some(reload) =
+            let Some(mut reload) =
                 super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, stop).await?
             else {
                 ingester.lease.release().await;
@@ -157,6 +150,10 @@ impl Connector for Attempts {
             let mut after = BrokerState::read(&job.address, &builder.tables).await?;
             let truncations = after.compare_ends(&builder.position).await?;
             after.reason_to_reload(&builder.position, &truncations).map(ConnectorError::Altered).map_or(Ok(()), Err)?;
+            // With another mapping, for example, rows differ without having been wrong.
+            if phase != wire::ReconcilePhase::None {
+                reload.repaired = 0;
+            }
             ingester.finish_reload(reload, builder.position.clone()).await?;
             progress.has_all = true;
         }
@@ -174,8 +171,10 @@ impl Connector for Attempts {
         let next = found.next(&position);
         let reader =
             PartitionMerge::new(&found.broker, &job.address.prefix, found.topics.clone(), &next, &position).await?;
+        let (comparison, calls) = DailyComparison::new(&job.address, &job.mapping, ingester.lease.findings.compared_at);
         let ended = tokio::select! {
-            ended = job.tail(&found, reader, builder, ingester, stop) => ended,
+            ended = job.tail(&found, reader, builder, ingester, comparison, stop) => ended,
+            never = serve_calls(cluster, calls) => match never {},
             never = health.log_trouble(listener) => match never {},
             () = health.watch_address(|| found.is_at(&job.address), listener) => {
                 Err(ConnectorError::Later(format!("{} has other topics now; connecting again", job.address)))
@@ -200,11 +199,11 @@ impl KafkaConnector {
         mut reader: PartitionMerge<'_>,
         mut builder: BatchBuilder,
         mut ingester: TopicIngester<'_, C>,
+        mut comparison: DailyComparison,
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let since = now();
         let mut had_news = false;
-        let mut compared_at = Some(ingester.lease.findings.compared_at).filter(|at| *at > 0).unwrap_or(since);
         while !stop.is_cancelled() {
             let has_removals = ingester.sweeping.is_some() || ingester.source.late.are_expected();
             if self.once && ingester.position.complete_to >= since && !has_removals {
@@ -232,13 +231,9 @@ impl KafkaConnector {
             stored?;
             read?;
             // The messages are stored as complete up to that time, so there must not be another topic or partition.
-            self.validate_topics(found, &reader, &builder).await?;
-            if self.compares && !self.once && ingester.sweeping.is_none() && is_old(compared_at, now()) {
-                if found.has_all_rows().await? {
-                    let message = "all topics are read again, to compare them with the cluster once a day";
-                    return Err(ConnectorError::Altered(message.to_owned()));
-                }
-                compared_at = now();
+            self.validate_topics(found, &mut reader, &builder).await?;
+            if self.compares && !self.once {
+                comparison.advance(&mut ingester)?;
             }
         }
         ingester.lease.release().await;
@@ -249,7 +244,7 @@ impl KafkaConnector {
     async fn validate_topics(
         &self,
         found: &BrokerState,
-        reader: &PartitionMerge<'_>,
+        reader: &mut PartitionMerge<'_>,
         builder: &BatchBuilder,
     ) -> Result<(), ConnectorError> {
         let topics = found.broker.topics(&builder.tables.topics()).await?;
@@ -262,18 +257,10 @@ impl KafkaConnector {
             let news = if reader.topics().contains_key(name) { "has more partitions" } else { "was created" };
             return Err(ConnectorError::Later(format!("topic {name} {news}")));
         }
+        if reader.has_new_transaction_topic(&self.address.prefix).await {
+            let name = Transactions::topic(&self.address.prefix);
+            return Err(ConnectorError::Later(format!("topic {name} was created")));
+        }
         found.missed_deletions(&builder.position).map_or(Ok(()), |message| Err(ConnectorError::Altered(message)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn topics_are_compared_once_a_day() {
-        const DAY: u64 = 24 * 3600 * 1000;
-        assert!(is_old(7, 7 + DAY) && !is_old(8, 7 + DAY));
-        assert!(!is_old(DAY, 0), "a clock that was put back");
     }
 }

@@ -9,7 +9,8 @@
 //! 4. Debezium takes a snapshot. Eve's row arrives, and is no longer held.
 //! 5. The operator runs `quorate connect sources confirm`. The connector removes Bob's row, and the trouble ends.
 //!
-//! A hold also begins without a reload, when a snapshot of all tables has no row of `bans`.
+//! A hold also begins without a reload, when a snapshot of all tables has no row of `bans`. And users that an incomplete
+//! snapshot has not reached are held if other rows join them: the sweep would remove the users, but not update those rows.
 //!
 //! The cluster accepts a confirmation only during a *reconcile*, which ends with a *sweep* of all rows that were not sent
 //! again. So a hold keeps a reconcile open, and delays its sweep. Each new hold begins a new reconcile, which cancels earlier
@@ -27,6 +28,7 @@ use super::ingest::{RowUpdate, TopicIngester, Topics};
 use super::partition_merge::now;
 use super::position::TopicsPosition;
 use super::tables::COLUMNS;
+use super::verdicts::{Absence, Fate, fate};
 use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -84,7 +86,21 @@ pub(super) fn add_loss(losses: &mut Losses, topic: &str, loss: Loss) {
 }
 
 /// A table and a key, as the cluster stores them.
-pub(super) type RowId = (String, String);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RowId {
+    pub(super) table: String,
+    key: String,
+}
+
+impl RowId {
+    pub(super) fn new(table: &str, key: &str) -> Self {
+        Self { table: table.to_owned(), key: key.to_owned() }
+    }
+
+    pub(super) fn of(row: &wire::SourceRow) -> Self {
+        Self::new(&row.table, &row.key)
+    }
+}
 
 /// What a restarted connector needs to continue a reconcile without a reload, which Kafka's retention may have made impossible.
 /// Stored with the position. The numbers are *generations*, the leading parts of row versions (see `version_order`).
@@ -138,13 +154,13 @@ impl HeldRows {
         rows.insert(row);
     }
 
-    pub(super) fn contains(&self, row: &wire::SourceRow) -> bool {
-        let row = (row.table.clone(), row.key.clone());
+    fn contains(&self, row: &wire::SourceRow) -> bool {
+        let row = RowId::of(row);
         self.restrictions.contains(&row) || self.mixed.contains(&row)
     }
 
     pub(super) fn release(&mut self, table: &str, key: &str) {
-        let row = (table.to_owned(), key.to_owned());
+        let row = RowId::new(table, key);
         for rows in [&mut self.restrictions, &mut self.mixed, &mut self.others] {
             rows.remove(&row);
         }
@@ -152,7 +168,7 @@ impl HeldRows {
 
     /// The table of each held row.
     pub(super) fn tables(&self) -> impl Iterator<Item = &String> {
-        self.restrictions.iter().chain(&self.mixed).map(|(table, _)| table)
+        self.restrictions.iter().chain(&self.mixed).map(|row| &row.table)
     }
 
     pub(super) fn has_held_rows(&self) -> bool {
@@ -174,7 +190,7 @@ pub(super) struct MissedBySnapshot {
 
 /// The deletion of a row as of the start of `generation`. `None` for a table name that no mapping can have, as in JSON lines:
 /// only the sweep removes such a row.
-pub(super) fn deletion((table, key): &RowId, generation: u64) -> Option<RowUpdate> {
+pub(super) fn deletion(RowId { table, key }: &RowId, generation: u64) -> Option<RowUpdate> {
     let table = TableName::parse(table).filter(|name| name.to_string() == *table)?;
     let version = RowVersion { commit: generation.saturating_sub(1), part: u64::MAX };
     Some((table, RowKey::stored(key), Change { version, state: State::Gone }))
@@ -219,19 +235,36 @@ impl Topics {
             0 => String::new(),
             rows => format!(". A revocation is pending for {rows} unseen rows that may grant access"),
         };
+        let is_for_joins = self.keeps_joins(table) && self.effects.restrictions(table).next().is_none();
+        let reason = if is_for_joins { "other rows join them" } else { "their removal can give access" };
         Some(format!(
-            "{cause}: {} rows that were not seen are kept, because their removal can give access{pending}. Have Debezium \
+            "{cause}: {} rows that were not seen are kept, because {reason}{pending}. Have Debezium \
              take a snapshot; to remove the rows that are still missing then: quorate connect sources confirm {}",
             held.restrictions.len() + held.mixed.len(),
             self.name()
         ))
     }
 
-    /// Whether `row` is held even if a complete snapshot of its table lacks the row. A topic that has lost messages may have
-    /// lost a part of that snapshot too.
-    pub(super) fn needs_confirmation(&self, row: &wire::SourceRow) -> bool {
+    pub(super) fn is_held(&self, row: &wire::SourceRow) -> bool {
         self.held.as_ref().is_some_and(|held| held.contains(row))
-            && !self.loss_of(&row.table).is_some_and(|(_, loss)| loss.is_of_snapshot())
+    }
+
+    /// Decides about a row that a snapshot or a truncation lacks in the stream. The caller removes the row if that is its fate.
+    pub(super) fn settle_missing(&mut self, row: &wire::SourceRow, absence: Absence) -> Fate {
+        let is_held = self.is_held(row);
+        // A topic that has lost messages may have lost a part of this snapshot too.
+        let may_be_lost = is_held && !self.loss_of(&row.table).is_some_and(|(_, loss)| loss.is_of_snapshot());
+        let absence = if may_be_lost { Absence::MaybeLost } else { absence };
+        let fate = fate(absence, is_held || self.effects.of_row(row).restricts);
+        if fate == Fate::Remove {
+            self.note_seen(&row.table, &row.key);
+        }
+        fate
+    }
+
+    /// Whether the rows of `table` that an incomplete snapshot has not reached stay in the joins of grants, too.
+    pub(super) fn keeps_joins(&self, table: &str) -> bool {
+        self.effects.is_looked_up(table) && self.loss_of(table).is_none_or(|(_, loss)| loss.is_of_snapshot())
     }
 
     /// The stored values of a held row that takes part in a join, so that a ban follows when its user's login changes.
@@ -275,12 +308,12 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         for MissedBySnapshot { row, grants, generation } in rows {
             if self.source.reconcile.unseen_below.is_none() {
                 // The unseen rows of the open reconcile cannot be told from those to send again.
-                return Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {}", row.0)));
+                return Err(ConnectorError::Altered(format!("Debezium's snapshot has no row of {}", row.table)));
             }
-            if let Some(topic) = self.source.topic_names.get(&row.0) {
+            if let Some(topic) = self.source.topic_names.get(&row.table) {
                 add_loss(&mut self.source.losses, topic, Loss::NotInSnapshot);
             }
-            self.source.reconcile.held_below.insert(row.0.clone(), generation);
+            self.source.reconcile.held_below.insert(row.table.clone(), generation);
             held.add(row, grants);
         }
         self.source.reconcile.must_resend = true;
@@ -299,18 +332,18 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             let page = self.page("", cursor).await?;
             let mut joined = Vec::new();
             for row in page.rows.into_iter().filter(|row| row.table != COLUMNS) {
-                // A table can have both bans and grants. Unseen grants are left to the sweep.
+                // A table can have both bans and grants. Unseen grants are left to the sweep, unless rows join them.
                 let is_for_sweep = self.source.reconcile.is_unseen(&row) && {
                     let effect = self.source.effects.of_row(&row);
-                    effect.grants && !effect.restricts
+                    effect.grants && !effect.restricts && !self.source.keeps_joins(&row.table)
                 };
                 if self.source.reconcile.holds(&row) && !is_for_sweep {
                     self.offer_to_joins(&row);
                     joined.extend(self.source.joined_values(&row));
                     let grants = self.source.effects.of_row(&row).grants;
-                    held.add((row.table, row.key), grants);
+                    held.add(RowId::of(&row), grants);
                 } else if self.source.reconcile.is_unseen(&row) {
-                    held.others.insert((row.table, row.key));
+                    held.others.insert(RowId::of(&row));
                 } else {
                     joined.extend(self.source.stored(&row).filter(|(table, ..)| self.source.is_linked(table)));
                 }
@@ -327,9 +360,9 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         self.hold(held, self.position.clone()).await
     }
 
-    /// Lets restrictions look up the stored values of an unseen row. Otherwise a ban would be lost with the row of its user.
+    /// Lets other rows look up the stored values of an unseen row. Otherwise a ban would be lost with the row of its user.
     pub(super) fn offer_to_joins(&mut self, row: &wire::SourceRow) {
-        if self.source.effects.is_looked_up_by_restriction(&row.table)
+        if self.source.effects.is_looked_up(&row.table)
             && let Some((table, key, change)) = self.source.stored(row)
         {
             self.lookups.offer(&table, &key, &change);
@@ -353,7 +386,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             }
             // Grants go first, so that no grant outlasts its ban. Unlike the sweep, these deletions also update joined rows.
             let held_below = &self.source.reconcile.held_below;
-            let delete = |row: &RowId| deletion(row, held_below.get(&row.0).copied().unwrap_or(self.position.since));
+            let delete =
+                |row: &RowId| deletion(row, held_below.get(&row.table).copied().unwrap_or(self.position.since));
             let deletions: Vec<RowUpdate> =
                 held.others.iter().chain(&held.mixed).chain(&held.restrictions).filter_map(delete).collect();
             self.lease.findings.differences += deletions.len() as u64;

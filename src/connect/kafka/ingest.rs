@@ -7,12 +7,13 @@ use jiff::Timestamp;
 use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
-use super::held_rows::{HeldRows, Losses, MissedBySnapshot, OpenReconcile};
+use super::held_rows::{HeldRows, Losses, MissedBySnapshot, OpenReconcile, RowId};
 use super::late_rows::LateRows;
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
+use super::verdicts::{Absence, Fate};
 use crate::change::{Change, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -21,13 +22,14 @@ use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
+use crate::row_comparison::RowMatch;
 use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
 
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
 
-/// A row and its new state.
+/// A row and its new state, in the form that [`ingest::Ingester::changes`] takes.
 pub(super) type RowUpdate = (TableName, RowKey, Change);
 
 pub(super) struct Topics {
@@ -117,6 +119,16 @@ impl Topics {
 pub(super) fn row_digest(table: &str, key: &str) -> u128 {
     let hash = blake3::Hasher::new().update(table.as_bytes()).update(&[0]).update(key.as_bytes()).finalize();
     u128::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
+/// Whether `stored` was derived from other values than `wanted`. The relationships of a linked row also depend on other rows, so
+/// there only the values count, which the cluster stores for such rows.
+pub(super) fn has_other_values(wanted: &wire::RowChange, stored: &wire::SourceRow, is_linked: bool) -> bool {
+    if is_linked {
+        wanted.content != stored.content
+    } else {
+        RowMatch::compare(wanted, Some(stored)) == RowMatch::Different
+    }
 }
 
 pub(super) fn time_text(position: &TopicsPosition) -> String {
@@ -269,22 +281,20 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     ) -> Result<Vec<MissedBySnapshot>, ConnectorError> {
         let mut missed = Vec::new();
         for (table, version) in renewed {
-            let (is_unseen, may_be_late) = (unseen.contains(table), in_snapshot.contains(table));
-            let is_kept = |source: &mut Topics, row: &wire::SourceRow| {
-                let effect = source.effects.of_row(row);
-                let is_held = source.held.as_ref().is_some_and(|held| held.contains(row));
-                if is_unseen && effect.restricts && !is_held {
-                    let row = (row.table.clone(), row.key.clone());
-                    missed.push(MissedBySnapshot { row, grants: effect.grants, generation: version.commit });
-                }
-                let is_kept =
-                    source.needs_confirmation(row) || ((is_unseen || may_be_late) && (effect.restricts || is_held));
-                if !is_kept {
-                    source.note_seen(&row.table, &row.key);
-                }
-                is_kept
+            let absence = match table {
+                table if unseen.contains(table) => Absence::TableNotInSnapshot,
+                table if in_snapshot.contains(table) => Absence::RemovedUnlessLate,
+                _ => Absence::Removed,
             };
-            if self.empty_except(table, *version, is_kept).await? && may_be_late && !is_unseen {
+            let is_kept = |source: &mut Topics, row: &wire::SourceRow| {
+                let fate = source.settle_missing(row, absence);
+                if fate == Fate::Keep && !source.is_held(row) {
+                    let grants = source.effects.of_row(row).grants;
+                    missed.push(MissedBySnapshot { row: RowId::of(row), grants, generation: version.commit });
+                }
+                fate != Fate::Remove
+            };
+            if self.empty_except(table, *version, is_kept).await? && absence == Absence::RemovedUnlessLate {
                 self.source.late.delay_removal(table, *version);
             }
             self.source.skipped.settle_table(&table.to_string());

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_wire::quorate::v1 as wire;
 
 use super::ingest::{TopicIngester, Topics};
+use super::verdicts::{Absence, Fate};
 use crate::change::RowVersion;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -69,11 +70,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         for (table, (commit, part)) in self.source.late.removals.clone() {
             let Some(table) = TableName::parse(&table) else { continue };
             let is_kept = |source: &mut Topics, row: &wire::SourceRow| {
-                let is_kept = source.needs_confirmation(row);
-                if !is_kept {
-                    source.note_seen(&row.table, &row.key);
-                }
-                is_kept
+                source.settle_missing(row, Absence::Removed) != Fate::Remove
             };
             self.empty_except(&table, RowVersion { commit, part }, is_kept).await?;
         }

@@ -44,6 +44,22 @@ pub(super) enum RowEvent {
     Nothing,
 }
 
+/// What Debezium's envelope says about an event, apart from its row.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Envelope {
+    pub(super) operation: Operation,
+    pub(super) origin: Origin,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// An insertion, an update, or a row of a snapshot.
+    Write,
+    Delete,
+    Truncate,
+    Other,
+}
+
 /// The origin of a change in a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Origin {
@@ -127,6 +143,48 @@ fn object(text: &str) -> Result<Map<String, Json>, String> {
     serde_json::from_str(text).map_err(|_| NOT_JSON.to_owned())
 }
 
+impl Envelope {
+    /// Decodes only the envelope of a message's value; `None` if there is no readable one.
+    pub(super) fn read(value: &[u8]) -> Option<Self> {
+        if !std::str::from_utf8(value).ok()?.contains("\"source\"") {
+            return None;
+        }
+        let (_, text) = open(value).ok()??;
+        Self::of(&serde_json::from_str(text).ok()?).ok()?
+    }
+
+    /// `None` if `raw` is a row without an envelope.
+    fn of(raw: &Raw<'_>) -> Result<Option<Self>, String> {
+        let (Some(op), Some(source)) =
+            (raw.get("op"), raw.get("source").filter(|source| source.get().starts_with('{')))
+        else {
+            return Ok(None);
+        };
+        let transaction = raw.get("transaction").and_then(|it| object(it.get()).ok());
+        let change = transaction.and_then(|it| it.get("total_order")?.as_u64());
+        let processed = raw.get("ts_ms").and_then(|time| time.get().parse().ok());
+        let mut origin = origin(&object(source.get())?, change, processed);
+        // Restarted from a position within a blocking snapshot, Debezium marks all later changes as rows of a snapshot.
+        // The rows of a MySQL snapshot can be sent as insertions, but belong to no transaction.
+        let is_binlog = matches!(origin.commits, CommitOrder::Binlog { .. });
+        if !(op.get() == "\"r\"" || (op.get() == "\"c\"" && is_binlog && change.is_none())) {
+            origin.snapshot = SnapshotMarker::No;
+        }
+        let operation = match op.get() {
+            "\"c\"" | "\"u\"" | "\"r\"" => Operation::Write,
+            "\"d\"" => Operation::Delete,
+            "\"t\"" => Operation::Truncate,
+            _ => Operation::Other,
+        };
+        Ok(Some(Self { operation, origin }))
+    }
+
+    /// Whether the event is a row of a snapshot that reads whole tables.
+    pub(super) fn is_in_snapshot(&self) -> bool {
+        !matches!(self.origin.snapshot, SnapshotMarker::No | SnapshotMarker::Part)
+    }
+}
+
 impl Decoder {
     /// The key of a row, and the names of its columns.
     pub(super) fn key(&mut self, topic: &str, key: &[u8]) -> Result<(RowKey, Vec<String>), String> {
@@ -156,30 +214,18 @@ impl Decoder {
             return Ok(None);
         };
         let raw: Raw<'_> = serde_json::from_str(text).map_err(|_| format!("the value {NOT_JSON}"))?;
-        let (Some(op), Some(source)) =
-            (raw.get("op"), raw.get("source").filter(|source| source.get().starts_with('{')))
-        else {
+        let Some(Envelope { operation, origin }) = Envelope::of(&raw)? else {
             return self.plain(topic, schema, object(text)?).map(Some);
         };
-        let transaction = raw.get("transaction").and_then(|it| object(it.get()).ok());
-        let change = transaction.and_then(|it| it.get("total_order")?.as_u64());
-        let processed = raw.get("ts_ms").and_then(|time| time.get().parse().ok());
-        let mut origin = origin(&object(source.get())?, change, processed);
-        // Restarted from a position within a blocking snapshot, Debezium marks all later changes as rows of a snapshot.
-        // The rows of a MySQL snapshot can be sent as insertions, but belong to no transaction.
-        let is_binlog = matches!(origin.commits, CommitOrder::Binlog { .. });
-        if !(op.get() == "\"r\"" || (op.get() == "\"c\"" && is_binlog && change.is_none())) {
-            origin.snapshot = SnapshotMarker::No;
-        }
-        let row_event = match op.get() {
-            "\"c\"" | "\"u\"" | "\"r\"" => {
+        let row_event = match operation {
+            Operation::Write => {
                 let after = raw.get("after").map_or("null", |after| after.get());
                 let after = object(after).map_err(|_| "the event has no row".to_owned())?;
                 RowEvent::Row(self.row(topic, schema, Some("after"), after)?)
             }
-            "\"d\"" => RowEvent::Gone,
-            "\"t\"" => RowEvent::Emptied,
-            _ => RowEvent::Nothing,
+            Operation::Delete => RowEvent::Gone,
+            Operation::Truncate => RowEvent::Emptied,
+            Operation::Other => RowEvent::Nothing,
         };
         Ok(Some(DecodedMessage { row_event, origin: Some(origin) }))
     }

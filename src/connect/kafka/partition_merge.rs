@@ -22,6 +22,8 @@ use crate::health::Duty;
 const MAX_WAITING_MESSAGES: usize = 20_000;
 /// How long [`PartitionMerge::fill`] waits for its first message.
 const MAX_FILL_WAIT: Duration = Duration::from_secs(2);
+/// The pause before the brokers are asked again for the topic of transactions, after an error. They log each refusal.
+const TRANSACTION_TOPIC_RETRY: Duration = Duration::from_secs(60);
 const HELD_BACK: &str = "a producer's open transaction holds back later messages; find it with kafka-transactions.sh";
 
 /// Several partitions, read as one sequence.
@@ -40,6 +42,8 @@ pub(super) struct PartitionMerge<'b> {
     has_more: bool,
     /// The messages of each transaction, if Debezium reports them.
     transactions: Option<Transactions>,
+    /// Otherwise: when the brokers last failed to tell whether the topic of transactions exists.
+    transaction_topic_failed: Option<Instant>,
     /// The transactions with messages in the current batch, and the time of the batch's last message.
     begun: HashSet<String>,
     last_time: Option<i64>,
@@ -137,6 +141,7 @@ impl<'b> PartitionMerge<'b> {
             awaited: None,
             has_more: false,
             transactions,
+            transaction_topic_failed: None,
             begun: HashSet::new(),
             last_time: None,
         })
@@ -144,6 +149,17 @@ impl<'b> PartitionMerge<'b> {
 
     pub(super) fn topics(&self) -> &BTreeMap<String, Topic> {
         &self.topics
+    }
+
+    /// Whether the topic of transactions has appeared since the start. Debezium creates it with its first change.
+    pub(super) async fn has_new_transaction_topic(&mut self, prefix: &str) -> bool {
+        let must_pause = self.transaction_topic_failed.is_some_and(|at| at.elapsed() < TRANSACTION_TOPIC_RETRY);
+        if self.transactions.is_some() || prefix.is_empty() || must_pause {
+            return false;
+        }
+        let found = self.broker.topics(&[Transactions::topic(prefix)]).await;
+        self.transaction_topic_failed = found.is_err().then(Instant::now);
+        found.is_ok_and(|topics| !topics.is_empty())
     }
 
     /// The number of existing messages that were not passed on.

@@ -9,7 +9,7 @@ use quorate_wire::quorate::v1::row_change;
 use super::address::Address;
 use super::broker::{Broker, Offsets, PartitionEnd};
 use super::change_batches::BatchBuilder;
-use super::initial_load::OffsetRange;
+use super::offset_range::OffsetRange;
 use super::position::TopicsPosition;
 use super::tables::{COLUMNS, Tables};
 use crate::change::State;

@@ -64,6 +64,10 @@ impl RelationEffects {
         self.written.get(&table.to_string()).into_iter().flatten().any(|relation| self.of(relation).grants)
     }
 
+    pub(super) fn is_looked_up(&self, table: &str) -> bool {
+        self.looked_up.contains_key(table)
+    }
+
     /// Whether a relation that can take access away looks values up in `table`.
     pub(super) fn is_looked_up_by_restriction(&self, table: &str) -> bool {
         self.looked_up.get(table).is_some_and(|relations| relations.iter().any(|relation| self.of(relation).restricts))

@@ -5,7 +5,7 @@
 //!
 //! So only the rows that the cluster already has are stored as they are read. Rows that differ are *deferred*, and are stored
 //! in one call at the end, together with the deletion of the rows that the reload has not seen. If one call is too small,
-//! the changes that take access away go first. The first load has nothing to compare with, and defers nothing.
+//! the changes that take access away go first, unless other rows give the same relationships again. The first load has nothing to compare with, and defers nothing.
 //!
 //! A change that only takes access away is safe at any time, so it usually waits only for the end of its table.
 
@@ -19,23 +19,32 @@ use quorate_wire::quorate::v1::{self as wire, row_change::Change as Outcome};
 
 use super::change_batches::Batch;
 use super::held_rows::{HeldRows, Loss, Losses, RowId, add_loss, deletion};
-use super::ingest::{RowUpdate, TopicIngester, row_digest};
+use super::ingest::{RowUpdate, TopicIngester, has_other_values, row_digest};
 use super::partition_merge::now;
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::tables::COLUMNS;
-use crate::change::State;
+use super::verdicts::{Absence, Fate, fate};
+use crate::change::{Change, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::ingest::Position;
 use crate::mapping::TableName;
-use crate::row_comparison::RowMatch;
+use crate::row::RowKey;
+use crate::row_comparison::{RowMatch, text_of};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, is_too_large, relationships_of, row_change};
 
 /// Deferred rows are stored early once they take this much memory. Deletions that can give access still wait for the end.
 const MAX_DEFERRED_BYTES: usize = 64 << 20;
 /// The memory of a deferred row, apart from its values.
 const DEFERRED_ROW_BYTES: usize = 256;
+
+/// The most deferred rows that are passed on together. In debug builds, `QUORATE_RELOAD_CALL_ROWS` lets a test reach the limit of
+/// a call with a few rows.
+fn rows_per_step() -> usize {
+    let limit = std::env::var("QUORATE_RELOAD_CALL_ROWS").ok().filter(|_| cfg!(debug_assertions));
+    limit.and_then(|rows| rows.parse().ok()).unwrap_or(usize::MAX).max(1)
+}
 
 /// What a change can do to access. Deferred changes are stored in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,17 +98,74 @@ struct Deferred {
     impact: Impact,
     /// The order in which the changes were read.
     sequence: u64,
-    update: RowUpdate,
-    /// The objects of the relationships that a denial removes, or that another change adds.
-    objects: Vec<ObjectPair>,
+    table: TableName,
+    key: RowKey,
+    change: Change,
+    difference: Difference,
 }
 
-/// The digests of a relationship's resource and subject.
-type ObjectPair = [u128; 2];
+impl Deferred {
+    fn update(&self) -> RowUpdate {
+        (self.table.clone(), self.key.clone(), self.change.clone())
+    }
+}
 
-fn object_pair(relationship: &Relationship) -> Option<ObjectPair> {
-    let digest = |object: &ObjectReference| row_digest(&object.object_type, &object.object_id);
-    Some([digest(relationship.resource.as_ref()?), digest(relationship.subject.as_ref()?.object.as_ref()?)])
+/// The relationships that a change adds to those of its row, and removes from them.
+#[derive(Default)]
+struct Difference {
+    added: Box<[RelationshipDigest]>,
+    removed: Box<[RelationshipDigest]>,
+}
+
+impl Difference {
+    fn between(before: &[Relationship], after: &[&Relationship]) -> Self {
+        Self {
+            added: after.iter().filter(|new| !before.contains(new)).map(|new| RelationshipDigest::of(new)).collect(),
+            removed: before.iter().filter(|old| !after.contains(old)).map(RelationshipDigest::of).collect(),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct RelationshipDigest {
+    objects: ObjectPair,
+    /// Of the whole relationship, with its relation, caveat and expiration.
+    whole: u128,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct ObjectPair {
+    resource: u128,
+    subject: u128,
+}
+
+impl RelationshipDigest {
+    fn of(relationship: &Relationship) -> Self {
+        let digest =
+            |object: Option<&ObjectReference>| object.map_or(0, |it| row_digest(&it.object_type, &it.object_id));
+        let subject = relationship.subject.as_ref().and_then(|subject| subject.object.as_ref());
+        Self {
+            objects: ObjectPair { resource: digest(relationship.resource.as_ref()), subject: digest(subject) },
+            whole: row_digest("", &text_of(std::iter::once(relationship))),
+        }
+    }
+}
+
+/// The cluster's copy of a row in the current batch.
+pub(super) struct StoredRow {
+    pub(super) row: wire::SourceRow,
+    /// Whether the row's newest message was consumed before, so that the copy should match it.
+    pub(super) is_consumed: bool,
+}
+
+/// A stored row that the reload has not seen, and need not hold.
+struct UnseenRow {
+    id: RowId,
+    impact: Impact,
+    difference: Difference,
+    fate: Fate,
+    /// The row itself, if grants still join it.
+    joined: Option<Box<wire::SourceRow>>,
 }
 
 /// The state of a running reload. Rows are identified by [`row_digest`].
@@ -109,11 +175,17 @@ pub(super) struct Reload {
     pub(super) has_rows: bool,
     unseen_rows: u64,
     seen: HashSet<u128>,
-    /// The stored copies of the rows in the current batch, by key.
-    pub(super) stored: HashMap<String, wire::SourceRow>,
+    /// By key.
+    pub(super) stored: HashMap<String, StoredRow>,
+    /// The number of stored rows that did not match their consumed message.
+    pub(super) repaired: u64,
     /// The topics whose last snapshot is incomplete, and the stored rows that only such a snapshot suggests to be deleted.
     pub(super) snapshot_losses: Losses,
     pub(super) doubtful: HashSet<u128>,
+    /// The doubtful rows that grants still join.
+    pub(super) joined: HashSet<u128>,
+    /// The stored rows that a TRUNCATE or a complete snapshot has removed.
+    pub(super) removed: HashSet<u128>,
     deferred: HashMap<u128, Deferred>,
     sequence: u64,
     deferred_bytes: usize,
@@ -132,12 +204,12 @@ impl Reload {
         }
     }
 
-    fn defer(&mut self, impact: Impact, update: RowUpdate, objects: Vec<ObjectPair>) {
-        let row = row_digest(&update.0.to_string(), update.1.as_str());
+    fn defer(&mut self, impact: Impact, (table, key, change): RowUpdate, difference: Difference) {
+        let row = row_digest(&table.to_string(), key.as_str());
         // A row comes twice if the encoding of its key has changed.
-        if self.deferred.get(&row).is_none_or(|known| known.update.2.version <= update.2.version) {
+        if self.deferred.get(&row).is_none_or(|known| known.change.version <= change.version) {
             self.sequence += 1;
-            self.deferred.insert(row, Deferred { impact, sequence: self.sequence, update, objects });
+            self.deferred.insert(row, Deferred { impact, sequence: self.sequence, table, key, change, difference });
         }
     }
 }
@@ -177,17 +249,22 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             let relationships = relationships_of(&wanted).cloned().collect();
             let effect =
                 effects.of_row(&wire::SourceRow { table: wanted.table.clone(), relationships, ..Default::default() });
-            if !effect.restricts {
+            let is_joined = reload.stored.contains_key(&wanted.key) && self.source.keeps_joins(&wanted.table);
+            if !effect.restricts && !is_joined {
                 // If the row was a ban, this message has lifted that ban.
                 reload.doubtful.remove(&row_digest(&wanted.table, &wanted.key));
                 return None;
             }
-            reload.held.add((wanted.table.clone(), wanted.key.clone()), effect.grants);
+            reload.held.add(RowId::new(&wanted.table, &wanted.key), effect.grants);
         } else if reload.held.has_held_rows() {
             reload.held.release(&wanted.table, &wanted.key);
         }
         reload.note_seen(&wanted);
         let stored = reload.stored.get(&wanted.key);
+        if stored.is_some_and(|it| it.is_consumed && has_other_values(&wanted, &it.row, self.source.is_linked(name))) {
+            reload.repaired += 1;
+        }
+        let stored = stored.map(|stored| &stored.row);
         let impact = match &change.state {
             State::Gone => stored.map(|stored| Impact::of_deletion(effects, stored)),
             State::Present { .. } => Impact::of_write(effects, &wanted, stored),
@@ -203,16 +280,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             }
         }
         let before = stored.map(|row| row.relationships.as_slice()).unwrap_or_default();
-        let objects = if impact == Impact::Denies {
-            before
-                .iter()
-                .filter(|old| relationships_of(&wanted).all(|new| new != *old))
-                .filter_map(object_pair)
-                .collect()
-        } else {
-            relationships_of(&wanted).filter(|new| !before.contains(new)).filter_map(object_pair).collect()
-        };
-        reload.defer(impact, update, objects);
+        let difference = Difference::between(before, &Vec::from_iter(relationships_of(&wanted)));
+        reload.defer(impact, update, difference);
         None
     }
 
@@ -223,12 +292,23 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         is_due: impl Fn(&Deferred) -> bool,
     ) -> Result<(), ConnectorError> {
         let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change)).collect();
-        if due.is_empty() {
-            return Ok(());
+        let added: HashSet<u128> = due.iter().flat_map(|change| &change.difference.added).map(|it| it.whole).collect();
+        // Once the rows that give the same relationships are stored, such a denial changes nothing. Earlier, it would lock out
+        // the members of a team whose rows all get new keys.
+        let is_replaced = |change: &Deferred| {
+            if Mutant::RowsShareNothing.is_on() {
+                return false;
+            }
+            let Difference { added: own, removed } = &change.difference;
+            let only_removes = change.impact == Impact::Denies && own.is_empty() && !removed.is_empty();
+            only_removes
+                && removed.iter().all(|it| added.contains(&it.whole))
+                && !self.source.effects.is_looked_up(&change.table.to_string())
+        };
+        due.sort_by_cached_key(|change| (is_replaced(change), change.impact, change.sequence));
+        for step in due.chunks(rows_per_step()) {
+            self.changes(step.iter().map(|change| change.update()).collect(), Position::next_step).await?;
         }
-        due.sort_by_key(|change| (change.impact, change.sequence));
-        let updates: Vec<RowUpdate> = due.into_iter().map(|change| change.update.clone()).collect();
-        self.changes(updates, Position::next_step).await?;
         reload.deferred.retain(|_, change| !is_due(change));
         Ok(())
     }
@@ -240,14 +320,14 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             .deferred
             .values()
             .filter(|change| change.impact != Impact::Denies)
-            .flat_map(|change| change.objects.iter().map(|[_, subject]| *subject))
+            .flat_map(|change| change.difference.added.iter().map(|it| it.objects.subject))
             .collect();
         let is_due = |change: &Deferred| {
             // Such a row may have been compared before the rows that it looks up were read.
-            let is_uncertain = matches!(&change.update.2.state, State::Present { table, .. }
+            let is_uncertain = matches!(&change.change.state, State::Present { table, .. }
                 if table.is_looked_up() && !table.lookups().is_empty());
-            let is_replaced = change.objects.iter().any(|[_, subject]| granted.contains(subject));
-            change.impact == Impact::Denies && change.update.0 == *table && !is_uncertain && !is_replaced
+            let is_replaced = change.difference.removed.iter().any(|it| granted.contains(&it.objects.subject));
+            change.impact == Impact::Denies && change.table == *table && !is_uncertain && !is_replaced
         };
         self.store_early(reload, is_due).await
     }
@@ -264,10 +344,11 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 .deferred
                 .values()
                 .filter(|change| change.impact == Impact::Denies)
-                .flat_map(|change| change.objects.iter().copied())
+                .flat_map(|change| change.difference.removed.iter().map(|it| it.objects))
                 .collect();
             let is_due = |change: &Deferred| {
-                let replaces = !change.objects.is_empty() && change.objects.iter().all(|pair| revoked.contains(pair));
+                let added = &change.difference.added;
+                let replaces = !added.is_empty() && added.iter().all(|it| revoked.contains(&it.objects));
                 change.impact <= Impact::MixedWrite || replaces
             };
             match self.store_deferred(reload, is_due).await {
@@ -287,10 +368,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change)).collect();
         due.sort_by_key(|change| change.sequence);
         let parts: Vec<&[&Deferred]> =
-            due.chunk_by(|a, b| a.update.0 == b.update.0).flat_map(|table| table.chunks(PREFERRED_CALL_ROWS)).collect();
+            due.chunk_by(|a, b| a.table == b.table).flat_map(|table| table.chunks(PREFERRED_CALL_ROWS)).collect();
         let mut stored: HashSet<u64> = HashSet::new();
         for part in parts {
-            let updates: Vec<RowUpdate> = part.iter().map(|change| change.update.clone()).collect();
+            let updates: Vec<RowUpdate> = part.iter().map(|change| change.update()).collect();
             match self.changes(updates, Position::next_step).await {
                 Err(ConnectorError::Stuck(_)) => break,
                 result => result?,
@@ -312,7 +393,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.refresh_effects().await?;
         }
         for (topic, loss) in &reload.snapshot_losses {
-            if !self.source.restrictions_in([topic]).is_empty() {
+            let is_joined = |(table, of): (&String, &String)| of == topic && self.source.effects.is_looked_up(table);
+            if !self.source.restrictions_in([topic]).is_empty() || self.source.topic_names.iter().any(is_joined) {
                 add_loss(&mut self.source.losses, topic, *loss);
             }
         }
@@ -329,7 +411,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         self.lease.findings = SourceFindings {
             compared_at: now(),
             compared_rows: self.row_count() + removed,
-            differences: removed,
+            differences: removed + reload.repaired,
             ..SourceFindings::default()
         };
         self.source.reconcile.unseen_below = can_resume.then_some(position.since);
@@ -342,7 +424,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     async fn find_unseen(&mut self, reload: &mut Reload) -> Result<(u64, bool), ConnectorError> {
         let since = self.position.since;
         let incomplete = self.source.restrictions_in(self.source.losses.keys());
-        let mut others: Vec<(Impact, RowId)> = Vec::new();
+        let mut unseen: Vec<UnseenRow> = Vec::new();
         let (mut can_resume, mut cursor) = (true, Vec::new());
         // The deferred rows that the cluster does not have yet count among all rows.
         let mut all = self.row_count() + reload.deferred.len() as u64;
@@ -355,21 +437,15 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                     continue;
                 }
                 can_resume &= row.version < since;
-                let may_exist = match self.source.loss_of(&row.table) {
-                    Some(_) if Mutant::DeletedRowsAreHeld.is_on() => true,
-                    Some((_, loss)) => !loss.is_of_snapshot() || reload.doubtful.contains(&digest),
-                    // The rows of a table that is no longer mapped may have moved to a topic with a loss.
-                    None => !self.source.topic_names.contains_key(&row.table),
-                };
-                let is_incomplete =
-                    |(object_type, relation)| incomplete.contains(&wire::SourceRelation { object_type, relation });
-                if may_exist && self.source.effects.relations(&row).into_iter().any(is_incomplete) {
-                    self.join_held(reload, &row);
-                    let grants = self.source.effects.of_row(&row).grants;
-                    reload.held.add((row.table, row.key), grants);
-                } else {
-                    others.push((Impact::of_deletion(&self.source.effects, &row), (row.table, row.key)));
+                let fate = self.fate_of_unseen(reload, &row, &incomplete);
+                if fate == Fate::Keep {
+                    self.hold_unseen(reload, &row);
+                    continue;
                 }
+                let impact = Impact::of_deletion(&self.source.effects, &row);
+                let (id, difference) = (RowId::of(&row), Difference::between(&row.relationships, &[]));
+                let joined = reload.joined.contains(&digest).then(|| Box::new(row));
+                unseen.push(UnseenRow { id, impact, difference, fate, joined });
             }
             self.send_heartbeat().await?;
             if page.cursor.is_empty() {
@@ -377,28 +453,57 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             }
             cursor = page.cursor;
         }
-        let (are_few, mut removed) = (may_remove_rows(others.len() as u64, all), 0);
-        for (impact, row) in others {
-            let may_be_late = self.source.late.removals.contains_key(&row.0);
-            match deletion(&row, since).filter(|_| are_few && !may_be_late) {
-                Some(update) => {
-                    reload.defer(impact, update, Vec::new());
+        let unexplained = unseen.iter().filter(|row| row.fate != Fate::Remove).count();
+        let (are_few, mut removed) = (may_remove_rows(unexplained as u64, all), 0);
+        for UnseenRow { id, impact, difference, fate, joined } in unseen {
+            let is_due = fate == Fate::Remove || (are_few && !self.source.late.removals.contains_key(&id.table));
+            match (deletion(&id, since).filter(|_| is_due), joined) {
+                (Some(update), _) => {
+                    reload.defer(impact, update, difference);
                     removed += 1;
                 }
-                None => _ = reload.held.others.insert(row),
+                // The sweep would not update the rows that join this one.
+                (None, Some(row)) => self.hold_unseen(reload, &row),
+                (None, None) => _ = reload.held.others.insert(id),
             }
         }
         Ok((removed, can_resume))
     }
 
-    /// Lets a held row follow the rows that it looks up, which may have changed already.
-    fn join_held(&mut self, reload: &mut Reload, row: &wire::SourceRow) {
+    /// `incomplete` are the restrictions that depend on a topic with a loss.
+    fn fate_of_unseen(&self, reload: &Reload, row: &wire::SourceRow, incomplete: &[wire::SourceRelation]) -> Fate {
+        let digest = row_digest(&row.table, &row.key);
+        let may_be_lost = match self.source.loss_of(&row.table) {
+            Some(_) if Mutant::DeletedRowsAreHeld.is_on() => true,
+            Some((_, loss)) => !loss.is_of_snapshot() || reload.doubtful.contains(&digest),
+            // The rows of a table that is no longer mapped may have moved to a topic with a loss.
+            None => !self.source.topic_names.contains_key(&row.table),
+        };
+        if may_be_lost {
+            let is_incomplete =
+                |(object_type, relation)| incomplete.contains(&wire::SourceRelation { object_type, relation });
+            return fate(Absence::MaybeLost, self.source.effects.relations(row).into_iter().any(is_incomplete));
+        }
+        let absence = if !reload.removed.contains(&digest) {
+            Absence::Unexplained
+        } else if self.source.late.removals.contains_key(&row.table) {
+            Absence::RemovedUnlessLate
+        } else {
+            Absence::Removed
+        };
+        fate(absence, self.source.effects.of_row(row).restricts)
+    }
+
+    /// Holds a row, and lets it follow the rows that it looks up, which may have changed already.
+    fn hold_unseen(&mut self, reload: &mut Reload, row: &wire::SourceRow) {
+        reload.held.add(RowId::of(row), self.source.effects.of_row(row).grants);
         // If a version of another kind of connector were stored again, the row's next message could count as older.
         let Some(update) = self.source.joined_values(row).filter(|_| row.version < self.position.since) else { return };
-        let wanted = row_change(&update.0, &update.1, &update.2, &self.lookups);
+        let (table, key, change) = &update;
+        let wanted = row_change(table, key, change, &self.lookups);
         match Impact::of_write(&self.source.effects, &wanted, Some(row)) {
             Some(impact) if relationships_of(&wanted).count() >= row.relationships.len() => {
-                reload.defer(impact, update, Vec::new())
+                reload.defer(impact, update, Difference::default())
             }
             Some(_) | None => _ = self.lookups.apply(vec![update]),
         }

@@ -20,6 +20,11 @@ impl SkippedDeletions {
         self.0.is_empty()
     }
 
+    /// Whether some rows were too many to remember, so that no message settles them.
+    pub(super) fn has_untracked(&self) -> bool {
+        self.0.values().any(Option::is_none)
+    }
+
     pub(super) fn add(&mut self, table: &str, key: &str) {
         let known = self.0.entry(table.to_owned()).or_insert_with(|| Some(BTreeSet::new()));
         match known {

@@ -2,8 +2,10 @@
 //! Debezium, or rows that change while the connector is killed.
 
 mod bans;
+mod comparison;
 mod histories;
 mod recovery;
+mod reloads;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -562,3 +562,16 @@ async fn wait_fails_during_a_hold_even_if_the_held_row_has_followed_its_join() {
     bench.await_stored().await;
     stop(&mut connector).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_of_transactions_that_appears_later_is_read() {
+    let bench = Bench::with(SCHEMA, MAPPING, 1, &["crm.public.grants", "crm.public.vetoes"]).await;
+    let mut connector = bench.spawn(bench.command(&["run"], "crm"));
+    bench.bans_at(&["following"]).await;
+    assert!(bench.broker.create_topic("crm.transaction", 1));
+    bench.await_log("topic crm.transaction was created").await;
+    bench.send(inserted("crm.public.grants", "ann", 100)).await;
+    bench.await_viewer("ann", true).await;
+    assert_eq!(bench.log().matches("reading all rows").count(), 1, "that needs no reload");
+    stop(&mut connector).await;
+}

@@ -1,5 +1,5 @@
-//! Tests the Kafka connector with random histories of a small database, with snapshots, compaction, expiry, restarts, reloads
-//! and confirmations in between. Each topic has one partition. [`Rule`] lists what must hold.
+//! Tests the Kafka connector with random histories of a small database, with snapshots, repetitions, compaction, expiry,
+//! restarts, reloads, comparisons and confirmations in between. [`Rule`] lists what must hold.
 //!
 //! `make test-kafka-histories` runs more seeds: `TEST_HISTORIES` of them, from `QUORATE_SEED` on. `TEST_MUTANT` gives their
 //! connectors a deliberate bug.
@@ -11,10 +11,13 @@ use futures::{StreamExt as _, stream};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use self::Mode::{Ordinary, Released, Reload};
-use self::Step::{Compact, Confirm, Expire, Miss, Recreate, Repair, RollBack, Send, Start, Stop, Today};
-use self::database::Change::{self, Clear, Delete, Put, Rename};
-use self::database::Snapshot::{self, Blocking, Initial, Unfinished, Without};
+use self::Mode::{Ordinary, Released, Reload, SmallCalls};
+use self::Step::{
+    Compact, Confirm, Day, Expire, Interrupt, Misfit, Miss, Recreate, Remap, Repair, Repeat, RollBack, Send, Start,
+    Stop, Today,
+};
+use self::database::Change::{self, Clear, Delete, Put, Rekey, Rename, Truncate};
+use self::database::Snapshot::{self, Blocking, Initial, Interrupted, Unfinished, Without};
 use self::database::Table::{self, Bans, Members, Shares, TeamBans, Viewers};
 use crate::harness::{say, seed};
 
@@ -29,17 +32,28 @@ enum Rule {
     KeepsBans,
     /// A hold stops neither later changes nor an ordinary start, and removes no grants.
     KeepsFollowing,
-    /// A loss of unread messages stops the source, also during a hold.
+    /// A loss of unread messages stops the source, also during a hold. So does a message that does not fit the mapping.
     StopsAtLoss,
-    /// Nobody is allowed who was denied in each state of the database since the connector last caught up. Exempt are lost
-    /// messages, reported pending revocations, and premature confirmations.
+    /// Nobody is allowed who was denied in each state of the database since the connector last caught up, under the mapping
+    /// of that time. Exempt are lost messages, premature confirmations, and the manual's limits of the order.
     GivesNoAccess,
+    /// Nobody is denied who was allowed in each of those states. Exempt are lost messages, and in a reload the users whom the
+    /// bans and revocations of those states alone deny.
+    DeniesNobody,
+    /// If the database has not changed, a reload changes no relationship, not even during a repetition or a snapshot.
+    ReloadIsIdle,
+    /// Without losses, a reload ends as the stream would: equal to the database, and without a confirmation.
+    ReloadEqualsStream,
+    /// The daily comparison of a correct source starts no reload, even while rows change.
+    ComparisonOnlyReads,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Ordinary,
     Reload,
+    /// A reload whose calls have at most three deferred rows.
+    SmallCalls,
     /// A reload by the binary `TEST_RELEASED`.
     Released,
 }
@@ -49,6 +63,13 @@ enum Step {
     Send(Change),
     /// A change that Debezium does not send.
     Miss(Change),
+    /// Debezium begins to send the last changes again, and pauses after this many events, until its next message.
+    Repeat {
+        changes: usize,
+        events: usize,
+    },
+    /// A message that does not fit the mapping, and its correction.
+    Misfit,
     Snapshot(Snapshot),
     /// Messages are no longer backdated by days.
     Today,
@@ -64,6 +85,14 @@ enum Step {
     Recreate(Table),
     Stop,
     Start(Mode),
+    /// A reload is killed after about this many calls.
+    Interrupt {
+        calls: u64,
+    },
+    /// The mapping changes, unless rows are missing: those would lack the new column.
+    Remap,
+    /// The daily comparison is due.
+    Day,
     /// The position loses what 1.4.0 does not know.
     RollBack,
     Confirm,
@@ -79,10 +108,12 @@ fn random_change(random: &mut StdRng) -> Change {
         random.random_range(0..if matches!(table, Bans | TeamBans) { 1 } else { 2 }),
         random.random_range(0..2),
     );
-    match random.random_range(0..16) {
-        0..7 => Put(row),
-        7..14 => Delete(row),
+    match random.random_range(0..20) {
+        0..8 => Put(row),
+        8..14 => Delete(row),
         14 => Clear(row),
+        15..18 => Rekey(row),
+        18 => Truncate(table, row.2),
         _ => Rename(row.2),
     }
 }
@@ -90,8 +121,8 @@ fn random_change(random: &mut StdRng) -> Change {
 /// Every third history loses nothing, so that no rule has an exemption.
 fn random_history(seed: u64) -> Vec<Step> {
     let random = &mut StdRng::seed_from_u64(seed);
-    let kinds = if seed.is_multiple_of(3) { 28 } else { 40 };
-    let mut steps = Vec::new();
+    let kinds = if seed.is_multiple_of(3) { 28 } else { 41 };
+    let mut steps = Vec::from_iter(random.random_bool(0.4).then_some(Today));
     for _ in 0..ROUNDS {
         for _ in 0..random.random_range(4..16) {
             let table = Table::ALL[random.random_range(0..Table::ALL.len())];
@@ -106,10 +137,21 @@ fn random_history(seed: u64) -> Vec<Step> {
                 35 | 36 => Expire { table, keep: random.random_range(0..3) },
                 37 => Confirm,
                 38 => Repair,
+                39 => Step::Snapshot(Interrupted),
                 _ => [Recreate(table), RollBack][random.random_range(0..2)],
             });
         }
-        steps.push(Start(if random.random() { Reload } else { Ordinary }));
+        let repetition = Repeat { changes: random.random_range(1..6), events: random.random_range(1..6) };
+        steps.extend(random.random_bool(0.4).then_some(repetition));
+        steps.extend(match random.random_range(0..12) {
+            0 => Some(Remap),
+            1 => Some(Misfit),
+            2 | 3 => Some(Interrupt { calls: random.random_range(1..16) }),
+            4 | 5 => Some(Day),
+            _ => None,
+        });
+        steps.push(Start([Ordinary, Ordinary, Ordinary, Reload, Reload, SmallCalls][random.random_range(0..6)]));
+        steps.extend(random.random_bool(0.15).then_some(Start(Reload)));
         steps.extend(random.random_bool(0.7).then_some(Stop));
         steps.extend(random.random_bool(0.1).then_some(Today));
     }
@@ -122,7 +164,9 @@ async fn random_histories_keep_the_rules() {
     let count = std::env::var("TEST_HISTORIES").map_or(HISTORIES, |count| count.parse().expect("a number"));
     let mutant = std::env::var("TEST_MUTANT").ok();
     let run = async |seed: u64| {
-        let (rule, finding) = world::run(&random_history(seed), mutant.as_deref()).await.err()?;
+        // With several partitions, each ban that a snapshot lacks costs ten seconds. So these histories lose nothing.
+        let partitions = if seed.is_multiple_of(6) { 2 } else { 1 };
+        let (rule, finding) = world::run(&random_history(seed), partitions, mutant.as_deref()).await.err()?;
         say(&format!("QUORATE_SEED={seed} breaks {rule:?}: {finding}"));
         Some((seed, rule))
     };
@@ -134,11 +178,11 @@ async fn random_histories_keep_the_rules() {
 
 /// Checks that `steps` keep the rules, and that each mutant breaks its rule.
 async fn check(steps: &[Step], mutants: &[(&str, Rule)]) {
-    if let Err((rule, finding)) = world::run(steps, None).await {
+    if let Err((rule, finding)) = world::run(steps, 1, None).await {
         panic!("{rule:?}: {finding}");
     }
     for (mutant, rule) in mutants {
-        let found = world::run(steps, Some(mutant)).await;
+        let found = world::run(steps, 1, Some(mutant)).await;
         assert!(found.as_ref().is_err_and(|(broken, _)| broken == rule), "{mutant}: {found:?}");
     }
 }
@@ -158,7 +202,54 @@ async fn a_leaver_neither_stays_nor_gets_a_later_grant_in_a_reload() {
     let member = (Members, 0, 1);
     let steps =
         [Send(Put(member)), Start(Ordinary), Stop, Send(Delete(member)), Send(Put((Shares, 0, 0))), Start(Reload)];
-    check(&steps, &[("reloads-grant-first", Rule::GivesNoAccess), ("deleted-rows-are-held", Rule::Converges)]).await;
+    let mutants = [("reloads-grant-first", Rule::GivesNoAccess), ("deleted-rows-are-held", Rule::GivesNoAccess)];
+    check(&steps, &mutants).await;
+}
+
+/// Inserts the four rows of a table.
+fn fill(table: Table) -> [Step; 4] {
+    [(0, 0), (0, 1), (1, 0), (1, 1)].map(|(object, subject)| Send(Put((table, object, subject))))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_removes_any_number_of_truncated_rows() {
+    let later = [Start(Ordinary), Stop, Send(Truncate(Members, 0)), Send(Truncate(Viewers, 0)), Start(Reload)];
+    let steps = [&fill(Members)[..], &fill(Viewers), &later].concat();
+    check(&steps, &[("deleted-rows-forgotten", Rule::ReloadEqualsStream)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_in_several_calls_denies_nobody_whose_row_gets_a_new_key() {
+    let new_keys = [(0, 0), (0, 1), (1, 0)].map(|(object, subject)| Send(Rekey((Viewers, object, subject))));
+    let later = [Send(Put((Shares, 0, 0))), Start(SmallCalls)];
+    let steps = [&fill(Viewers)[..], &[Start(Ordinary), Stop], &new_keys, &later].concat();
+    check(&steps, &[("rows-share-nothing", Rule::DeniesNobody)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_during_a_repetition_brings_no_grant_back() {
+    let (cleared, deleted) = ((Viewers, 0, 0), (Viewers, 0, 1));
+    let changes = [Today, Send(Put(cleared)), Send(Put(deleted)), Send(Clear(cleared)), Send(Delete(deleted))];
+    // The second grant is repeated only after the reload.
+    let later = [Start(Ordinary), Repeat { changes: 4, events: 1 }, Start(Reload), Repeat { changes: 3, events: 1 }];
+    check(&[&changes[..], &later].concat(), &[("older-rows-win", Rule::ReloadIsIdle)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grants_keep_the_rows_that_they_join_during_an_interrupted_snapshot() {
+    let shared = [Send(Put((Members, 1, 1))), Send(Put((Shares, 0, 1))), Start(Ordinary), Step::Snapshot(Interrupted)];
+    // After a restart, a changed share finds its team too.
+    let later = [Start(Reload), Start(Ordinary), Send(Rekey((Shares, 0, 1)))];
+    check(&[&shared[..], &later].concat(), &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_comparison_overlooks_the_rows_that_change_meanwhile() {
+    // A comparison that is faster than the stream meets no change, so there are several.
+    let days =
+        [(0, 0), (0, 1), (1, 0), (1, 1)].map(|(object, subject)| [Stop, Send(Put((Members, object, subject))), Day]);
+    let steps = [&[Start(Ordinary)], days.as_flattened()].concat();
+    check(&steps, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,21 +15,26 @@ definition doc {
 definition pass { relation holder: user }
 ";
 
-pub(super) const MAPPING: &str = r#"
+/// A user has several logins, and each mapping uses another one.
+const MAPPINGS: u32 = 4;
+const MAPPING: &str = r#"
 source = "crm"
 tables.bans.relationships = ["doc:{object}#banned@user:{subject -> users.login}"]
 tables.members.relationships = ["team:{object}#member@user:{subject -> users.login}"]
-tables.shares.relationships = ["doc:{object}#viewer@team:{subject}#member"]
+tables.shares.relationships = ["doc:{object}#viewer@team:{subject -> teams.name}#member"]
 tables.teambans.relationships = ["doc:{object}#banned@team:{subject}#member"]
 tables.viewers.relationships = ["doc:{object}#viewer@user:{subject -> users.login}"]
 "#;
 
 /// Most users have no relationships. Their rows let a reload remove a few others without a confirmation.
 const USERS: u8 = 8;
+/// Only grants join teams. All but the first are too many to remove without a confirmation.
+const TEAMS: u8 = 7;
 const HOUR_MS: i64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Table {
+    Teams,
     Users,
     Bans,
     Members,
@@ -39,8 +44,8 @@ pub(super) enum Table {
 }
 
 impl Table {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Users, Self::Bans, Self::Members, Self::Shares, Self::TeamBans, Self::Viewers];
+    pub(super) const ALL: [Self; 7] =
+        [Self::Teams, Self::Users, Self::Bans, Self::Members, Self::Shares, Self::TeamBans, Self::Viewers];
 
     pub(super) fn topic(self) -> String {
         format!("crm.public.{self:?}").to_lowercase()
@@ -58,6 +63,10 @@ pub(super) enum Change {
     Delete(Row),
     /// Gives a user a new login: `2_0` becomes `2_1`.
     Rename(u8),
+    /// Inserts the row again with a new key, and then deletes the old one.
+    Rekey(Row),
+    /// Empties a table, and inserts the row of this subject and the object 0 again, with a new key.
+    Truncate(Table, u8),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -70,11 +79,15 @@ pub(super) enum Snapshot {
     Unfinished(Table),
     /// It omits this table, and looks like an initial snapshot.
     Without(Table),
+    /// An operator asks for the teams, and Debezium is restarted after the first one.
+    Interrupted,
 }
 
+#[derive(Clone)]
 pub(super) struct Event {
-    pub(super) row: Row,
-    pub(super) key: Value,
+    pub(super) table: Table,
+    /// `None` for a truncation.
+    pub(super) id: Option<u32>,
     /// `None` for a tombstone.
     pub(super) value: Option<Value>,
     pub(super) time: i64,
@@ -85,7 +98,11 @@ pub(super) type Relationships = BTreeSet<String>;
 pub(super) struct Database {
     /// Whether each row has its subject.
     rows: BTreeMap<Row, bool>,
+    /// How often each row has got a new key.
+    new_keys: BTreeMap<Row, u32>,
     renames: [u32; USERS as usize],
+    /// The number of the mapping in use.
+    mapping: u32,
     lsn: u64,
     time: i64,
 }
@@ -93,24 +110,55 @@ pub(super) struct Database {
 impl Database {
     /// Its messages are backdated by three days, as after a long outage of the connector.
     pub(super) fn new() -> Self {
-        let rows = (0..USERS).map(|user| ((Table::Users, 0, user), true)).collect();
+        let users = (0..USERS).map(|user| (Table::Users, 0, user));
+        let rows = users.chain((0..TEAMS).map(|team| (Table::Teams, 0, team))).map(|row| (row, true)).collect();
         let time = jiff::Timestamp::now().as_millisecond() - 72 * HOUR_MS;
-        Self { rows, renames: Default::default(), lsn: 1_000, time }
+        Self { rows, new_keys: BTreeMap::new(), renames: Default::default(), mapping: 0, lsn: 1_000, time }
+    }
+
+    pub(super) fn mapping(&self) -> String {
+        MAPPING.replace("users.login", &format!("users.login{}", self.mapping))
+    }
+
+    /// Goes on to the next mapping, if there is one. That renames all users, without any event.
+    pub(super) fn change_mapping(&mut self) -> bool {
+        let has_next = self.mapping + 1 < MAPPINGS;
+        self.mapping += u32::from(has_next);
+        has_next
+    }
+
+    pub(super) fn is_today(&self) -> bool {
+        self.time > jiff::Timestamp::now().as_millisecond() - 2 * HOUR_MS
+    }
+
+    /// The same event, sent again now.
+    pub(super) fn repeat(&mut self, event: &Event) -> Event {
+        self.time += 1;
+        Event { time: self.time, ..event.clone() }
     }
 
     pub(super) fn skip_to_today(&mut self) {
         self.time = self.time.max(jiff::Timestamp::now().as_millisecond() - HOUR_MS);
     }
 
-    fn login(&self, user: u8) -> String {
-        format!("{user}_{}", self.renames[usize::from(user)])
+    fn login(&self, user: u8, mapping: u32) -> String {
+        format!("{user}_{}", 1_000 * mapping + self.renames[usize::from(user)])
     }
 
     pub(super) fn relationships(&self) -> Relationships {
+        self.relationships_where(|_| true)
+    }
+
+    pub(super) fn relationships_without(&self, table: Table) -> Relationships {
+        self.relationships_where(|of| of != table)
+    }
+
+    fn relationships_where(&self, is_wanted: impl Fn(Table) -> bool) -> Relationships {
         let relationship = |&(table, object, subject): &Row| {
-            let (user, team) = (format!("user:{}", self.login(subject)), format!("team:{subject}#member"));
+            let user = format!("user:{}", self.login(subject, self.mapping));
+            let team = format!("team:{subject}#member");
             match table {
-                Table::Users => None,
+                Table::Teams | Table::Users => None,
                 Table::Bans => Some(format!("doc:{object}#banned@{user}")),
                 Table::Members => Some(format!("team:{object}#member@{user}")),
                 Table::Shares => Some(format!("doc:{object}#viewer@{team}")),
@@ -118,7 +166,8 @@ impl Database {
                 Table::Viewers => Some(format!("doc:{object}#viewer@{user}")),
             }
         };
-        self.rows.iter().filter(|(_, has_subject)| **has_subject).filter_map(|(row, _)| relationship(row)).collect()
+        let rows = self.rows.iter().filter(|(row, has_subject)| **has_subject && is_wanted(row.0));
+        rows.filter_map(|(row, _)| relationship(row)).collect()
     }
 
     fn begin(&mut self) {
@@ -133,19 +182,41 @@ impl Database {
                 let before = self.rows.insert(row, matches!(change, Change::Put(_)));
                 vec![self.event(row, if before.is_some() { "u" } else { "c" }, "false", false)]
             }
-            Change::Delete(row) if !self.rows.contains_key(&row) => Vec::new(),
+            Change::Delete(row) | Change::Rekey(row) if !self.rows.contains_key(&row) => Vec::new(),
             Change::Delete(row) => {
                 self.rows.remove(&row);
-                vec![
-                    self.event(row, "d", "false", false),
-                    Event { value: None, ..self.event(row, "d", "false", false) },
-                ]
+                self.deletion(row)
+            }
+            Change::Rekey(row) => {
+                let old_keys = self.new_keys.clone();
+                *self.new_keys.entry(row).or_default() += 1;
+                let mut events = vec![self.event(row, "c", "false", false)];
+                let new_keys = std::mem::replace(&mut self.new_keys, old_keys);
+                self.begin();
+                events.extend(self.deletion(row));
+                self.new_keys = new_keys;
+                events
+            }
+            Change::Truncate(table, subject) => {
+                let mut events = vec![Event { id: None, ..self.event((table, 0, 0), "t", "false", false) }];
+                let row = (table, 0, subject);
+                self.rows.retain(|other, _| other.0 != table || *other == row);
+                if self.rows.contains_key(&row) {
+                    self.begin();
+                    *self.new_keys.entry(row).or_default() += 1;
+                    events.push(self.event(row, "c", "false", false));
+                }
+                events
             }
             Change::Rename(user) => {
                 self.renames[usize::from(user)] += 1;
                 vec![self.event((Table::Users, 0, user), "u", "false", false)]
             }
         }
+    }
+
+    fn deletion(&mut self, row: Row) -> Vec<Event> {
+        vec![self.event(row, "d", "false", false), Event { value: None, ..self.event(row, "d", "false", false) }]
     }
 
     /// An empty table has no event.
@@ -166,6 +237,9 @@ impl Database {
                 break;
             }
             events.push(self.event(*row, "r", marker, matches!(kind, Snapshot::Initial | Snapshot::Without(_))));
+            if matches!(kind, Snapshot::Interrupted) {
+                break;
+            }
         }
         events
     }
@@ -173,23 +247,33 @@ impl Database {
     fn event(&mut self, row: Row, op: &str, marker: &str, is_initial: bool) -> Event {
         self.time += 1;
         let (table, object, subject) = row;
-        let id = 10 * object + subject;
+        let id = 100 * self.new_keys.get(&row).copied().unwrap_or_default() + u32::from(10 * object + subject);
         let after = self.rows.get(&row).map(|has_subject| match table {
-            Table::Users => json!({ "id": id, "login": self.login(subject) }),
+            Table::Teams => json!({ "id": id, "name": subject }),
+            Table::Users => {
+                (0..MAPPINGS).map(|mapping| (format!("login{mapping}"), self.login(subject, mapping))).collect()
+            }
             _ => json!({ "id": id, "object": object, "subject": has_subject.then_some(subject) }),
         });
         let last_commit = (!is_initial).then(|| (self.lsn - 8).to_string());
         let sequence = json!([last_commit, self.lsn.to_string()]).to_string();
         let source = json!({ "snapshot": marker, "lsn": self.lsn, "sequence": sequence, "ts_ms": self.time });
         let value = json!({ "op": op, "before": null, "after": after, "source": source, "ts_ms": self.time });
-        Event { row, key: json!({ "id": id }), value: Some(value), time: self.time }
+        Event { table, id: Some(id), value: Some(value), time: self.time }
     }
 }
 
-/// The documents, each with a user who may view it.
-pub(super) fn allowed(relationships: &Relationships) -> BTreeSet<(&str, &str)> {
-    let pairs: Vec<(&str, &str)> = relationships.iter().filter_map(|it| it.split_once('@')).collect();
-    let [viewers, banned] = ["#viewer", "#banned"].map(|relation| {
+/// A document, and a user who may view it.
+pub(super) type Access<'r> = (&'r str, &'r str);
+
+pub(super) fn allowed(relationships: &Relationships) -> BTreeSet<Access<'_>> {
+    allowed_despite(relationships, relationships)
+}
+
+/// The access that `grants` give, and `bans` do not take away.
+pub(super) fn allowed_despite<'r>(grants: &'r Relationships, bans: &'r Relationships) -> BTreeSet<Access<'r>> {
+    let [viewers, banned] = [(grants, "#viewer"), (bans, "#banned")].map(|(relationships, relation)| {
+        let pairs: Vec<(&str, &str)> = relationships.iter().filter_map(|it| it.split_once('@')).collect();
         let mut found = BTreeSet::new();
         for &(userset, subject) in &pairs {
             let Some(doc) = userset.strip_suffix(relation) else { continue };

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use krafka::Record;
 use krafka::testing::PartitionState;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Child;
 
 use super::super::{Bench, producer};
-use super::database::{Database, Event, MAPPING, Relationships, Row, SCHEMA, Snapshot, Table, allowed, split_login};
+use super::database::{
+    Change, Database, Event, Relationships, SCHEMA, Snapshot, Table, allowed, allowed_despite, split_login,
+};
 use super::{Mode, Rule, Step};
 use crate::harness::wire::authzed::{WatchRequest, WatchResponse, relationship_update::Operation};
 use crate::harness::wire::cluster as wire;
@@ -18,13 +20,14 @@ use crate::harness::{Client, SETTLE_LIMIT, relationship_text, touch, within};
 const CONNECTOR: &str = "first";
 /// A reload removes this many rows without a confirmation.
 const FEW_ROWS: usize = 4;
+const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(super) type Checked<T = ()> = Result<T, (Rule, String)>;
 
 #[derive(Default)]
-struct Topic {
-    /// By offset: the row of each message that was sent, and whether the message is a tombstone.
-    sent: Vec<(Row, bool)>,
+struct Partition {
+    /// By offset: the key of each message that was sent, and whether the message is a tombstone.
+    sent: Vec<(Option<u32>, bool)>,
     first: usize,
     consumed: usize,
 }
@@ -35,6 +38,8 @@ struct Exemptions {
     /// A change or a message was lost, a snapshot omitted a table, or a confirmation was premature.
     lost_data: bool,
     unfinished_snapshot: bool,
+    /// An unfinished snapshot may lack so few grants that a reload removes them.
+    unreached_grants: bool,
     compacted: bool,
     /// A snapshot omitted a table, or the topics were read again although they lacked rows.
     unseen_grants: bool,
@@ -43,6 +48,11 @@ struct Exemptions {
 impl Exemptions {
     fn needs_repair(&self) -> bool {
         self.lost_data || self.unfinished_snapshot
+    }
+
+    /// After compaction, an unfinished snapshot looks like a finished one that has lost its last row.
+    fn may_lack_grants(&self) -> bool {
+        self.lost_data || self.unreached_grants || (self.unfinished_snapshot && self.compacted)
     }
 }
 
@@ -59,6 +69,25 @@ struct Backlog {
     has_snapshot: bool,
     is_confirmed_early: bool,
     has_pending_revocation: bool,
+    /// The cluster had the relationships of the first state.
+    was_equal: bool,
+    is_reloaded: bool,
+    /// A reload has stored its deferred rows in several calls, or only some of them.
+    is_stored_in_steps: bool,
+    /// In the stream, a truncation takes effect after the other changes of its batch.
+    has_truncation: bool,
+    has_new_keys: bool,
+}
+
+impl Backlog {
+    /// Whether the order of calls matters, and is not safe: a membership or a login has changed, which can give and take access.
+    fn has_unsafe_steps(&self) -> bool {
+        let logins = |state: &Relationships| -> Relationships {
+            let is_mixed = |it: &&String| it.starts_with("team:") || split_login(it).1 > 0;
+            state.iter().filter(is_mixed).cloned().collect()
+        };
+        self.is_stored_in_steps && self.states.iter().any(|state| logins(state) != logins(&self.states[0]))
+    }
 }
 
 struct World {
@@ -66,7 +95,12 @@ struct World {
     client: Client,
     mutant: Option<String>,
     database: Database,
-    topics: BTreeMap<Table, Topic>,
+    /// The number of partitions of each topic.
+    partition_count: u32,
+    partitions: BTreeMap<(Table, usize), Partition>,
+    /// The events of the last changes, as far as Debezium may send them again; and the events that it has yet to send again.
+    repeatable: Vec<Vec<Event>>,
+    to_repeat: Vec<Event>,
     connector: Option<Child>,
     /// The length of the log when the connector started.
     log_start: usize,
@@ -79,8 +113,8 @@ struct World {
 }
 
 /// Runs `steps`, and then the manual's repair if the history needs one.
-pub(super) async fn run(steps: &[Step], mutant: Option<&str>) -> Checked {
-    let mut world = World::new(mutant).await;
+pub(super) async fn run(steps: &[Step], partitions: u32, mutant: Option<&str>) -> Checked {
+    let mut world = World::new(partitions, mutant).await;
     let steps = [&[Step::Snapshot(Snapshot::Initial)], steps, &[Step::Repair]].concat();
     for (at, step) in steps.iter().enumerate() {
         if let Err((rule, finding)) = world.step(*step).await {
@@ -98,8 +132,8 @@ fn trouble(source: &wire::Source) -> &str {
     source.progress.as_ref().map_or("", |progress| &progress.trouble)
 }
 
-fn is_quiet(source: &wire::Source) -> bool {
-    source.phase() == wire::ReconcilePhase::None && trouble(source).is_empty()
+fn compared_at(source: &wire::Source) -> u64 {
+    position(source)["findings"]["compared_at"].as_u64().unwrap_or_default()
 }
 
 fn has(relationships: &Relationships, relationship: &str) -> bool {
@@ -112,9 +146,12 @@ fn retain(partition: &mut PartitionState, mut stays: impl FnMut(usize) -> bool) 
 }
 
 impl World {
-    async fn new(mutant: Option<&str>) -> Self {
-        let mut bench = Bench::with(SCHEMA, MAPPING, 1, &[]).await;
-        assert!(Table::ALL.iter().all(|table| bench.broker.create_topic(&table.topic(), 1)));
+    async fn new(partition_count: u32, mutant: Option<&str>) -> Self {
+        let database = Database::new();
+        let mut bench = Bench::with(SCHEMA, &database.mapping(), 1, &[]).await;
+        assert!(Table::ALL.iter().all(|table| bench.broker.create_topic(&table.topic(), partition_count as i32)));
+        let partitions =
+            Table::ALL.into_iter().flat_map(|table| (0..partition_count as usize).map(move |at| (table, at)));
         bench.producer = producer(&bench.broker).await;
         let client = bench.cluster.client(0);
         let since = client.write_schema(SCHEMA).await.expect("a valid schema");
@@ -124,8 +161,11 @@ impl World {
             bench,
             client,
             mutant: mutant.map(str::to_owned),
-            database: Database::new(),
-            topics: Table::ALL.into_iter().map(|table| (table, Topic::default())).collect(),
+            database,
+            partition_count,
+            partitions: partitions.map(|partition| (partition, Partition::default())).collect(),
+            repeatable: Vec::new(),
+            to_repeat: Vec::new(),
             connector: None,
             log_start: 0,
             revisions,
@@ -137,33 +177,56 @@ impl World {
     }
 
     async fn step(&mut self, step: Step) -> Checked {
+        if !matches!(step, Step::Stop | Step::Start(_) | Step::Day | Step::Remap | Step::Interrupt { .. }) {
+            self.finish_repetition().await;
+        }
+        if matches!(
+            step,
+            Step::Snapshot(_) | Step::Compact { .. } | Step::Expire { .. } | Step::Recreate(_) | Step::Repair
+        ) {
+            self.repeatable.clear();
+        }
         match step {
-            Step::Send(change) => {
-                let events = self.database.change(change);
-                self.send(events).await;
-            }
+            Step::Send(change) => self.change(change).await,
             Step::Miss(change) => self.exempt.lost_data |= !self.database.change(change).is_empty(),
+            Step::Repeat { changes, events } => {
+                let repeated = self.repeatable[self.repeatable.len().saturating_sub(changes)..].concat();
+                let (now, later) = repeated.split_at(events.min(repeated.len()));
+                self.repeat(now).await;
+                self.to_repeat = later.to_vec();
+            }
             Step::Snapshot(kind) => {
                 self.backlog.has_snapshot = matches!(kind, Snapshot::Initial | Snapshot::Blocking);
-                self.exempt.unfinished_snapshot |= matches!(kind, Snapshot::Unfinished(_));
+                self.exempt.unfinished_snapshot |= matches!(kind, Snapshot::Unfinished(_) | Snapshot::Interrupted);
+                self.exempt.unreached_grants |= matches!(kind, Snapshot::Unfinished(_));
                 self.exempt.lost_data |= matches!(kind, Snapshot::Without(_));
                 self.exempt.unseen_grants |= matches!(kind, Snapshot::Without(_));
                 let events = self.database.snapshot(kind);
                 self.send(events).await;
             }
             Step::Today => self.database.skip_to_today(),
-            Step::Compact { tombstones } => Table::ALL.into_iter().for_each(|table| self.compact(table, tombstones)),
+            Step::Compact { tombstones } => self.compact(tombstones),
             Step::Expire { table, keep } => self.expire(table, keep),
             Step::Recreate(table) => {
                 self.kill().await;
-                let broker = &self.bench.broker;
-                assert!(broker.delete_topic(&table.topic()) && broker.create_topic(&table.topic(), 1));
+                let (broker, count) = (&self.bench.broker, self.partition_count as i32);
+                assert!(broker.delete_topic(&table.topic()) && broker.create_topic(&table.topic(), count));
                 self.bench.producer = producer(broker).await;
-                self.topics.insert(table, Topic::default());
+                let recreated = self.partitions.iter_mut().filter(|((of, _), _)| *of == table);
+                recreated.for_each(|(_, partition)| *partition = Partition::default());
                 (self.exempt.lost_data, self.backlog.must_reload) = (true, true);
             }
             Step::Stop => self.kill().await,
             Step::Start(mode) => self.start(mode).await?,
+            Step::Interrupt { calls } => self.interrupt_reload(calls).await?,
+            Step::Remap if self.exempt.needs_repair() || self.has_expired() => {}
+            Step::Remap => {
+                self.kill().await;
+                self.backlog.must_reload |= self.database.change_mapping();
+                std::fs::write(self.bench.home.path().join("crm.toml"), self.database.mapping()).expect("writable");
+            }
+            Step::Misfit => self.send_misfit().await?,
+            Step::Day => self.compare().await?,
             Step::RollBack => self.roll_back().await,
             Step::Confirm => self.confirm().await,
             Step::Repair => self.repair().await?,
@@ -175,43 +238,143 @@ impl World {
         Ok(())
     }
 
+    async fn change(&mut self, change: Change) {
+        if let Change::Truncate(table, _) = change {
+            self.backlog.has_truncation = true;
+            let empty = self.database.relationships_without(table);
+            self.backlog.states.push(empty);
+        }
+        self.backlog.has_new_keys |= matches!(change, Change::Rekey(_));
+        let events = self.database.change(change);
+        if self.database.is_today() {
+            self.repeatable.push(events.clone());
+        }
+        self.send(events).await;
+    }
+
+    async fn repeat(&mut self, events: &[Event]) {
+        let events = events.iter().map(|event| self.database.repeat(event)).collect();
+        self.send(events).await;
+    }
+
+    async fn finish_repetition(&mut self) {
+        let events = std::mem::take(&mut self.to_repeat);
+        self.repeat(&events).await;
+    }
+
     async fn send(&mut self, events: Vec<Event>) {
-        for Event { row, key, value, time } in events {
-            self.topics.entry(row.0).or_default().sent.push((row, value.is_none()));
+        for Event { table, id, value, time } in events {
+            let partition = id.unwrap_or_default() % self.partition_count;
+            self.partitions.entry((table, partition as usize)).or_default().sent.push((id, value.is_none()));
+            let key = json!({ "id": id }).to_string();
             let record = match value {
-                Some(value) => Record::new(row.0.topic(), value.to_string()).key(key.to_string()),
-                None => Record::tombstone(row.0.topic(), key.to_string()),
+                Some(value) if id.is_none() => Record::new(table.topic(), value.to_string()),
+                Some(value) => Record::new(table.topic(), value.to_string()).key(key),
+                None => Record::tombstone(table.topic(), key),
             };
-            self.bench.send(record.timestamp(time)).await;
+            self.bench.send(record.partition(partition as i32).timestamp(time)).await;
         }
     }
 
     /// Like Kafka, never removes the last message. A connector reloads by itself once unread tombstones may be gone.
-    fn compact(&mut self, table: Table, tombstones: bool) {
-        let (Topic { sent, consumed, .. }, backlog) = (&self.topics[&table], &mut self.backlog);
-        let stays = |offset: usize| {
-            let ((row, is_tombstone), later, is_unread) = (sent[offset], &sent[offset + 1..], offset >= *consumed);
-            let is_replaced = later.iter().any(|(other, _)| *other == row);
-            let is_dropped = tombstones && is_tombstone && !later.is_empty() && backlog.dropped_tombstones < FEW_ROWS;
-            backlog.has_gaps |= is_unread && is_replaced;
-            backlog.must_reload |= is_unread && is_dropped;
-            backlog.dropped_tombstones += usize::from(is_unread && is_dropped);
-            !is_replaced && !is_dropped
-        };
-        self.bench.broker.with_state(|state| {
-            retain(&mut state.topics.get_mut(&table.topic()).expect("it was created").partitions[0], stays);
-        });
+    fn compact(&mut self, tombstones: bool) {
+        for ((table, at), Partition { sent, consumed, .. }) in &self.partitions {
+            let backlog = &mut self.backlog;
+            let stays = |offset: usize| {
+                let ((id, is_tombstone), later, is_unread) = (sent[offset], &sent[offset + 1..], offset >= *consumed);
+                let is_replaced = id.is_some() && later.iter().any(|(other, _)| *other == id);
+                let is_dropped =
+                    tombstones && is_tombstone && !later.is_empty() && backlog.dropped_tombstones < FEW_ROWS;
+                backlog.has_gaps |= is_unread && is_replaced;
+                backlog.must_reload |= is_unread && is_dropped;
+                backlog.dropped_tombstones += usize::from(is_unread && is_dropped);
+                !is_replaced && !is_dropped
+            };
+            self.bench.broker.with_state(|state| {
+                retain(&mut state.topics.get_mut(&table.topic()).expect("it was created").partitions[*at], stays);
+            });
+        }
         self.exempt.compacted = true;
     }
 
     fn expire(&mut self, table: Table, keep: usize) {
-        let topic = self.topics.entry(table).or_default();
-        topic.first = topic.first.max(topic.sent.len().saturating_sub(keep));
-        self.bench.broker.with_state(|state| {
-            let partition = &mut state.topics.get_mut(&table.topic()).expect("it was created").partitions[0];
-            retain(partition, |offset| offset >= topic.first);
-            partition.log_start_offset = topic.first as i64;
-        });
+        for ((_, at), known) in self.partitions.iter_mut().filter(|((of, _), _)| *of == table) {
+            known.first = known.first.max(known.sent.len().saturating_sub(keep));
+            self.bench.broker.with_state(|state| {
+                let partition = &mut state.topics.get_mut(&table.topic()).expect("it was created").partitions[*at];
+                retain(partition, |offset| offset >= known.first);
+                partition.log_start_offset = known.first as i64;
+            });
+        }
+    }
+
+    fn has_expired(&self) -> bool {
+        self.partitions.values().any(|partition| partition.first > 0)
+    }
+
+    /// Kills a reload with small calls soon after it has made `calls` of them.
+    async fn interrupt_reload(&mut self, calls: u64) -> Checked {
+        self.kill().await;
+        let step = |source: &wire::Source| position(source)["step"].as_u64().unwrap_or_default();
+        let (last, since) = (step(&self.source().await) + calls, Instant::now());
+        self.start(Mode::SmallCalls).await?;
+        while !self.follows() && step(&self.source().await) < last && since.elapsed() < SETTLE_LIMIT {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        self.kill().await;
+        self.backlog.must_reload = true;
+        Ok(())
+    }
+
+    /// A new viewer arrives without a column, and stops a reload. Then Debezium sends the row properly.
+    async fn send_misfit(&mut self) -> Checked {
+        self.kill().await;
+        let change = Change::Put((Table::Viewers, 1, 1));
+        let mut events = self.database.change(change);
+        events[0].value.as_mut().expect("no tombstone")["after"] = json!({ "id": 0 });
+        self.send(events).await;
+        self.backlog.states.push(self.database.relationships());
+        self.start(Mode::Reload).await?;
+        let mut connector = self.connector.take().expect("it was started");
+        if !tokio::time::timeout(2 * SETTLE_LIMIT, connector.wait()).await.is_ok_and(|status| status.is_ok()) {
+            return Err((Rule::StopsAtLoss, "the connector accepts a message that does not fit".to_owned()));
+        }
+        (self.backlog.must_reload, self.backlog.is_stored_in_steps) = (true, true);
+        self.repeatable.clear();
+        self.change(change).await;
+        Ok(())
+    }
+
+    /// Lets a day pass since the last comparison. The connector compares while it stores its backlog.
+    async fn compare(&mut self) -> Checked {
+        self.kill().await;
+        let known = self.source().await;
+        let is_intact = !(self.exempt.lost_data || self.backlog.must_reload || self.has_expired());
+        if !is_intact || known.position.is_empty() || !self.is_quiet(&known) {
+            return Ok(());
+        }
+        let (mut before, long_ago) = (position(&known), compared_at(&known) - DAY_MS);
+        before["findings"]["compared_at"] = json!(long_ago);
+        self.store_position(known, &before).await;
+        self.start(Mode::Ordinary).await?;
+        let since = Instant::now();
+        loop {
+            let source = self.source().await;
+            if position(&source)["since"] != before["since"] || since.elapsed() > 2 * SETTLE_LIMIT {
+                return Err((Rule::ComparisonOnlyReads, "the comparison starts a reload, or does not end".to_owned()));
+            }
+            // A hold in the backlog postpones the comparison.
+            if compared_at(&source) > long_ago || !self.is_quiet(&source) {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Until a repetition ends, the connector cannot know that the deletions in it were right to skip.
+    fn is_quiet(&self, source: &wire::Source) -> bool {
+        let is_repeating = !self.to_repeat.is_empty() && trouble(source).contains("skipped as a repetition");
+        source.phase() == wire::ReconcilePhase::None && (trouble(source).is_empty() || is_repeating)
     }
 
     async fn kill(&mut self) {
@@ -229,6 +392,7 @@ impl World {
             command = released;
         }
         command.envs(self.mutant.iter().map(|mutant| ("QUORATE_MUTANT", mutant)));
+        command.envs((mode == Mode::SmallCalls).then_some(("QUORATE_RELOAD_CALL_ROWS", "3")));
         self.log_start = self.bench.log().len();
         self.bench.spawn(command)
     }
@@ -241,9 +405,9 @@ impl World {
     async fn start(&mut self, mode: Mode) -> Checked {
         self.kill().await;
         let is_reload_requested = mode != Mode::Ordinary || self.backlog.must_reload;
-        let reloads = is_reload_requested || self.topics.values().any(|topic| topic.first > topic.consumed);
+        let reloads = is_reload_requested || self.partitions.values().any(|it| it.first > it.consumed);
         let mut flags = if is_reload_requested { vec!["--reconcile"] } else { Vec::new() };
-        if reloads && self.topics.values().any(|topic| topic.first > 0) {
+        if reloads && self.has_expired() {
             let mut refused = self.spawn(mode, &flags);
             let since = Instant::now();
             while refused.try_wait().expect("a child").is_none_or(|status| status.code() != Some(2)) {
@@ -255,7 +419,10 @@ impl World {
             flags.push("--full");
             self.exempt.lost_data = true;
         }
-        self.exempt.unseen_grants |= reloads && self.exempt.needs_repair();
+        self.exempt.unseen_grants |= reloads && self.exempt.may_lack_grants();
+        self.backlog.is_reloaded |= reloads;
+        self.backlog.is_stored_in_steps |= mode == Mode::SmallCalls;
+        self.backlog.has_truncation &= !reloads;
         self.backlog.has_gaps &= !reloads;
         self.connector = Some(self.spawn(mode, &flags));
         Ok(())
@@ -274,11 +441,15 @@ impl World {
         if position.as_object_mut().and_then(|fields| fields.remove("reconcile")).is_none() {
             return;
         }
+        self.store_position(known, &position).await;
+        self.backlog.must_reload = true;
+    }
+
+    async fn store_position(&self, known: wire::Source, position: &Value) {
         let wire::Source { name: source, holder, epoch, position: from, .. } = known;
         let to = position.to_string().into_bytes();
         let request = wire::IngestRequest { source, holder, epoch, from, to, ..Default::default() };
         self.client.clone().connectors.ingest(request).await.expect("it answers");
-        self.backlog.must_reload = true;
     }
 
     async fn confirm(&mut self) {
@@ -315,13 +486,14 @@ impl World {
             let follows = self.follows();
             let source = self.source().await;
             let position = position(&source);
-            let is_read =
-                |(table, topic): (&Table, &Topic)| position["topics"][table.topic()][1][0] == topic.sent.len();
-            if follows && self.topics.iter().all(is_read) {
+            let is_read = |((table, at), partition): (&(Table, usize), &Partition)| {
+                position["topics"][table.topic()][1][*at] == partition.sent.len()
+            };
+            if follows && self.partitions.iter().all(is_read) && position["delayed"].is_null() {
                 let asks = source.findings.is_some_and(|found| found.unconfirmed > 0) && !source.confirmed;
                 // A request that is not expected counts only if it lasts until the next heartbeat.
                 let time = position["time"].as_u64();
-                if is_quiet(&source)
+                if self.is_quiet(&source)
                     || (asks && (self.exempt.needs_repair() || *first_asked.get_or_insert(time) < time))
                 {
                     return Ok(source);
@@ -341,8 +513,8 @@ impl World {
     async fn check(&mut self) -> Checked {
         let source = self.catch_up().await?;
         // Without trouble, the sweep itself asks for the confirmation.
-        let has_pending_revocation =
-            !is_quiet(&source) && (trouble(&source).is_empty() || trouble(&source).contains("revocation is pending"));
+        let has_pending_revocation = !self.is_quiet(&source)
+            && (trouble(&source).is_empty() || trouble(&source).contains("revocation is pending"));
         self.backlog.has_pending_revocation |= has_pending_revocation;
         self.checks += 1;
         let end = format!("pass:{}#holder@user:end", self.checks);
@@ -358,25 +530,65 @@ impl World {
                     self.stored.insert(relationship);
                 }
             }
+            self.check_idle(&before)?;
+            self.check_denials(&before)?;
             self.check_removals(&before)?;
             self.check_access()?;
         }
         let expected = self.database.relationships();
-        if !(self.exempt.needs_repair() || (self.stored == expected && is_quiet(&source))) {
+        if !(self.exempt.needs_repair() || (self.stored == expected && self.is_quiet(&source))) {
             let (surplus, missing) = (&self.stored - &expected, &expected - &self.stored);
             return Err((
-                Rule::Converges,
+                if self.backlog.is_reloaded { Rule::ReloadEqualsStream } else { Rule::Converges },
                 format!("surplus {surplus:?}, missing {missing:?}, trouble {:?}", trouble(&source)),
             ));
         }
-        self.topics.values_mut().for_each(|topic| topic.consumed = topic.sent.len());
-        self.backlog = Backlog { states: vec![expected], has_pending_revocation, ..Backlog::default() };
+        self.partitions.values_mut().for_each(|partition| partition.consumed = partition.sent.len());
+        let was_equal = self.stored == expected;
+        self.backlog = Backlog { states: vec![expected], has_pending_revocation, was_equal, ..Backlog::default() };
         Ok(())
+    }
+
+    fn check_idle(&self, before: &Relationships) -> Checked {
+        let Backlog { states, was_equal, is_reloaded, .. } = &self.backlog;
+        let is_idle = *was_equal && *is_reloaded && states.iter().all(|state| *state == states[0]);
+        // The mark of the next check is no relationship of the source.
+        let changed: Vec<&String> =
+            before.symmetric_difference(&self.stored).filter(|it| !it.starts_with("pass:")).collect();
+        if is_idle && !self.exempt.may_lack_grants() && !changed.is_empty() {
+            return Err((Rule::ReloadIsIdle, format!("{changed:?} changed")));
+        }
+        Ok(())
+    }
+
+    /// Checks the users who lose access with the revision after `before`.
+    fn check_denials(&self, before: &Relationships) -> Checked {
+        let Backlog { states, was_equal, is_reloaded, has_gaps, has_truncation, .. } = &self.backlog;
+        if self.exempt.may_lack_grants() || !was_equal {
+            return Ok(());
+        }
+        let lasting = states.iter().fold(states[0].clone(), |left, state| &left & state);
+        let all: Relationships = states.iter().flatten().cloned().collect();
+        let entitled = if *is_reloaded || *has_gaps || *has_truncation {
+            allowed_despite(&lasting, &all)
+        } else {
+            states.iter().fold(allowed(&states[0]), |left, state| &left & &allowed(state))
+        };
+        let denied = &(&allowed(before) - &allowed(&self.stored)) & &entitled;
+        if denied.is_empty() { Ok(()) } else { Err((Rule::DeniesNobody, format!("{denied:?} in {:?}", self.stored))) }
     }
 
     /// Checks the relationships of the revision `before` that the database has had throughout.
     fn check_removals(&self, before: &Relationships) -> Checked {
-        for kept in before.iter().filter(|it| self.backlog.states.iter().all(|state| has(state, it))) {
+        let Backlog { states, has_new_keys, has_gaps, .. } = &self.backlog;
+        // The deletion of a row's old key may have outlasted the insertion of its new key.
+        if *has_new_keys && (*has_gaps || self.exempt.may_lack_grants()) {
+            return Ok(());
+        }
+        // With both a new key and a new login, nothing connects the new relationship with the old one.
+        let is_in =
+            |state: &Relationships, it: &String| if *has_new_keys { state.contains(it) } else { has(state, it) };
+        for kept in before.iter().filter(|it| states.iter().all(|state| is_in(state, it))) {
             let restricts = !kept.contains("#viewer");
             // A confirmation can remove the user that a grant looks up.
             if !has(&self.stored, kept) && !self.backlog.is_confirmed_early && (restricts || !self.exempt.unseen_grants)
@@ -390,7 +602,7 @@ impl World {
             let is_renamed = |other: &String| split_login(other).0.ends_with(user) && split_login(other).1 > renames;
             // A new ban gives no access, so it may be the first relationship with the new login.
             let mut grants = self.stored.iter().filter(|other| !other.contains("#banned"));
-            if restricts && self.stored.contains(kept) && grants.any(is_renamed) {
+            if restricts && self.stored.contains(kept) && grants.any(is_renamed) && !self.backlog.is_stored_in_steps {
                 return Err((Rule::KeepsBans, format!("{kept} has not followed the new login")));
             }
         }
@@ -403,7 +615,9 @@ impl World {
         if lost_data
             || (unfinished_snapshot && compacted)
             || self.backlog.has_gaps
-            || self.backlog.has_pending_revocation
+            || self.backlog.has_truncation
+            || self.backlog.has_unsafe_steps()
+            || (self.backlog.has_pending_revocation && unfinished_snapshot)
         {
             return Ok(());
         }

@@ -1,0 +1,123 @@
+//! Tests reloads of a Kafka source in situations that the random histories do not have.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use krafka::Record;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use super::super::{SCHEMA, stop};
+use super::Bench;
+use crate::harness::{KEY, SETTLE_LIMIT, binary, eventually, logged, run_at, run_command};
+
+/// Passes connections on to `target`, with at most 100 KB a second in that direction.
+async fn serve_slowly(listener: TcpListener, target: String) {
+    let mut connections = JoinSet::new();
+    while let Ok((near, _)) = listener.accept().await {
+        let Ok(far) = TcpStream::connect(&target).await else { continue };
+        let ((mut from_near, mut to_near), (mut from_far, mut to_far)) = (near.into_split(), far.into_split());
+        connections.spawn(async move { tokio::io::copy(&mut from_far, &mut to_near).await.map(drop) });
+        connections.spawn(async move {
+            let mut buffer = vec![0; 10_000];
+            while let length @ 1.. = from_near.read(&mut buffer).await? {
+                to_far.write_all(&buffer[..length]).await?;
+                tokio::time::sleep(Duration::from_micros(10 * length as u64)).await;
+            }
+            Ok(())
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_ends_although_its_last_call_outlasts_the_time_limit() {
+    const ROWS: usize = 700;
+    let bench = Bench::new(&["passes"]).await;
+    let pass = |id: usize| Record::new("passes", format!(r#"{{"id":{id},"person":"{id:0400}"}}"#)).key(id.to_string());
+    bench.send(pass(0)).await;
+    assert_eq!(bench.run(&["run", "--once"], "").await.code, Some(0));
+    join_all((1..ROWS).map(|id| bench.send(pass(id)))).await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let endpoint = listener.local_addr().expect("it has one").to_string();
+    let link = tokio::spawn(serve_slowly(listener, bench.cluster.nodes[0].client_address.clone()));
+    let mut command = binary();
+    command.args(["connect", "run", "--once", "--reconcile", "--endpoint", &endpoint, "--key", KEY]);
+    command.arg(bench.home.path().join("crm.toml"));
+    command.args(["--source", &format!("kafka://{}", bench.broker.bootstrap_servers())]);
+    let ran = run_command(command, 3 * SETTLE_LIMIT).await;
+    link.abort();
+    assert_eq!((ran.code, bench.relationships().await.len()), (Some(0), ROWS), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_its_missing_users() {
+    const MAPPING: &str = r#"
+        source = "crm"
+        tables.passes.relationships = ["pass:{id}#holder@user:{id -> users.login}"]"#;
+    let event = |table: &str, id: i64, marker: &str, position: i64| {
+        let op = if marker == "false" { 'c' } else { 'r' };
+        let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[\"8\",\"{position}\"]"}}"#);
+        let value = format!(r#"{{"op":"{op}","after":{{"id":{id},"login":"u{id}"}},"source":{source}}}"#);
+        let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"id":{id}}}"#));
+        record.timestamp(1_700_000_000_000 + position * 100 + id)
+    };
+    for is_confirmed in [true, false] {
+        let bench = Bench::with(SCHEMA, MAPPING, 1, &[]).await;
+        for table in ["users", "passes"] {
+            assert!(bench.broker.create_topic(&format!("crm.public.{table}"), 1));
+        }
+        for (table, id) in ["users", "passes"].into_iter().flat_map(|table| (0..10).map(move |id| (table, id))) {
+            bench.send(event(table, id, "false", 100 + id)).await;
+        }
+        assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
+        bench.send(event("users", 0, "first", 500)).await;
+        assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
+        let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], "crm"));
+        logged("9 rows that were not seen are kept, because other rows join them", || bench.log()).await;
+        logged("following changes", || bench.log()).await;
+        stop(&mut connector).await;
+        assert_eq!(bench.relationships().await.len(), 10);
+
+        connector = bench.spawn(bench.command(&["run"], "crm"));
+        if is_confirmed {
+            let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+        } else {
+            bench.send(event("users", 1, "last", 500)).await;
+        }
+        eventually("the passes of the missing users are gone", 2 * SETTLE_LIMIT, async || {
+            let passes = bench.relationships().await;
+            if passes.len() == if is_confirmed { 1 } else { 2 } { Ok(()) } else { Err((passes, bench.log())) }
+        })
+        .await;
+        bench.await_stored().await;
+        assert_eq!(bench.log().matches("reading all rows").count(), 1, "{}", bench.log());
+        stop(&mut connector).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_omitted_value_is_the_last_one_in_the_topic() {
+    const OMITTED: &str = "__debezium_unavailable_value";
+    let bench = Bench::new(&["passes"]).await;
+    let holders_after = async |people: &[&str]| {
+        for person in people {
+            bench.send(Record::new("passes", format!(r#"{{"id":1,"person":"{person}"}}"#)).key("1")).await;
+        }
+        let ran = bench.run(&["run", "--once", "--reconcile"], "").await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        Vec::from_iter(bench.relationships().await)
+    };
+    assert_eq!(holders_after(&["the_first_long_name", OMITTED]).await, ["pass:1#holder@user:the_first_long_name"]);
+    let second = ["pass:1#holder@user:the_second_long_name"];
+    assert_eq!(holders_after(&["the_second_long_name", OMITTED, OMITTED]).await, second);
+    // Compaction leaves only the stored value.
+    bench.broker.with_state(|state| {
+        for partition in &mut state.topics.get_mut("passes").expect("it is there").partitions {
+            partition.log.drain(..partition.log.len().saturating_sub(1));
+        }
+    });
+    assert_eq!(holders_after(&[OMITTED]).await, second);
+}
