@@ -152,7 +152,7 @@ test: packages-test
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
-		test-model beside test-regions then test-bystanders-sample test-connectors test-move test-filters chaos
+		test-model beside test-regions then test-bystanders-sample test-churn-short test-connectors test-move test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
