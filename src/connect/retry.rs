@@ -125,19 +125,14 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
     }
 }
 
-/// Waits until the connector that follows `source` releases it, which moves the end of its lease to an earlier time.
+/// Waits until no connector holds `source`.
 async fn wait_for_release<C: ConnectorApi>(cluster: &C, source: &str) {
-    let mut last = None;
     loop {
         tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
         let request = wire::ListSourcesRequest { source: source.to_owned() };
-        let Ok(listed) = cluster.list(request).await else { continue };
-        let until = listed.sources.first().and_then(|source| source.held_until.as_ref());
-        let until = until.map(|time| (time.seconds, time.nanos));
-        if until < last {
+        if cluster.list(request).await.is_ok_and(|listed| listed.sources.iter().all(|source| !source.held)) {
             return;
         }
-        last = until;
     }
 }
 

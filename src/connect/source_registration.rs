@@ -76,9 +76,12 @@ impl Registration {
         lineage: String,
     ) -> Result<(SourceLease<'c, C>, wire::SourceOpened), ConnectorError> {
         if let Some(known) = self.outdated() {
-            // With the stored digest and lineage, so that a refused registration causes no reconcile.
+            // The stored digest and lineage, so that a refused registration causes no reconcile. A source that was only registered
+            // has none, and an empty lineage would make the real one count as another source.
+            let (first_digest, first_lineage) =
+                if known.lineage.is_empty() { (&digest, &lineage) } else { (&known.mapping, &known.lineage) };
             let (lease, _) =
-                SourceLease::open(cluster, claim, known.mapping.clone(), known.lineage.clone(), Vec::new()).await?;
+                SourceLease::open(cluster, claim, first_digest.clone(), first_lineage.clone(), Vec::new()).await?;
             if let Err(refusal) = self.register(cluster).await {
                 lease.release().await;
                 return Err(refusal);
@@ -136,9 +139,12 @@ impl Registration {
                 )));
             }
         }
-        // Every node refuses a request without relations, but only after it has checked the key's scopes.
-        let without_relations = wire::RegisterSourceRequest { source: self.source.clone(), relations: Vec::new() };
-        match cluster.register(without_relations).await {
+        // A dry run: every node refuses too many relations, but only after it has checked the key's scopes and types.
+        let object_type = &self.relations[0].object_type;
+        let filler =
+            |number| wire::SourceRelation { object_type: object_type.clone(), relation: format!("dry_run_{number}") };
+        let relations = self.relations.iter().cloned().chain((0..=max_allowed).map(filler)).collect();
+        match cluster.register(wire::RegisterSourceRequest { source: self.source.clone(), relations }).await {
             Err(error) if error.is_denied || error.is_transient => Err(self.failure(error)),
             Ok(_) | Err(_) => Ok(()),
         }

@@ -41,8 +41,8 @@ async fn a_standby_registers_its_relations_only_when_it_takes_over() {
     edit_mapping(&provider, BANS);
     let edited = provider.connector_at(node, "edited", "10m", None).await;
     waits_for("edited", "former").await;
-    provider.user(&edited, "ada").await;
     assert_eq!(source(&cluster).await["relations"], json!(["group#member"]));
+    provider.user(&edited, "ada").await;
 
     stop(&mut former.process).await;
     provider.user(&edited, "bob").await;
@@ -53,8 +53,8 @@ async fn a_standby_registers_its_relations_only_when_it_takes_over() {
     std::fs::write(provider.path("idp.toml"), MAPPING).expect("writable");
     let outdated = provider.connector_at(node, "outdated", "10m", None).await;
     waits_for("outdated", "edited").await;
-    provider.user(&outdated, "cyd").await;
     assert_eq!(source(&cluster).await["relations"], adopted);
+    provider.user(&outdated, "cyd").await;
     assert!(!is_allowed().await);
 }
 
@@ -66,6 +66,10 @@ async fn a_standby_that_could_not_register_its_relations_exits_at_its_start() {
     let create = ["key", "create", "idp", "--scope", "connect,read,suspend", "--append-to", &keys];
     let without_schema = run(&create, SETTLE_LIMIT).await;
     assert_eq!(without_schema.code, Some(0), "{without_schema:?}");
+    let scopes = "connect,read,suspend,schema";
+    let create = ["key", "create", "groups", "--scope", scopes, "--only-type=schema=group", "--append-to", &keys];
+    let only_groups = run(&create, SETTLE_LIMIT).await;
+    assert_eq!(only_groups.code, Some(0), "{only_groups:?}");
     let settings = Settings { flags: vec!["--key-file".to_owned(), keys.clone()], ..Settings::default() };
     let cluster = Cluster::form_with(1, settings).await;
     let node = &cluster.nodes[0].client_address;
@@ -75,12 +79,28 @@ async fn a_standby_that_could_not_register_its_relations_exits_at_its_start() {
     command(&cluster, &format!("connect sources register {other}")).await;
 
     let owners = BANS.replace("banned", "owner");
-    for (relationship, key, reason) in
-        [(owners.as_str(), KEY, "document#owner belongs to the source hr"), (BANS, without_schema.out.trim(), "scope")]
-    {
+    for (relationship, key, reason) in [
+        (owners.as_str(), KEY, "document#owner belongs to the source hr"),
+        (BANS, without_schema.out.trim(), "scope"),
+        (BANS, only_groups.out.trim(), "only for group"),
+    ] {
         edit_mapping(&provider, relationship);
         let ran = run(&["connect", "run", &mapping, "--endpoint", node, "--key", key], SETTLE_LIMIT).await;
         assert!(ran.code == Some(2) && ran.err.contains("cannot be given") && ran.err.contains(reason), "{ran:?}");
     }
     provider.user(&active, "bob").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_run_with_other_relations_than_were_registered_reads_no_other_source() {
+    let cluster = Cluster::form(1).await;
+    let provider = Provider::new();
+    let [mapping, lines] = ["hr.toml", "changes.jsonl"].map(|name| provider.path(name).display().to_string());
+    std::fs::write(&mapping, "source = \"hr\"\nrelations = [\"document#owner\"]").expect("writable");
+    command(&cluster, &format!("connect sources register {mapping}")).await;
+    std::fs::write(&mapping, "source = \"hr\"\nrelations = [\"group#member\"]").expect("writable");
+    let line = json!({ "key": "ada", "version": 1, "relationships": ["group:eng#member@user:ada"] });
+    std::fs::write(&lines, format!("{line}\n")).expect("writable");
+    command(&cluster, &format!("connect run {mapping} --source {lines} --once")).await;
+    assert_eq!(members(&cluster).await, ["group:eng#member@user:ada"]);
 }
