@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 
 import poolers
@@ -318,6 +319,13 @@ def a_rolling_update_keeps_the_tables_open(released: str, pool: str, site: Site)
     """The processes of an output are replaced in turn behind PgBouncer: from the binary `released`, and back."""
     database = Database(site, sources=())
     url = f"{poolers.pgbouncer(database)}/{pool}"
+
+    def has_a_standby(*processes: str) -> bool:
+        return any(database.metric(process, "standby") for process in processes)
+
+    def shows(output: Subject, allows: bool) -> bool:
+        return output.allows() is allows
+
     binaries = {"released": released, "upgraded": site.binary, "rolled-back": released}
     for former, process in pairwise(["", *binaries]):
         site.binary = binaries[process]
@@ -325,11 +333,10 @@ def a_rolling_update_keeps_the_tables_open(released: str, pool: str, site: Site)
         site.binary = binaries["upgraded"]
         if former:
             # A process with a lock takes over from one with a lease at once.
-            both = (former, process)
-            wait_for("one is a standby", lambda both=both: any(database.metric(it, "standby") for it in both), PATIENCE, 1)
+            wait_for("one is a standby", partial(has_a_standby, former, process), PATIENCE, 1)
             for operation, allows in ("delete", False), ("touch", True):
                 database.share(operation)
-                wait_for(f"the {operation} arrives", lambda it=output, allows=allows: it.allows() is allows, PATIENCE, 0.2)
+                wait_for(f"the {operation} arrives", partial(shows, output, allows), PATIENCE, 0.2)
             site.cluster.stop(former)
         for operation, allows in ("touch", True), ("delete", False), ("touch", True):
             database.share(operation)
