@@ -30,9 +30,9 @@ const APPLY_QUERIES: usize = 4;
 
 /// Whether a leader may keep leading if no other voter has applied its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Urgency {
+pub(super) enum Urgency {
     MayStay,
-    /// The leader is about to stop, or is damaged: a slow successor is better than an election.
+    /// The leader is about to stop or to lose its vote, or is damaged: a slow successor is better than none.
     MustLeave,
 }
 
@@ -60,7 +60,11 @@ impl MemberChanges {
         self.transfer(to, Urgency::MayStay).await
     }
 
-    async fn transfer(&self, to: Option<NodeId>, urgency: Urgency) -> Result<MemberChangeResult, MemberChangeError> {
+    pub(super) async fn transfer(
+        &self,
+        to: Option<NodeId>,
+        urgency: Urgency,
+    ) -> Result<MemberChangeResult, MemberChangeError> {
         let settings = self.tables.settings();
         let at_home = |id| settings.is_home(id);
         let (mut membership, node_id) =

@@ -21,6 +21,7 @@ use quorate_state_machine::{Command, CommandBody, FeatureLevel, NodeAddress};
 
 use super::MemberChanges;
 use super::change::{MemberChangeError, MemberChangeResult};
+use super::leader_transfer::Urgency;
 use super::safety_rules;
 use super::safety_rules::MembershipView;
 use crate::authors::{authored, current_author};
@@ -147,7 +148,7 @@ impl MemberChanges {
         let rule = |membership: &MembershipView, asked| safety_rules::keeps_quorum(membership, &next, asked);
         let (membership, ()) = self.check_with_catch_up(monotonic() + CATCH_UP_LIMIT, rule).await?;
         if node_id == membership.me {
-            return match self.transfer_here(None).await {
+            return match self.transfer(None, Urgency::MustLeave).await {
                 Ok(_) | Err(MemberChangeError::AnotherLeads { .. }) => Err(self.not_leader()),
                 Err(error) => Err(error),
             };

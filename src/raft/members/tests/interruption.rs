@@ -185,19 +185,26 @@ async fn leadership_passes_over_a_voter_that_is_still_applying_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_stopping_leader_hands_over_to_a_voter_that_is_still_applying_its_log() {
-    let net = Arc::new(Net { election_timeout: Some((LIMIT / 2, LIMIT)), ..Net::default() });
-    let dir = tempfile::tempdir().unwrap();
-    let (first, others) = form(&net, &dir).await;
-    first.members.demote_member(NodeId(3)).await.unwrap();
-    until("the voter has the log", || first.members.membership().behind(NodeId(2)) == 0).await;
-    *net.applying.lock() = Some(address(2).peer);
-    for refused in [first.members.transfer_here(None).await, first.members.remove_member(NodeId(1)).await] {
+async fn only_a_leader_that_must_leave_hands_over_to_a_voter_that_is_still_applying_its_log() {
+    for is_stopping in [true, false] {
+        let net = Arc::new(Net { election_timeout: Some((LIMIT / 2, LIMIT)), ..Net::default() });
+        let dir = tempfile::tempdir().unwrap();
+        let (first, others) = form(&net, &dir).await;
+        first.members.demote_member(NodeId(3)).await.unwrap();
+        until("the voter has the log", || first.members.membership().behind(NodeId(2)) == 0).await;
+        *net.applying.lock() = Some(address(2).peer);
+        let refused = first.members.transfer_here(None).await;
         assert!(matches!(refused, Err(MemberChangeError::CannotLead { node_id: NodeId(2), .. })), "{refused:?}");
-    }
-    assert_eq!(first.hand_over().await, Ok(Some(NodeId(2))));
-    for replica in others.into_iter().chain([first]) {
-        replica.shutdown().await;
+        if is_stopping {
+            assert_eq!(first.hand_over().await, Ok(Some(NodeId(2))));
+        } else {
+            let passed_on = first.members.remove_member(NodeId(1)).await;
+            assert!(matches!(passed_on, Err(MemberChangeError::NotLeader { .. })), "{passed_on:?}");
+            until("the voter leads", || others[0].members.membership().leads).await;
+        }
+        for replica in others.into_iter().chain([first]) {
+            replica.shutdown().await;
+        }
     }
 }
 
