@@ -224,6 +224,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
                     } else if let Some(record) = self.newest.take(&message) {
                         let (decoded, later) =
                             (self.builder.decode(&message), self.newest.later_event(&message, &record));
+                        omitted.forget_older(self.builder, &message);
                         let next = DecodedNewest { message, decoded, later };
                         if !(has_all_values && omitted.put_aside(self.builder, &next)) {
                             newest.push(next);

@@ -28,6 +28,7 @@ pub(super) struct DecodedNewest {
 struct IncompleteRow {
     /// Of the newest message.
     offset: i64,
+    time: i64,
     later: Option<LaterEvent>,
     columns: Vec<OmittedColumn>,
 }
@@ -42,6 +43,8 @@ struct OmittedColumn {
 #[derive(Default)]
 pub(super) struct OmittedValues {
     rows: HashMap<(usize, Vec<u8>), IncompleteRow>,
+    /// The same rows by their key in the cluster, which several encodings of a message's key can share.
+    by_row_key: HashMap<String, (usize, Vec<u8>)>,
     bytes: usize,
 }
 
@@ -57,6 +60,18 @@ impl OmittedValues {
         self.rows.is_empty()
     }
 
+    /// In the second pass: forgets a message that was put aside if `message` is a later one of the same row, with another encoding
+    /// of the key. The third pass would otherwise apply the older message last.
+    pub(super) fn forget_older(&mut self, builder: &mut BatchBuilder, message: &Message) {
+        if self.rows.is_empty() {
+            return;
+        }
+        let Some(id) = builder.row_key(message).and_then(|key| self.by_row_key.get(key.as_str())) else { return };
+        if self.rows.get(id).is_some_and(|aside| id.0 == message.partition || aside.time <= message.time) {
+            self.rows.remove(id);
+        }
+    }
+
     /// In the second pass: puts a message aside if it omits a value that the mapping reads. Returns whether it did.
     pub(super) fn put_aside(&mut self, builder: &mut BatchBuilder, newest: &DecodedNewest) -> bool {
         let DecodedNewest { message, decoded, later } = newest;
@@ -69,7 +84,9 @@ impl OmittedValues {
             .map(|field| OmittedColumn { field: field.clone(), value: None })
             .collect();
         let Some(key) = message.key.clone().filter(|_| !columns.is_empty()) else { return false };
-        self.rows.insert((message.partition, key), IncompleteRow { offset: message.offset, later: *later, columns });
+        let id = (message.partition, key);
+        self.by_row_key.extend(builder.row_key(message).map(|key| (key.as_str().to_owned(), id.clone())));
+        self.rows.insert(id, IncompleteRow { offset: message.offset, time: message.time, later: *later, columns });
         true
     }
 

@@ -120,4 +120,9 @@ async fn an_omitted_value_is_the_last_one_in_the_topic() {
         }
     });
     assert_eq!(holders_after(&[OMITTED]).await, second);
+
+    // The message that omits the value is the last one under its encoding of the key, but not the last one of the row.
+    holders_after(&["the_third_long_name", OMITTED]).await;
+    bench.send(Record::new("passes", r#"{"id":1,"person":"ann"}"#.to_owned()).key(r#"{"id":1}"#)).await;
+    assert_eq!(holders_after(&[]).await, ["pass:1#holder@user:ann"]);
 }
