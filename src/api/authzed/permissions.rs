@@ -106,7 +106,7 @@ impl PermissionsService for Permissions {
         let rows = encode_batches(answer.pages, binding, move |row, out| {
             convert::from_read(&zookie, row).encode(out).expect("a vector grows as needed");
         });
-        Ok(respond(rows, answer.raised.as_ref()))
+        Ok(detach_stream(respond(rows, answer.raised.as_ref()), CallMessage::into_bytes))
     }
 
     async fn write_relationships(

@@ -122,6 +122,14 @@ fn message(method: &str, resource: &str, relation: &str, user: &str) -> Vec<u8> 
             ..Default::default()
         }
         .encode_to_vec(),
+        "ReadRelationships" => wire::ReadRelationshipsRequest {
+            relationship_filter: Some(wire::RelationshipFilter {
+                resource_type: object(resource).object_type,
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+        .encode_to_vec(),
         "Check" => openfga::CheckRequest {
             store_id: STORE_ID.into(),
             tuple_key: Some(openfga::CheckRequestTupleKey {
@@ -292,15 +300,19 @@ async fn the_answer_to_a_short_check_is_not_compressed() {
 }
 
 #[tokio::test]
-async fn the_answer_to_a_write_is_not_compressed() {
+async fn the_answer_to_a_write_and_the_results_of_streams_are_not_compressed() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path().join("audit.log"), "1H").await;
-    let message = message("WriteRelationships", "document:new", "viewer", "user:a");
-    let case = Case {
-        path: "/authzed.api.v1.PermissionsService/WriteRelationships".to_owned(),
-        metadata: vec![("grpc-accept-encoding", "gzip")],
-        body: [&[0, 0, 0, 0, u8::try_from(message.len()).expect("short")], &message[..]].concat(),
-    };
-    let response = node.server.channel.clone().oneshot(case.request(0, "1H")).await.expect("an answer");
-    assert_eq!(response.into_body().collect().await.expect("whole").to_bytes()[0], 0);
+    for method in ["WriteRelationships", "LookupResources", "LookupSubjects", "ReadRelationships"] {
+        let message = message(method, "document:new", "viewer", "user:a");
+        let case = Case {
+            path: format!("/authzed.api.v1.PermissionsService/{method}"),
+            metadata: vec![("grpc-accept-encoding", "gzip"), ("quorate-consistency", "full")],
+            body: [&[0, 0, 0, 0, u8::try_from(message.len()).expect("short")], &message[..]].concat(),
+        };
+        let response = node.server.channel.clone().oneshot(case.request(0, "1H")).await.expect("an answer");
+        let body = response.into_body().collect().await.expect("whole");
+        assert_eq!(body.trailers().expect("an answer with messages")["grpc-status"], "0", "{method}");
+        assert_eq!(body.to_bytes()[0], 0, "{method}");
+    }
 }
