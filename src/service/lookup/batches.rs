@@ -245,7 +245,9 @@ impl BatchRunner {
             Ok(Some(left)) => {
                 tokio::spawn(Client::current().serve(async move {
                     let ended = self.look_up(&batches, left).await;
-                    self.count(self.line, ended.as_ref().err());
+                    if ended.is_ok() {
+                        self.count(self.line, None);
+                    }
                     batches.end(ended);
                 }));
             }
@@ -267,7 +269,8 @@ impl BatchRunner {
             memory.worked(&lookup, cpu);
             let permit = memory.await_reader(&mut lookup, batches.reserve()).await?;
             let until_seen = batches.pause_until(memory.await_room(&mut lookup)).await?;
-            let (found, left) = self.run_batch(batches, lookup, next, until_seen).await?;
+            let batch = self.run_batch(batches, lookup, next, until_seen).await;
+            let (found, left) = batch.inspect_err(|failure| self.count(self.line, Some(failure)))?;
             if !found.is_empty() {
                 permit.send(found);
             }
