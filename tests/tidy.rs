@@ -51,7 +51,7 @@ const SPAWN_WITHOUT_AUTHOR: [&str; 9] = [
     "src/service/enforcement/",
     "src/service/lookup/",
     "src/service/openfga/lists.rs",
-    "src/service/runtime_lag.rs",
+    "src/service/overload/runtime_lag.rs",
     "src/service/tuples/export.rs",
     "src/service/tuples/read.rs",
     "src/service/watch.rs",

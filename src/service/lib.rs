@@ -12,7 +12,6 @@
 //!
 //! A request is answered from one view, and every answer carries the zookie of that view.
 
-mod admission_control;
 mod answer_bytes;
 mod backend;
 mod backup;
@@ -24,17 +23,14 @@ mod counters;
 mod cursor;
 mod enforcement;
 mod evaluation;
-mod evaluation_pool;
-mod fair_queue;
 mod floors;
 mod history;
 mod inline_tries;
-mod line;
 mod lookup;
 pub mod openfga;
+mod overload;
 mod playground;
 mod request_digest;
-mod runtime_lag;
 mod schema;
 mod schema_cache;
 mod schema_releases;
@@ -52,11 +48,9 @@ pub mod testing;
 mod tests;
 mod trail;
 mod tuples;
-mod turns;
 mod walk_memory;
 mod watch;
 
-pub use admission_control::AdmissionControl;
 pub use backend::{QueryState, ServiceLimits, WriteReceipt, with_author};
 pub use backup::{BackupRequest, BackupStream, ContinuousBackup};
 pub use call::{Call, Past, StoreUse};
@@ -73,11 +67,11 @@ pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
     UndoResult, Undone,
 };
-pub use line::{Dequeued, Wait};
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,
 };
+pub use overload::{AdmissionControl, Dequeued, TURN_CALLS, Turns, Wait};
 pub use playground::PlaygroundService;
 pub use quorate_consistency::RaisedFloor;
 pub use quorate_convert::{Consistency, StalenessBound};
@@ -118,5 +112,4 @@ pub use tuples::{
     DeleteAnswer, DeleteTuples, DeletedObject, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples,
     TupleService, TupleStream, TupleWithCursor, WriteTuples,
 };
-pub use turns::{TURN_CALLS, Turns};
 pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

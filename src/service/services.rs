@@ -10,9 +10,9 @@ use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::admission_control::AdmissionControl;
 use crate::backend::Backend;
 use crate::openfga::OpenfgaService;
+use crate::overload::AdmissionControl;
 use crate::{
     CheckService, CounterService, EnforcementService, FloorService, HistoryService, LookupService, PlaygroundService,
     ReleaseService, SchemaService, ServiceLimits, ShadowService, SourceService, StoreService, SuspensionService,

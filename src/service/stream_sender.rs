@@ -22,8 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::answer_bytes::StreamItem;
-use crate::evaluation_pool::EvaluationPool;
-use crate::fair_queue::Work;
+use crate::overload::{EvaluationPool, Work};
 
 /// The memory that a stream gets without waiting, if its reader has taken everything.
 pub(crate) const FREE_BYTES: usize = 64 << 10;
@@ -41,9 +40,9 @@ pub(crate) struct StreamSender<T> {
     unread: UnreadAnswer,
     /// The size of the last item; the next will probably be as large.
     last_bytes: AtomicUsize,
-    /// The line of the steps before the first item, and that of later steps.
-    pub(crate) first_line: Work,
-    pub(crate) later_line: Work,
+    /// The queue of the steps before the first item, and that of later steps.
+    pub(crate) first_queue: Work,
+    pub(crate) later_queue: Work,
 }
 
 /// The reading end of a stream. It ends after the last item, or after an error.
@@ -107,8 +106,8 @@ impl<T: StreamItem> StreamSender<T> {
         let (reader, unread) = (Arc::new(Mutex::new(reader)), limits.unread.of_call());
         let queue = Arc::downgrade(&reader);
         let receiver = StreamReceiver { items: reader, unread: unread.clone(), sending: None };
-        let (last_bytes, first_line, later_line) = (AtomicUsize::new(0), Work::Call, Work::Stream);
-        (Self { items, queue, final_error, limits, unread, last_bytes, first_line, later_line }, receiver)
+        let (last_bytes, first_queue, later_queue) = (AtomicUsize::new(0), Work::Call, Work::Stream);
+        (Self { items, queue, final_error, limits, unread, last_bytes, first_queue, later_queue }, receiver)
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
@@ -216,8 +215,8 @@ impl<T: StreamItem> StreamSender<T> {
     {
         let end = monotonic() + timeout;
         let deadline = self.limits.deadline.map_or(end, |deadline| deadline.min(end));
-        let line = if self.last_bytes.load(Ordering::Relaxed) > 0 { self.later_line } else { self.first_line };
-        self.while_read(pool.resume_evaluation(deadline, line, work)).await
+        let queue = if self.last_bytes.load(Ordering::Relaxed) > 0 { self.later_queue } else { self.first_queue };
+        self.while_read(pool.resume_evaluation(deadline, queue, work)).await
     }
 
     /// Waits for `work`, but only as long as there is a reader.

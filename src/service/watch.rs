@@ -28,7 +28,7 @@ use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::Backend;
 use crate::consistency::lost;
-use crate::evaluation_pool::EvaluationPool;
+use crate::overload::EvaluationPool;
 use crate::stores::require_live;
 use crate::stream_sender::{FREE_BYTES, StreamError, StreamReceiver, StreamSender};
 use crate::tuples::validation;

@@ -139,7 +139,7 @@ mutants! {
         AttributeCacheKeepsOneValue,
     }
 
-    /// The waiting rules of an overloaded node. The simulation in `service/line/` must catch each.
+    /// The waiting rules of an overloaded node. The simulation in `service/overload/` must catch each.
     OVERLOAD {
         /// A write begins however long it has waited for its turn.
         WritesNeverExpire,
@@ -157,10 +157,10 @@ mutants! {
         OldestAlwaysFirst,
         /// The newest change can go first, as a read does.
         ChangesOvertake,
-        /// A line that stands admits every call.
-        StandingLineAdmits,
-        /// Long lists wait in the same line as their client's new calls.
-        ListsShareLine,
+        /// A backlogged queue admits every call.
+        BackloggedQueueAdmits,
+        /// Long lists wait in the same queue as their client's new calls.
+        ListsShareQueue,
     }
 
     /// Connectors and their sources.

@@ -34,7 +34,7 @@ pub(crate) use store_state::{STORE_STATE, require_state};
 use tokio_util::sync::CancellationToken;
 
 use crate::Call;
-use crate::evaluation_pool::EvaluationPool;
+use crate::overload::EvaluationPool;
 use crate::schema_cache::SchemaCache;
 use crate::stream_sender::StreamLimits;
 

@@ -1,7 +1,7 @@
 //! Runs a lookup in batches. Results that are very cheap are found *inline*, on the network thread that received the
 //! request, and the rest on the evaluation pool.
 //!
-//! A list that is not complete after its first batch on the pool is *long*. Long lists wait in a line of their own, which may refuse a
+//! A list that is not complete after its first batch on the pool is *long*. Long lists wait in a queue of their own, which may refuse a
 //! new one before it has sent anything. Until its first result, a list waits among its client's new calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,8 +20,7 @@ use super::{BATCHES_AHEAD, LookupService};
 use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
-use crate::evaluation_pool::EvaluationPool;
-use crate::fair_queue::Work;
+use crate::overload::{EvaluationPool, Work};
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 use crate::walk_memory::{FREE_OBJECTS, Walk};
@@ -97,7 +96,7 @@ impl LookupService {
         };
         progress.is_new = cursor.is_none();
         if limit > 0 {
-            progress.line = Work::LongPage;
+            progress.queue = Work::LongPage;
         }
         // Boxed, so that the futures of lookups that end inline stay small.
         Box::pin(progress.start(sender, found, lookup, next)).await?;
@@ -155,7 +154,7 @@ impl LookupService {
     fn progress(&self, call: Call, view: Arc<dyn ReadView>, ready: Arc<ReadySchema>) -> Result<BatchRunner, Error> {
         Ok(BatchRunner {
             pool: self.backend.pool.clone(),
-            line: Work::LongList,
+            queue: Work::LongList,
             is_new: true,
             deadline: call.stream_deadline,
             batch_timeout: self.backend.limits.request_timeout,
@@ -171,7 +170,7 @@ impl LookupService {
 pub(crate) struct BatchRunner {
     pool: EvaluationPool,
     /// Where the batches after the first one wait.
-    line: Work,
+    queue: Work,
     /// A later page belongs to a list that has begun, and is not refused.
     is_new: bool,
     /// The client's deadline for the whole list.
@@ -211,16 +210,16 @@ impl BatchRunner {
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
-        let refusal_by = |line| self.is_new.then(|| self.pool.list_refusal(line, self.deadline)).flatten();
+        let refusal_by = |queue| self.is_new.then(|| self.pool.list_refusal(queue, self.deadline)).flatten();
         let has_results = !found.is_empty();
         if has_results {
-            batches.first_line = Work::ShortList;
+            batches.first_queue = Work::ShortList;
             if let Some(refusal) = refusal_by(Work::ShortList) {
                 return Err(refusal.await);
             }
         }
-        // Decided first, so that a burst is not refused for the line that it makes.
-        let refusal = refusal_by(self.line);
+        // Decided first, so that a burst is not refused for the queue that it makes.
+        let refusal = refusal_by(self.queue);
         // The walk of an earlier page can be large.
         let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
         memory.worked(&lookup, Duration::ZERO);
@@ -240,13 +239,13 @@ impl BatchRunner {
         if !found.is_empty() {
             batches.send_first(found);
         }
-        batches.later_line = self.line;
+        batches.later_queue = self.queue;
         match left {
             Ok(Some(left)) => {
                 tokio::spawn(Client::current().serve(async move {
                     let ended = self.look_up(&batches, left).await;
                     if ended.is_ok() {
-                        self.count(self.line, None);
+                        self.count(self.queue, None);
                     }
                     batches.end(ended);
                 }));
@@ -270,7 +269,7 @@ impl BatchRunner {
             let permit = memory.await_reader(&mut lookup, batches.reserve()).await?;
             let until_seen = batches.pause_until(memory.await_room(&mut lookup)).await?;
             let batch = self.run_batch(batches, lookup, next, until_seen).await;
-            let (found, left) = batch.inspect_err(|failure| self.count(self.line, Some(failure)))?;
+            let (found, left) = batch.inspect_err(|failure| self.count(self.queue, Some(failure)))?;
             if !found.is_empty() {
                 permit.send(found);
             }
@@ -279,14 +278,14 @@ impl BatchRunner {
         Ok(())
     }
 
-    /// Tells `line` how a list has left it. A cancellation or another error says nothing about the load.
-    fn count(&self, line: Work, failure: Option<&StreamError>) {
+    /// Tells `queue` how a list has left it. A cancellation or another error says nothing about the load.
+    fn count(&self, queue: Work, failure: Option<&StreamError>) {
         let is_late = |failure: &StreamError| match failure {
             Some(error) => error.code == ErrorCode::DeadlineExceeded,
             None => self.deadline.is_some_and(|deadline| deadline <= monotonic()),
         };
         if failure.is_none_or(is_late) {
-            self.pool.count_list(line, failure.is_none());
+            self.pool.count_list(queue, failure.is_none());
         }
     }
 

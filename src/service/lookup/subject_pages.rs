@@ -195,8 +195,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_overloaded_line_of_long_lists_refuses_only_new_long_lists() {
-        use crate::fair_queue::Work;
+    async fn an_overloaded_queue_of_long_lists_refuses_only_new_long_lists() {
+        use crate::overload::Work;
 
         let evaluation_wait = std::time::Duration::from_secs(1);
         let limits = crate::ServiceLimits { concurrent_evaluations: 1, evaluation_wait, ..crate::testing::limits() };

@@ -26,7 +26,7 @@ use super::stats::ShadowStats;
 use super::{DecisionChange, Difference};
 use crate::backend::ReadContext;
 use crate::evaluation::EvaluationContext;
-use crate::evaluation_pool::STACK_BYTES;
+use crate::overload::STACK_BYTES;
 use crate::schema_cache::ReadySchema;
 
 /// Limit of waiting checks: as many as one request can bring.

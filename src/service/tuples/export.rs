@@ -11,7 +11,7 @@ use super::read::scope;
 use super::{TupleService, pages, validation};
 use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
-use crate::fair_queue::Work;
+use crate::overload::Work;
 use crate::request_digest::PagedRead;
 use crate::stream_sender::{StreamReceiver, StreamSender};
 use crate::{Call, Consistency};
@@ -73,7 +73,7 @@ impl TupleService {
             };
             let (mut sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
             // Even the first page is long, so that a burst of exports would get new calls refused.
-            sender.first_line = Work::Stream;
+            sender.first_queue = Work::Stream;
             let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
             tokio::spawn(Client::current().serve(pager.run(
                 sender,

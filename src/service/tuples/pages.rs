@@ -11,7 +11,7 @@ use quorate_core::model::{Error, TimestampMs, Tuple, TupleFilter, TupleKey};
 use quorate_storage::store::ReadView;
 
 use crate::answer_bytes::StreamItem;
-use crate::evaluation_pool::EvaluationPool;
+use crate::overload::EvaluationPool;
 use crate::stream_sender::{FREE_BYTES, StreamError, StreamSender};
 
 /// Pages that wait for the reader.

@@ -7,7 +7,7 @@
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
 //! time (after it, the work is shed). Each limit applies to the [`Client`] (store and API key) of the calling task by
-//! its fair share: `fair_queue.rs` has the order, and `line.rs` the waiting time. Work for a *change* (any
+//! its fair share: `fair_queue.rs` has the order, and `wait_queue.rs` the waiting time. Work for a *change* (any
 //! call that modifies something) is never shed.
 //!
 //! Work whose deadline has passed or whose caller has gone is dropped before it
@@ -31,9 +31,9 @@ use quorate_runtime::telemetry::{METRICS, part_of_trace};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep_until, timeout_at};
 
-use crate::fair_queue::{FairQueue, Work};
-use crate::line::{Dequeued, Wait};
-use crate::runtime_lag::RuntimeLag;
+use super::fair_queue::{FairQueue, Work};
+use super::runtime_lag::RuntimeLag;
+use super::wait_queue::{Dequeued, Wait};
 use crate::walk_memory::WalkMemory;
 
 /// The memory for answers that their clients have not read, and what a node with little memory keeps of it.
@@ -43,6 +43,8 @@ const LEAST_UNREAD_BYTES: usize = 48 << 20;
 const WAITING: usize = 4_096;
 /// A delayed refusal keeps one of its connection's 1,024 streams, and a revocation on that connection needs one too.
 const MAX_DELAYED_REFUSALS: usize = 256;
+/// A client whose call is shed is told to retry after the longest wait divided by this number.
+const RETRY_AFTER_DIVISOR: u32 = 10;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
 const NICE: i32 = 10;
 /// The engine's default budget fits 16 MiB; the rest is for what calls it. Untouched stack costs no memory.
@@ -108,7 +110,7 @@ impl Queue {
     /// The error for callers whose work is shed.
     fn shed(&self, client: &Client) -> Error {
         METRICS.evaluations_shed.inc();
-        overloaded(client).retry_after(self.0.max_wait / 10)
+        overloaded(client).retry_after(self.0.max_wait / RETRY_AFTER_DIVISOR)
     }
 }
 
@@ -177,7 +179,7 @@ impl EvaluationPool {
         self.queue.is_some()
     }
 
-    /// Whether the network threads have time for optional work. If they are late for anything, they have not.
+    /// Whether the network threads have time for optional work, which they have only while their timers fire on time.
     pub(crate) fn has_time(&self) -> bool {
         self.has_threads() && self.network.has_time()
     }
@@ -189,11 +191,11 @@ impl EvaluationPool {
         if admits { Ok(()) } else { Err(queue.shed(client)) }
     }
 
-    /// The delay of a refusal by [`Self::admit`]. `None` if the line of `client` does not stand.
+    /// The delay of a refusal by [`Self::admit`]. `None` if the queue of `client` is not backlogged.
     pub(crate) fn refusal_delay(&self, client: &Client, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
         let (queue, now) = (self.queue.as_ref()?, Instant::now());
-        let stands = queue.0.waiting.lock().jobs.line(client, Work::Call)?.stands(now, queue.0.max_wait);
-        stands.then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))
+        let is_backlogged = queue.0.waiting.lock().jobs.queue(client, Work::Call)?.is_backlogged(now, queue.0.max_wait);
+        is_backlogged.then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))
     }
 
     /// Ends with `wait`, or at once if too many refusals are delayed already.
@@ -216,7 +218,7 @@ impl EvaluationPool {
         Err(error)
     }
 
-    /// Decides now whether a new list is refused if it needs the line of `work`. The future is that refusal, with its delay.
+    /// Decides now whether a new list is refused if it needs the queue of `work`. The future is that refusal, with its delay.
     pub(crate) fn list_refusal(
         &self,
         work: Work,

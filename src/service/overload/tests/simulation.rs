@@ -10,9 +10,9 @@ use quorate_runtime::sharing::Client;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use crate::fair_queue::{FairQueue, Running, Work};
-use crate::line::{Dequeued, Wait};
-use crate::turns::Turns;
+use crate::overload::fair_queue::{FairQueue, Running, Work};
+use crate::overload::turns::Turns;
+use crate::overload::wait_queue::{Dequeued, Wait};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

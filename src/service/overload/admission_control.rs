@@ -64,7 +64,7 @@ impl AdmissionControl {
     /// Refuses every evaluation of `client`, whose job has been waiting for long.
     #[cfg(any(test, feature = "testing"))]
     pub fn closed_to(client: &Client) -> Self {
-        let pool = crate::evaluation_pool::EvaluationPool::closed_to(client);
+        let pool = super::evaluation_pool::EvaluationPool::closed_to(client);
         Self(Arc::new(Backend::with_pool(crate::testing::limits(), pool)))
     }
 }

@@ -1,13 +1,14 @@
-//! Tests the waiting rule under seeded random workloads, for the overloaded client and for its bystanders.
+//! Tests the queues under seeded random workloads, for the overloaded client and for its bystanders.
 
 mod simulation;
 
+use std::time::Duration;
+
+use quorate_core::mutant::Mutant;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use simulation::{Flow, Kind, Outcome, SECOND, Violation, ensure, run};
-
-use super::*;
 
 const SEEDS: u64 = 40;
 const FLOOD_TIME: Duration = Duration::from_secs(6);
@@ -104,34 +105,4 @@ fn each_mutant_breaks_a_rule() {
         let violation = mutant.during(first_violation);
         assert!(violation.is_some(), "{mutant:?}");
     }
-}
-
-#[test]
-fn a_line_of_lists_refuses_only_after_many_misses_and_not_for_ever() {
-    let (mut line, start) = (Line::default(), Instant::now());
-    let at = |seconds: u32| start + SECOND * seconds;
-    for _ in 0..100 {
-        line.push((), Wait::UNLIMITED, start);
-        line.count_missed(at(60));
-        (0..4).for_each(|_| line.count_served());
-    }
-    assert!(line.admits_until_missed(at(60), SECOND, SECOND), "every fifth list is too long for its timeout");
-    (0..OVERLOAD_MISSES).for_each(|_| line.count_missed(at(60)));
-    let admitted = [60, 63, 66, 71].map(|seconds| line.admits_until_missed(at(seconds), SECOND, SECOND));
-    assert_eq!(admitted, [false, false, false, true]);
-}
-
-#[test]
-fn a_line_that_stands_admits_what_it_has_lately_served() {
-    let (mut line, start) = (Line::default(), Instant::now());
-    let at = |ms: u64| start + Duration::from_millis(ms);
-    (0..10).for_each(|_| line.push((), Wait::UNLIMITED, start));
-    assert!(line.admits(at(900), SECOND, SECOND), "a burst");
-    assert!(line.admits(at(1_100), SECOND, SECOND * 15), "a job with long timeouts");
-    assert!(!line.admits(at(1_100), SECOND, SECOND));
-    (0..12).for_each(|_| line.count_served());
-    assert!(line.admits(at(1_100), SECOND, SECOND), "ten workers whose calls take a second");
-    while line.pop(at(1_200)).is_some() {}
-    assert!(line.stands(at(2_000), SECOND), "one empty moment ends no overload");
-    assert!(!line.stands(at(2_200), SECOND));
 }

@@ -13,7 +13,7 @@ use std::time::Instant;
 use quorate_core::mutant::Mutant;
 use quorate_runtime::sharing::Client;
 
-use crate::line::{Dequeued, Line, Wait};
+use super::wait_queue::{Dequeued, Wait, WaitQueue};
 
 /// The calls that begin in one turn. Other clients wait for a millisecond or two.
 pub const TURN_CALLS: usize = 32;
@@ -27,7 +27,7 @@ pub struct Turns<T> {
     hasher: RandomState,
 }
 
-type Keys<T> = Rotation<u64, Rotation<usize, Line<T>>>;
+type Keys<T> = Rotation<u64, Rotation<usize, WaitQueue<T>>>;
 
 impl<T> Default for Turns<T> {
     fn default() -> Self {
@@ -63,17 +63,17 @@ impl<T> Turns<T> {
 
 /// Moves calls of the next connection to `calls`, until they cost `max_cost`. Returns their cost.
 fn take_from_connection<T>(keys: &mut Keys<T>, max_cost: usize, now: Instant, calls: &mut Vec<Dequeued<T>>) -> usize {
-    let take = |_, line: &mut Line<T>| {
+    let take = |_, queue: &mut WaitQueue<T>| {
         let mut cost = 0;
         while cost < max_cost
-            && let Some(call) = line.pop(now)
+            && let Some(call) = queue.pop(now)
         {
             cost += if call.is_late { 1 } else { CALL_COST };
             calls.push(call);
         }
         cost
     };
-    keys.take_turn(Rotation::is_empty, |_, connections| connections.take_turn(Line::is_empty, take))
+    keys.take_turn(Rotation::is_empty, |_, connections| connections.take_turn(WaitQueue::is_empty, take))
 }
 
 /// Members that take turns, and leave when they are empty.

@@ -1,6 +1,6 @@
 //! Orders the evaluations that wait for a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first
 //! among stores, and within a store among API keys. The *changes* of a store (calls that modify something) queue apart
-//! from its reads. A key has a [`Line`] for each kind of [`Work`], which takes turns as a key of its own would.
+//! from its reads. A key has a [`WaitQueue`] for each kind of [`Work`], and each of these queues gets the share of one key.
 //!
 //! Each store and key has a virtual time, which grows by the CPU time of its jobs, and the lowest goes next. The cost of a job is
 //! known only at its end, so the job is charged an estimate when it begins. A store or key that was idle starts at the
@@ -19,18 +19,23 @@ use std::time::{Duration, Instant};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::sharing::Client;
 
-use crate::line::{Dequeued, Line, Wait};
+use super::wait_queue::{Dequeued, Wait, WaitQueue};
 
 /// The estimate for the first job of a client.
 const FIRST_ESTIMATE: Duration = Duration::from_millis(1);
+/// An estimate is an exponential moving average over about this many jobs.
+const ESTIMATE_JOBS: u32 = 4;
+/// There are as many spare threads as regular ones, within these bounds.
+const MIN_SPARE_THREADS: usize = 2;
+const MAX_SPARE_THREADS: usize = 16;
 /// So many idle stores keep their virtual time, and so many idle keys of each store.
 const IDLE_MEMBERS: usize = 64;
 
 /// The name of a store, and whether the jobs are its changes.
 type Group = (Arc<str>, bool);
 
-/// The name of a key, and which of its lines.
-type LineName = (Arc<str>, Work);
+/// The name of a key, and which of its queues.
+type QueueName = (Arc<str>, Work);
 
 /// The kinds of work that wait apart, so that too much of one kind gets no other refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -47,13 +52,13 @@ pub(crate) enum Work {
     LongPage,
 }
 
-/// A standing line of new calls keeps their wait at this fraction of the longest.
+/// A backlogged queue of new calls aims at the longest wait divided by this number.
 const CALL_WAIT_DIVISOR: u32 = 20;
 /// Under overload, lists take a quarter of their timeout, but at most this multiple of the longest wait: each step has a time limit too.
 const LIST_WAIT_FACTOR: u32 = 15;
 
 pub(crate) struct FairQueue<J> {
-    stores: Level<Group, Level<LineName, ClientJobs<J>>>,
+    stores: Level<Group, Level<QueueName, ClientJobs<J>>>,
     threads: usize,
     running: usize,
     /// The longest time that a read waits.
@@ -61,20 +66,20 @@ pub(crate) struct FairQueue<J> {
 }
 
 struct ClientJobs<J> {
-    line: Line<J>,
+    queue: WaitQueue<J>,
     estimate: Duration,
 }
 
 impl<J> Default for ClientJobs<J> {
     fn default() -> Self {
-        Self { line: Line::default(), estimate: FIRST_ESTIMATE }
+        Self { queue: WaitQueue::default(), estimate: FIRST_ESTIMATE }
     }
 }
 
 /// A job that has a thread, until it is given to [`FairQueue::finish`].
 pub(crate) struct Running {
     group: Group,
-    key: LineName,
+    key: QueueName,
     charged: Duration,
 }
 
@@ -86,44 +91,44 @@ impl<J> FairQueue<J> {
 
     /// The most jobs that run at a time.
     pub(crate) fn threads_with_spares(&self) -> usize {
-        self.threads + self.threads.clamp(2, 16)
+        self.threads + self.threads.clamp(MIN_SPARE_THREADS, MAX_SPARE_THREADS)
     }
 
     pub(crate) fn push(&mut self, client: &Client, work: Work, job: J, wait: Wait, now: Instant) {
-        self.stores.enter(&group_of(client)).enter(&line_of(client, work)).line.push(job, wait, now);
+        self.stores.enter(&group_of(client)).enter(&queue_name(client, work)).queue.push(job, wait, now);
     }
 
     /// `None` if `client` has had no such work for long.
-    pub(crate) fn line(&mut self, client: &Client, work: Work) -> Option<&mut Line<J>> {
+    pub(crate) fn queue(&mut self, client: &Client, work: Work) -> Option<&mut WaitQueue<J>> {
         let keys = &mut self.stores.members.get_mut(&group_of(client))?.inner;
-        Some(&mut keys.members.get_mut(&line_of(client, work))?.inner.line)
+        Some(&mut keys.members.get_mut(&queue_name(client, work))?.inner.queue)
     }
 
     /// Whether a bulk check, an expansion or a list may be read.
     pub(crate) fn admits_call(&mut self, client: &Client, now: Instant) -> bool {
         let max_wait = self.max_wait;
-        self.line(client, Work::Call).is_none_or(|line| line.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
+        self.queue(client, Work::Call).is_none_or(|queue| queue.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
     }
 
-    /// Whether a new list may enter the line of `work`. Lists take turns, so the list ends when about all that are waiting have ended.
+    /// Whether a new list may enter the queue of `work`. Lists take turns, so the list ends when about all that are waiting have ended.
     pub(crate) fn admits_list(&mut self, client: &Client, work: Work, now: Instant, deadline: Option<Instant>) -> bool {
         let max_wait = self.max_wait;
         let time_left = deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
         let target = (max_wait * LIST_WAIT_FACTOR).min(time_left / 4);
-        self.line(client, work).is_none_or(|line| line.admits_until_missed(now, max_wait, target))
+        self.queue(client, work).is_none_or(|queue| queue.admits_until_missed(now, max_wait, target))
     }
 
     /// Counts a list that is complete, or has missed its deadline. Its steps say nothing about how many lists the node can make.
     pub(crate) fn count_list(&mut self, client: &Client, work: Work, is_complete: bool, now: Instant) {
-        match self.line(client, work) {
-            Some(line) if is_complete => line.count_served(),
-            Some(line) => line.count_missed(now),
+        match self.queue(client, work) {
+            Some(queue) if is_complete => queue.count_served(),
+            Some(queue) => queue.count_missed(now),
             None => {}
         }
     }
 
     /// The client to run next. The search passes only members with running jobs, and those are few.
-    fn next(&self) -> Option<(&Group, &LineName)> {
+    fn next(&self) -> Option<(&Group, &QueueName)> {
         let is_spare = self.running >= self.threads;
         // Half of the spare threads are kept for stores without any, so that many keys gain a store little.
         let is_for_idle_stores = self.running >= self.threads.midpoint(self.threads_with_spares());
@@ -144,9 +149,9 @@ impl<J> FairQueue<J> {
         let (group, key) = self.next().map(|(group, key)| (group.clone(), key.clone()))?;
         let charged = self.stores.members[&group].inner.members[&key].inner.estimate;
         let own = self.stores.begin(&group, charged).begin(&key, charged);
-        let job = own.line.pop(now).expect("a member has a turn only while it has jobs");
+        let job = own.queue.pop(now).expect("a member has a turn only while it has jobs");
         if key.1 == Work::Call && !job.is_late {
-            own.line.count_served();
+            own.queue.count_served();
         }
         self.running += 1;
         Some((job, Running { group, key, charged }))
@@ -155,7 +160,7 @@ impl<J> FairQueue<J> {
     pub(crate) fn finish(&mut self, Running { group, key, charged }: Running, cpu: Duration) {
         let cpu = if Mutant::QueueIgnoresCost.is_on() { charged } else { cpu };
         let own = self.stores.end(&group, charged, cpu).end(&key, charged, cpu);
-        own.estimate = (own.estimate * 3 + cpu) / 4;
+        own.estimate = (own.estimate * (ESTIMATE_JOBS - 1) + cpu) / ESTIMATE_JOBS;
         self.running -= 1;
     }
 }
@@ -164,8 +169,8 @@ fn group_of(client: &Client) -> Group {
     (Arc::clone(&client.store), client.is_change)
 }
 
-fn line_of(client: &Client, work: Work) -> LineName {
-    (Arc::clone(&client.key), if Mutant::ListsShareLine.is_on() { Work::Call } else { work })
+fn queue_name(client: &Client, work: Work) -> QueueName {
+    (Arc::clone(&client.key), if Mutant::ListsShareQueue.is_on() { Work::Call } else { work })
 }
 
 /// A virtual time, and a number that orders equal times by arrival.

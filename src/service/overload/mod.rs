@@ -1,0 +1,28 @@
+//! Decides which calls wait, in which order, and which are refused, when a node gets more work than its CPUs can do.
+//!
+//! Example: the way of one list through a busy node. A *client* is one API key in one store.
+//!
+//! 1. The request arrives. `runtime_lag.rs` notices that the network threads are behind, so the call waits for its *turn* to be
+//!    decoded: `turns.rs`. Stores, keys and connections take turns.
+//! 2. Before the request is decoded, `admission_control.rs` refuses the list if its client's calls already wait too long for threads.
+//! 3. Each batch of the list runs on a thread of `evaluation_pool.rs`. `fair_queue.rs` shares these threads among clients by CPU time.
+//!
+//! In steps 1 and 3, a client's calls wait in a `wait_queue.rs`, which bounds the wait and decides between the oldest and the newest.
+//! A check skips step 2, and mostly step 3. Writes have a further limit, in `src/raft/overload.rs`.
+//!
+//! The queues read no clock and start no thread, so `tests.rs` runs them together in virtual time.
+
+mod admission_control;
+mod evaluation_pool;
+mod fair_queue;
+mod runtime_lag;
+#[cfg(test)]
+mod tests;
+mod turns;
+mod wait_queue;
+
+pub use admission_control::AdmissionControl;
+pub(crate) use evaluation_pool::{EvaluationPool, STACK_BYTES};
+pub(crate) use fair_queue::Work;
+pub use turns::{TURN_CALLS, Turns};
+pub use wait_queue::{Dequeued, Wait};
