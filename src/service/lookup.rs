@@ -243,23 +243,29 @@ impl LookupService {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Instant;
 
     use quorate_core::engine::CheckItem;
     use quorate_core::model::{ErrorCode, Revision, SubjectRef, TypeName, UpdateKind};
 
     use super::*;
+    use crate::overload::Work;
     use crate::testing::{SCHEMA, TestNode, call, key, update};
     use crate::{Explain, ReadTuples, Services, WriteTuples};
 
     async fn with_tuples(texts: impl IntoIterator<Item = String>) -> (Arc<TestNode>, Arc<Services>) {
         let (node, services) = TestNode::start();
+        write(&services, texts).await;
+        (node, services)
+    }
+
+    async fn write(services: &Services, texts: impl IntoIterator<Item = String>) {
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates: Vec<_> = texts.into_iter().map(|text| update(UpdateKind::Touch, &text)).collect();
         for updates in updates.chunks(limits::UPDATES_PER_WRITE) {
             let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
             services.tuples.write_tuples(call(), write).await.expect("valid");
         }
-        (node, services)
     }
 
     fn documents_of(user: &str, limit: usize, cursor: Option<String>) -> LookupResources {
@@ -390,6 +396,27 @@ mod tests {
         for stream in slow {
             assert_eq!(collect(stream).await.len(), 4000);
         }
+    }
+
+    #[tokio::test]
+    async fn a_list_that_waits_for_its_reader_gives_its_permit_to_the_next() {
+        let limits = crate::ServiceLimits { concurrent_evaluations: 1, ..crate::testing::limits() };
+        let (_, services) = TestNode::start_with(Services::new(limits));
+        write(&services, (0..4000).map(|n| format!("document:v{n}#viewer@user:b"))).await;
+        let permits = &services.lookups.backend.pool.lists;
+        let acquire = async |deadline| permits.acquire(permits.new_list(true), Work::LongList, deadline).await;
+        let (lost, running) = (acquire(Some(Instant::now())).await, acquire(None).await);
+        drop(lost);
+        // The limit is one. The list is the newest, so it gets that permit first.
+        let mut older = Box::pin(acquire(Some(call().deadline)));
+        assert!(futures::poll!(&mut older).is_pending());
+        let list = services.lookups.lookup_resources(call(), documents_of("b", 0, None));
+        let (unread, ()) = tokio::join!(list, async {
+            permits.await_waiting_lists(2).await;
+            drop(running);
+        });
+        older.await.expect("the unread list has released the permit");
+        assert_eq!(collect(unread.expect("valid")).await.len(), 4000);
     }
 
     #[tokio::test]

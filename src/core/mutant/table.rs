@@ -163,6 +163,26 @@ mutants! {
         ListsShareQueue,
     }
 
+    /// The concurrency limit of lists. The simulation in `service/overload/` must catch each.
+    LIST_LIMIT {
+        /// A list that misses its deadline is no loss.
+        LateListsAreNoLoss,
+        /// A list that its client cancels is never a loss.
+        CancelledListsAreNoLoss,
+        /// A list that its client cancels at once is a loss.
+        EarlyCancellationsAreLosses,
+        /// A list keeps its permit while it waits for its reader.
+        UnreadListsKeepPermits,
+        /// A list keeps its permit after a younger list has given up.
+        OlderListsKeepPermits,
+        /// A free permit goes to the oldest list.
+        OldestListFirst,
+        /// Complete lists do not raise the limit.
+        ListLimitNeverRises,
+        /// The later pages of a list wait for a permit.
+        LaterPagesWait,
+    }
+
     /// Connectors and their sources.
     SOURCES {
         /// An older state of a source's row replaces a newer one.
@@ -205,6 +225,12 @@ mutants! {
         HoldsExcuseLosses,
         /// A reload of Kafka topics stores new grants before the deletions that preceded them.
         ReloadsGrantFirst,
+        /// The daily comparison of a Kafka source starts a reload although nothing differs.
+        ComparisonAlwaysReloads,
+        /// The daily comparison of a Kafka source overlooks every difference.
+        ComparisonFindsNothing,
+        /// A Kafka row that an unfinished snapshot has not reached leaves the joins of other rows.
+        DoubtfulRowsLeaveJoins,
     }
 
     /// Undo, and the deletion of objects.

@@ -1,8 +1,9 @@
 //! Runs a lookup in batches. Results that are very cheap are found *inline*, on the network thread that received the
 //! request, and the rest on the evaluation pool.
 //!
-//! A list that is not complete after its first batch on the pool is *long*. Long lists wait in a queue of their own, which may refuse a
-//! new one before it has sent anything. Until its first result, a list waits among its client's new calls.
+//! A list that is not complete after its first batch on the pool is *long*. A long list needs a permit, and so does the first batch of a
+//! list with inline results: see `overload/list_permits.rs`. A list waits for its permits before it has sent anything. Until its first
+//! result, a list's batches wait among its client's new calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_consistency::ViewSource;
 use quorate_core::engine::{BatchContext, CancelToken, LookupBudget, LookupError};
-use quorate_core::model::{Error, ErrorCode, TimestampMs};
+use quorate_core::model::{Error, TimestampMs};
 use quorate_runtime::clock::{monotonic, thread_cpu_time};
 use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::part_of_trace;
@@ -20,7 +21,7 @@ use super::{BATCHES_AHEAD, LookupService};
 use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
-use crate::overload::{EvaluationPool, Work};
+use crate::overload::{EvaluationPool, ListPermit, Work};
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 use crate::walk_memory::{FREE_OBJECTS, Walk};
@@ -94,7 +95,7 @@ impl LookupService {
                 (progress, Vec::new(), previous.into_iter().fold(lookup, L::continuing), next)
             }
         };
-        progress.is_new = cursor.is_none();
+        progress.is_first_page = cursor.is_none();
         if limit > 0 {
             progress.queue = Work::LongPage;
         }
@@ -155,7 +156,7 @@ impl LookupService {
         Ok(BatchRunner {
             pool: self.backend.pool.clone(),
             queue: Work::LongList,
-            is_new: true,
+            is_first_page: true,
             deadline: call.stream_deadline,
             batch_timeout: self.backend.limits.request_timeout,
             views: Arc::clone(self.backend.views()?),
@@ -171,8 +172,7 @@ pub(crate) struct BatchRunner {
     pool: EvaluationPool,
     /// Where the batches after the first one wait.
     queue: Work,
-    /// A later page belongs to a list that has begun, and is not refused.
-    is_new: bool,
+    is_first_page: bool,
     /// The client's deadline for the whole list.
     deadline: Option<Instant>,
     batch_timeout: Duration,
@@ -210,43 +210,46 @@ impl BatchRunner {
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
-        let refusal_by = |queue| self.is_new.then(|| self.pool.list_refusal(queue, self.deadline)).flatten();
-        let has_results = !found.is_empty();
-        if has_results {
-            batches.first_queue = Work::ShortList;
-            if let Some(refusal) = refusal_by(Work::ShortList) {
-                return Err(refusal.await);
-            }
-        }
-        // Decided first, so that a burst is not refused for the queue that it makes.
-        let refusal = refusal_by(self.queue);
+        let permits = &self.pool.lists;
+        let list = permits.new_list(self.is_first_page);
         // The walk of an earlier page can be large.
         let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
         memory.worked(&lookup, Duration::ZERO);
+        let mut first_permit = None;
+        if !found.is_empty() {
+            batches.first_queue = Work::ShortList;
+            first_permit = Some(permits.acquire(list, Work::ShortList, self.deadline).await?);
+        }
         let until_seen = lookup.objects() + FREE_OBJECTS;
         let left = self.run_batch(&batches, lookup, next, until_seen).await.map(|(more, left)| {
             found.extend(more);
             left
         });
+        if let Some(permit) = first_permit {
+            permit.end(&left);
+        }
+        let rest = match left {
+            Ok(Some(mut left)) => {
+                // While the list waits, its results and its walk count as those of a list that nobody reads.
+                let mut unsent = batches.no_memory();
+                unsent.resize(found.bytes());
+                memory.worked(&left.lookup, left.cpu);
+                let permit = permits.acquire(list, self.queue, self.deadline);
+                let permit = memory.await_reader(&mut left.lookup, permit).await?;
+                Ok(Some((left, permit)))
+            }
+            ended => ended.map(|_| None),
+        };
         drop(memory);
-        if has_results {
-            self.count(Work::ShortList, left.as_ref().err());
-        }
-        if let Some(refusal) = refusal.filter(|_| matches!(left, Ok(Some(_)))) {
-            drop((self, found, left));
-            return Err(refusal.await);
-        }
         if !found.is_empty() {
             batches.send_first(found);
         }
         batches.later_queue = self.queue;
-        match left {
-            Ok(Some(left)) => {
+        match rest {
+            Ok(Some((left, permit))) => {
                 tokio::spawn(Client::current().serve(async move {
-                    let ended = self.look_up(&batches, left).await;
-                    if ended.is_ok() {
-                        self.count(self.queue, None);
-                    }
+                    let ended = self.look_up(&batches, left, &permit).await;
+                    permit.end(&ended);
                     batches.end(ended);
                 }));
             }
@@ -255,7 +258,12 @@ impl BatchRunner {
         Ok(())
     }
 
-    async fn look_up<T, L, N>(&self, batches: &StreamSender<Vec<T>>, left: Remainder<L, N>) -> Result<(), StreamError>
+    async fn look_up<T, L, N>(
+        &self,
+        batches: &StreamSender<Vec<T>>,
+        left: Remainder<L, N>,
+        permit: &ListPermit,
+    ) -> Result<(), StreamError>
     where
         T: Send + 'static,
         Vec<T>: StreamItem,
@@ -266,27 +274,15 @@ impl BatchRunner {
         let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
         while let Some(Remainder { mut lookup, next, cpu }) = under_way.take() {
             memory.worked(&lookup, cpu);
-            let permit = memory.await_reader(&mut lookup, batches.reserve()).await?;
-            let until_seen = batches.pause_until(memory.await_room(&mut lookup)).await?;
-            let batch = self.run_batch(batches, lookup, next, until_seen).await;
-            let (found, left) = batch.inspect_err(|failure| self.count(self.queue, Some(failure)))?;
+            let slot = permit.release_while(memory.await_reader(&mut lookup, batches.reserve())).await?;
+            let until_seen = permit.release_while(batches.pause_until(memory.await_room(&mut lookup))).await?;
+            let (found, left) = self.run_batch(batches, lookup, next, until_seen).await?;
             if !found.is_empty() {
-                permit.send(found);
+                slot.send(found);
             }
             under_way = left;
         }
         Ok(())
-    }
-
-    /// Tells `queue` how a list has left it. A cancellation or another error says nothing about the load.
-    fn count(&self, queue: Work, failure: Option<&StreamError>) {
-        let is_late = |failure: &StreamError| match failure {
-            Some(error) => error.code == ErrorCode::DeadlineExceeded,
-            None => self.deadline.is_some_and(|deadline| deadline <= monotonic()),
-        };
-        if failure.is_none_or(is_late) {
-            self.pool.count_list(queue, failure.is_none());
-        }
     }
 
     async fn run_batch<T, L, N>(

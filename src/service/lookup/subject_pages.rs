@@ -195,11 +195,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_overloaded_queue_of_long_lists_refuses_only_new_long_lists() {
+    async fn the_limit_of_long_lists_delays_only_new_long_lists() {
         use crate::overload::Work;
 
-        let evaluation_wait = std::time::Duration::from_secs(1);
-        let limits = crate::ServiceLimits { concurrent_evaluations: 1, evaluation_wait, ..crate::testing::limits() };
+        let limits = crate::ServiceLimits { concurrent_evaluations: 1, ..crate::testing::limits() };
         let (_, services) = TestNode::start_with(Services::new(limits));
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = (0..1_000).map(|user| update(UpdateKind::Touch, &format!("document:0#viewer@user:u{user}")));
@@ -210,20 +209,23 @@ mod tests {
             let request = request(&format!("document:{document}#viewer@user:x"), true);
             page(&services, &request, limit, None).await.map(|(found, _)| found.len()).map_err(|error| error.code)
         };
-        let (pool, (release, held)) = (&services.lookups.backend.pool, std::sync::mpsc::channel::<()>());
-        let mut running = Box::pin(pool.resume_evaluation(call().deadline, Work::LongList, move |_| Ok(held.recv())));
-        assert!(futures::poll!(&mut running).is_pending());
-        let later_lists = async {
-            while pool.list_refusal(Work::LongList, Some(std::time::Instant::now())).is_none() {
-                pool.count_list(Work::LongList, false);
-                tokio::time::sleep(evaluation_wait / 10).await;
-            }
-            let lengths = [length(0, 0).await, length(1, 0).await, length(0, 900).await];
-            drop(release);
-            lengths
-        };
-        let expected = (Ok(1_000), [Err(ErrorCode::ResourceExhausted), Ok(1), Ok(900)]);
-        assert_eq!(tokio::join!(length(0, 0), later_lists), expected);
+        let permits = &services.lookups.backend.pool.lists;
+        let acquire = async |deadline| permits.acquire(permits.new_list(true), Work::LongList, deadline).await;
+        let lost = acquire(Some(std::time::Instant::now())).await.expect("no limit yet");
+        let running = acquire(None).await.expect("no limit yet");
+        drop(lost);
+        let mut long = Box::pin(length(0, 0));
+        tokio::select! {
+            biased;
+            length = &mut long => panic!("the list has no permit: {length:?}"),
+            () = async {
+                permits.await_waiting_lists(1).await;
+                assert_eq!([length(1, 0).await, length(0, 900).await], [Ok(1), Ok(900)]);
+            } => {}
+        }
+        drop(running);
+        assert_eq!(long.await, Ok(1_000));
+        assert!(permits.is_empty());
     }
 
     #[tokio::test]

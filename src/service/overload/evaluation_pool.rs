@@ -32,6 +32,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep_until, timeout_at};
 
 use super::fair_queue::{FairQueue, Work};
+use super::list_permits::ListPermits;
 use super::runtime_lag::RuntimeLag;
 use super::wait_queue::{Dequeued, Wait};
 use crate::walk_memory::WalkMemory;
@@ -67,6 +68,7 @@ pub(crate) struct EvaluationPool {
     /// The bytes of results that wait for their clients.
     pub(crate) unread: UnreadMemory,
     pub(crate) walks: WalkMemory,
+    pub(crate) lists: Arc<ListPermits>,
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
     network: Arc<RuntimeLag>,
@@ -106,12 +108,6 @@ impl Queue {
             self.0.changed.notify_one();
         }
     }
-
-    /// The error for callers whose work is shed.
-    fn shed(&self, client: &Client) -> Error {
-        METRICS.evaluations_shed.inc();
-        overloaded(client).retry_after(self.0.max_wait / RETRY_AFTER_DIVISOR)
-    }
 }
 
 impl Drop for Queue {
@@ -119,6 +115,12 @@ impl Drop for Queue {
         self.0.waiting.lock().closed = true;
         self.0.changed.notify_all();
     }
+}
+
+/// Counts a call that has waited too long, or would, and returns its error.
+pub(super) fn shed(client: &Client, max_wait: Duration) -> Error {
+    METRICS.evaluations_shed.inc();
+    overloaded(client).retry_after(max_wait / RETRY_AFTER_DIVISOR)
 }
 
 fn overloaded(client: &Client) -> Error {
@@ -137,6 +139,7 @@ impl EvaluationPool {
             admitted: FairLimit::new(concurrent + WAITING),
             unread: UnreadMemory::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES)),
             walks: WalkMemory::default(),
+            lists: ListPermits::new(if concurrent == 0 { usize::MAX } else { concurrent }, max_wait),
             queue: None,
             network: Arc::default(),
             delayed_refusals: Arc::new(Semaphore::new(MAX_DELAYED_REFUSALS)),
@@ -188,13 +191,13 @@ impl EvaluationPool {
     pub(crate) fn admit(&self, client: &Client) -> Result<(), Error> {
         let Some(queue) = &self.queue else { return Ok(()) };
         let admits = queue.0.waiting.lock().jobs.admits_call(client, Instant::now());
-        if admits { Ok(()) } else { Err(queue.shed(client)) }
+        if admits { Ok(()) } else { Err(shed(client, queue.0.max_wait)) }
     }
 
     /// The delay of a refusal by [`Self::admit`]. `None` if the queue of `client` is not backlogged.
     pub(crate) fn refusal_delay(&self, client: &Client, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
         let (queue, now) = (self.queue.as_ref()?, Instant::now());
-        let is_backlogged = queue.0.waiting.lock().jobs.queue(client, Work::Call)?.is_backlogged(now, queue.0.max_wait);
+        let is_backlogged = queue.0.waiting.lock().jobs.calls_of(client)?.is_backlogged(now, queue.0.max_wait);
         is_backlogged.then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))
     }
 
@@ -216,30 +219,6 @@ impl EvaluationPool {
             delay.await;
         }
         Err(error)
-    }
-
-    /// Decides now whether a new list is refused if it needs the queue of `work`. The future is that refusal, with its delay.
-    pub(crate) fn list_refusal(
-        &self,
-        work: Work,
-        deadline: Option<Instant>,
-    ) -> Option<impl Future<Output = Error> + use<>> {
-        let (queue, client, now) = (self.queue.clone()?, Client::current(), Instant::now());
-        let admits = queue.0.waiting.lock().jobs.admits_list(&client, work, now, deadline);
-        let deadline = deadline.unwrap_or(now + queue.0.max_wait);
-        let delay = (!admits).then(|| self.delay(Wait::for_thread(now, deadline, queue.0.max_wait)))?;
-        Some(async move {
-            let error = queue.shed(&client);
-            delay.await;
-            error
-        })
-    }
-
-    /// Counts a list that is complete, or has missed its deadline.
-    pub(crate) fn count_list(&self, work: Work, is_complete: bool) {
-        if let Some(queue) = &self.queue {
-            queue.0.waiting.lock().jobs.count_list(&Client::current(), work, is_complete, Instant::now());
-        }
     }
 
     /// Runs `work`, which must be short, and waits for its result until `deadline`.
@@ -317,8 +296,8 @@ impl EvaluationPool {
         // If all threads are busy for long, only the caller sees that its wait is over.
         let mut outcome = timeout_at(wait.end().unwrap_or(deadline).into(), &mut answered).await;
         if decides(&turn) {
-            let shed = queue.shed(&client);
-            return Err(if monotonic() >= deadline { late() } else { shed });
+            let refusal = shed(&client, queue.0.max_wait);
+            return Err(if monotonic() >= deadline { late() } else { refusal });
         }
         if outcome.is_err() {
             outcome = timeout_at(deadline.into(), answered).await;

@@ -54,8 +54,6 @@ pub(crate) enum Work {
 
 /// A backlogged queue of new calls aims at the longest wait divided by this number.
 const CALL_WAIT_DIVISOR: u32 = 20;
-/// Under overload, lists take a quarter of their timeout, but at most this multiple of the longest wait: each step has a time limit too.
-const LIST_WAIT_FACTOR: u32 = 15;
 
 pub(crate) struct FairQueue<J> {
     stores: Level<Group, Level<QueueName, ClientJobs<J>>>,
@@ -98,33 +96,16 @@ impl<J> FairQueue<J> {
         self.stores.enter(&group_of(client)).enter(&queue_name(client, work)).queue.push(job, wait, now);
     }
 
-    /// `None` if `client` has had no such work for long.
-    pub(crate) fn queue(&mut self, client: &Client, work: Work) -> Option<&mut WaitQueue<J>> {
+    /// The queue of new calls; `None` if `client` has made none for long.
+    pub(crate) fn calls_of(&mut self, client: &Client) -> Option<&mut WaitQueue<J>> {
         let keys = &mut self.stores.members.get_mut(&group_of(client))?.inner;
-        Some(&mut keys.members.get_mut(&queue_name(client, work))?.inner.queue)
+        Some(&mut keys.members.get_mut(&queue_name(client, Work::Call))?.inner.queue)
     }
 
     /// Whether a bulk check, an expansion or a list may be read.
     pub(crate) fn admits_call(&mut self, client: &Client, now: Instant) -> bool {
         let max_wait = self.max_wait;
-        self.queue(client, Work::Call).is_none_or(|queue| queue.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
-    }
-
-    /// Whether a new list may enter the queue of `work`. Lists take turns, so the list ends when about all that are waiting have ended.
-    pub(crate) fn admits_list(&mut self, client: &Client, work: Work, now: Instant, deadline: Option<Instant>) -> bool {
-        let max_wait = self.max_wait;
-        let time_left = deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
-        let target = (max_wait * LIST_WAIT_FACTOR).min(time_left / 4);
-        self.queue(client, work).is_none_or(|queue| queue.admits_until_missed(now, max_wait, target))
-    }
-
-    /// Counts a list that is complete, or has missed its deadline. Its steps say nothing about how many lists the node can make.
-    pub(crate) fn count_list(&mut self, client: &Client, work: Work, is_complete: bool, now: Instant) {
-        match self.queue(client, work) {
-            Some(queue) if is_complete => queue.count_served(),
-            Some(queue) => queue.count_missed(now),
-            None => {}
-        }
+        self.calls_of(client).is_none_or(|queue| queue.admits(now, max_wait, max_wait / CALL_WAIT_DIVISOR))
     }
 
     /// The client to run next. The search passes only members with running jobs, and those are few.

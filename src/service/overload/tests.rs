@@ -1,5 +1,6 @@
 //! Tests the queues under seeded random workloads, for the overloaded client and for its bystanders.
 
+mod lists;
 mod simulation;
 
 use std::time::Duration;
@@ -8,7 +9,7 @@ use quorate_core::mutant::Mutant;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use simulation::{Flow, Kind, Outcome, SECOND, Violation, ensure, run};
+use simulation::{Flow, Kind, LIST, Outcome, SECOND, Violation, ensure, run};
 
 const SEEDS: u64 = 40;
 const FLOOD_TIME: Duration = Duration::from_secs(6);
@@ -21,12 +22,14 @@ fn flood(kind: Kind, load: f64) -> Flow {
         timeout: Some(SECOND),
         connections: 4,
         work: FLOOD_TIME.mul_f64(load),
+        workers: 0,
+        start: Duration::ZERO,
         duration: FLOOD_TIME,
     }
 }
 
 fn random_flood(load: f64, random: &mut StdRng) -> Flow {
-    let kind = *[Kind::Check, Kind::ColdCheck, Kind::Bulk, Kind::List, Kind::Write].choose(random).unwrap();
+    let kind = *[Kind::Check, Kind::ColdCheck, Kind::Bulk, Kind::List(LIST), Kind::Write].choose(random).unwrap();
     let timeout = *[Some(SECOND / 10), Some(SECOND), Some(SECOND * 5), None].choose(random).unwrap();
     let timeout = timeout.map(|timeout| timeout.max(kind.work() * 30));
     Flow { timeout, connections: *[1, 4, 24, 200].choose(random).unwrap(), ..flood(kind, load) }
@@ -66,7 +69,8 @@ fn goodput(flow: Flow, random: &mut StdRng) -> Result<(f64, Duration), Violation
 
 fn overloaded_clients(seed: u64) -> Result<(), Violation> {
     let random = &mut StdRng::seed_from_u64(seed);
-    let lists = |timeout| Flow { timeout, work: FLOOD_TIME * 8, duration: FLOOD_TIME * 4, ..flood(Kind::List, 2.0) };
+    let lists =
+        |timeout| Flow { timeout, work: FLOOD_TIME * 8, duration: FLOOD_TIME * 4, ..flood(Kind::List(LIST), 2.0) };
     for (flow, max_median) in [
         (flood(Kind::Check, 1.3), SECOND / 5),
         (flood(Kind::ColdCheck, 1.3), SECOND / 5),
@@ -80,10 +84,10 @@ fn overloaded_clients(seed: u64) -> Result<(), Violation> {
         ensure(median <= max_median, "a flood's answers are quick")?;
     }
     for timeout in [None, Some(SECOND * 12)] {
-        let job = run(&[Flow { timeout, ..flood(Kind::List, 2.0) }], random)?;
+        let job = run(&[Flow { timeout, ..flood(Kind::List(LIST), 2.0) }], random)?;
         ensure(are_answered(&job[0]), "lists that all meet their deadlines are not refused")?;
     }
-    let lists = Flow { timeout: None, duration: Duration::ZERO, ..flood(Kind::List, 0.5) };
+    let lists = Flow { timeout: None, duration: Duration::ZERO, ..flood(Kind::List(LIST), 0.5) };
     let outcomes = run(&[lists, Flow { timeout: None, ..flood(Kind::Bulk, 0.05) }], random)?;
     ensure(are_answered(&outcomes.concat()), "a burst of long lists gets nothing refused")
 }

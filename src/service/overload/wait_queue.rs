@@ -9,9 +9,6 @@
 //! not been empty for a second, so it is *backlogged*. It has lately served 200 calls a second, and calls should wait for 50 ms. So it
 //! admits a call only while at most 10 are waiting.
 //!
-//! A job with 100 workers keeps a queue of lists backlogged too, and loses nothing. So such a queue refuses only after its lists have
-//! missed their deadlines.
-//!
 //! Invariant: changes leave a queue in their order. A queue reads no clock.
 
 use std::collections::VecDeque;
@@ -27,12 +24,6 @@ const DEADLINE_PERCENT: u32 = 90;
 const LIFO_FROM_PERCENT: u32 = 50;
 /// The service rate is an average over at most this multiple of the longest wait.
 const RATE_WINDOW_FACTOR: u32 = 2;
-/// A missed deadline outweighs so many served calls, so misses add up only if over a quarter of the calls are late.
-const MISS_WEIGHT: u32 = 3;
-/// So many misses in a row show an overload.
-const OVERLOAD_MISSES: u32 = 8;
-/// An overload ends after this multiple of the target wait without a refusal. A queue needs some of that time to fill again.
-const OVERLOAD_MEMORY_FACTOR: u32 = 4;
 
 /// How long a call may wait in a [`WaitQueue`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,23 +87,11 @@ pub(crate) struct WaitQueue<T> {
     /// The service rate: `served` calls have been served since `served_since`.
     served: f64,
     served_since: Option<Instant>,
-    /// The weight of recent misses, less the calls served since.
-    miss_balance: u32,
-    /// The last sign of an overload that began with missed deadlines.
-    overloaded_at: Option<Instant>,
 }
 
 impl<T> Default for WaitQueue<T> {
     fn default() -> Self {
-        Self {
-            items: VecDeque::new(),
-            nonempty_since: None,
-            refused_at: None,
-            served: 0.0,
-            served_since: None,
-            miss_balance: 0,
-            overloaded_at: None,
-        }
+        Self { items: VecDeque::new(), nonempty_since: None, refused_at: None, served: 0.0, served_since: None }
     }
 }
 
@@ -146,19 +125,18 @@ impl<T> WaitQueue<T> {
     }
 
     /// Whether a new call may begin. A backlogged queue admits a call only if the expected wait, which is the queue's length divided by
-    /// its service rate, is at most `target`. For a `target` above `max_wait`, the backlog must have lasted that long.
+    /// its service rate, is at most `target`.
     pub(crate) fn admits(&mut self, now: Instant, max_wait: Duration, target: Duration) -> bool {
         if Mutant::BackloggedQueueAdmits.is_on() {
             return true;
         }
-        let patience = max_wait.max(target);
-        if !self.is_backlogged(now, patience) {
+        if !self.is_backlogged(now, max_wait) {
             self.refused_at = None;
             return true;
         }
         let age = now.saturating_duration_since(self.served_since.unwrap_or(now));
         let admits = self.items.len() as f64 * age.as_secs_f64() <= self.served * target.as_secs_f64();
-        if age > RATE_WINDOW_FACTOR * patience {
+        if age > RATE_WINDOW_FACTOR * max_wait {
             // Halving both keeps the rate, and gives newer calls more weight.
             (self.served, self.served_since) = (self.served / 2.0, Some(now - age / 2));
         }
@@ -168,30 +146,8 @@ impl<T> WaitQueue<T> {
         admits
     }
 
-    /// Like [`Self::admits`], but admits every call until calls have missed their deadlines.
-    pub(crate) fn admits_until_missed(&mut self, now: Instant, max_wait: Duration, target: Duration) -> bool {
-        let memory = max_wait.max(target) * OVERLOAD_MEMORY_FACTOR;
-        if self.overloaded_at.is_none_or(|at| now.saturating_duration_since(at) > memory) {
-            self.refused_at = None;
-            return true;
-        }
-        let admits = self.admits(now, max_wait, target);
-        if !admits {
-            self.overloaded_at = Some(now);
-        }
-        admits
-    }
-
-    pub(crate) fn count_missed(&mut self, now: Instant) {
-        self.miss_balance += MISS_WEIGHT;
-        if self.miss_balance >= OVERLOAD_MISSES * MISS_WEIGHT {
-            (self.miss_balance, self.overloaded_at) = (0, Some(now));
-        }
-    }
-
     pub(crate) fn count_served(&mut self) {
         self.served += 1.0;
-        self.miss_balance = self.miss_balance.saturating_sub(1);
     }
 }
 
@@ -202,27 +158,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_queue_of_lists_refuses_only_after_many_misses_and_not_for_ever() {
-        let (mut queue, start) = (WaitQueue::default(), Instant::now());
-        let at = |seconds: u32| start + SECOND * seconds;
-        for _ in 0..100 {
-            queue.push((), Wait::UNLIMITED, start);
-            queue.count_missed(at(60));
-            (0..4).for_each(|_| queue.count_served());
-        }
-        assert!(queue.admits_until_missed(at(60), SECOND, SECOND), "every fifth list is too long for its timeout");
-        (0..OVERLOAD_MISSES).for_each(|_| queue.count_missed(at(60)));
-        let admitted = [60, 63, 66, 71].map(|seconds| queue.admits_until_missed(at(seconds), SECOND, SECOND));
-        assert_eq!(admitted, [false, false, false, true]);
-    }
-
-    #[test]
     fn a_backlogged_queue_admits_what_it_has_lately_served() {
         let (mut queue, start) = (WaitQueue::default(), Instant::now());
         let at = |ms: u64| start + Duration::from_millis(ms);
         (0..10).for_each(|_| queue.push((), Wait::UNLIMITED, start));
         assert!(queue.admits(at(900), SECOND, SECOND), "a burst");
-        assert!(queue.admits(at(1_100), SECOND, SECOND * 15), "a job with long timeouts");
         assert!(!queue.admits(at(1_100), SECOND, SECOND));
         (0..12).for_each(|_| queue.count_served());
         assert!(queue.admits(at(1_100), SECOND, SECOND), "ten workers whose calls take a second");

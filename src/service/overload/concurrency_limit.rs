@@ -1,0 +1,149 @@
+//! The adaptive concurrency limit of one client's lists.
+//!
+//! Lists take turns batch by batch. So if a client asks for twice as many lists as the node can make, all of them get slower, until
+//! none ends in time. But a job with 150 workers looks the same, and loses nothing. So there is no limit until a list is *lost*: its
+//! deadline passes, or its client gives up, while the node works on the list.
+//!
+//! Example: 60 lists run, and one is lost. The limit is now 59, and each further loss lowers it by one. New lists wait for a *permit*,
+//! which goes to the newest, since that has the most time left. Every second complete list raises the limit by one, for the oldest
+//! waiting list. That list is a cheap probe: under overload it is soon lost, and the limit falls again.
+//!
+//! Invariant: a list waits only while others run. The limit reads no clock, and is generic over its waiters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use quorate_core::mutant::Mutant;
+
+/// So many complete lists raise the limit by one. With 3, the oldest lists of a job that needs half of its timeout would still reach
+/// their deadlines long after an overload.
+const COMPLETIONS_PER_PERMIT: u32 = 2;
+
+/// One call that lists results: a whole list, or a page.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct List {
+    /// Younger lists have higher numbers.
+    pub(super) number: u64,
+    pub(super) began: Instant,
+    /// A later page never waits, or the work on its earlier pages could be wasted.
+    pub(super) is_first_page: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Complete,
+    /// Its deadline has passed.
+    Late,
+    /// Its client has gone, which is how a timeout looks over HTTP.
+    Cancelled,
+    /// An error that says nothing about the load.
+    Failed,
+}
+
+/// Each method returns the waiters of the lists that get a permit.
+#[derive(Debug)]
+pub(super) struct ConcurrencyLimit<T> {
+    limit: usize,
+    /// No loss lowers the limit below this.
+    min_limit: usize,
+    /// A client that cancels within this time has lost interest, and not patience.
+    max_wait: Duration,
+    /// Since the limit last rose.
+    completions: u32,
+    /// The numbers of the lists with a permit.
+    running: BTreeSet<u64>,
+    waiting: BTreeMap<u64, T>,
+}
+
+impl<T> ConcurrencyLimit<T> {
+    pub(super) fn new(min_limit: usize, max_wait: Duration) -> Self {
+        let (running, waiting) = (BTreeSet::new(), BTreeMap::new());
+        Self { limit: usize::MAX, min_limit, max_wait, completions: 0, running, waiting }
+    }
+
+    /// Whether no list runs or waits. The overload is then over, and the owner drops the limit.
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn waiting_lists(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) fn enter(&mut self, list: List, waiter: T) -> Vec<T> {
+        if list.is_first_page || Mutant::LaterPagesWait.is_on() {
+            self.waiting.insert(list.number, waiter);
+            return self.grant_free_permits(Vec::new());
+        }
+        self.running.insert(list.number);
+        vec![waiter]
+    }
+
+    /// Takes back the permit of a list that waits for its reader or for memory, and so needs no CPU.
+    pub(super) fn pause(&mut self, list: List) -> Vec<T> {
+        if Mutant::UnreadListsKeepPermits.is_on() {
+            return Vec::new();
+        }
+        self.running.remove(&list.number);
+        self.grant_free_permits(Vec::new())
+    }
+
+    /// A list that has sent results continues at once, even above the limit.
+    pub(super) fn resume(&mut self, list: List) -> Vec<T> {
+        self.running.insert(list.number);
+        Vec::new()
+    }
+
+    pub(super) fn leave(&mut self, list: List, ending: Ending, now: Instant) -> Vec<T> {
+        let had_permit = self.running.remove(&list.number);
+        let was_waiting = self.waiting.remove(&list.number).is_some();
+        let has_given_up = match ending {
+            Ending::Late if Mutant::LateListsAreNoLoss.is_on() => false,
+            Ending::Cancelled if Mutant::CancelledListsAreNoLoss.is_on() => false,
+            Ending::Cancelled if Mutant::EarlyCancellationsAreLosses.is_on() => true,
+            Ending::Late => true,
+            Ending::Cancelled => now.saturating_duration_since(list.began) > self.max_wait,
+            Ending::Complete | Ending::Failed => false,
+        };
+        if has_given_up && had_permit {
+            self.limit = (self.limit - 1).min(self.running.len()).max(self.min_limit);
+        }
+        if has_given_up && (had_permit || was_waiting) {
+            self.exempt_lists_older_than(list);
+        }
+        let probe = if ending == Ending::Complete && list.is_first_page { self.count_completion() } else { None };
+        self.grant_free_permits(Vec::from_iter(probe))
+    }
+
+    /// Lists that have outlasted a younger one have more time. They continue without permits, or a few huge lists could hold all.
+    fn exempt_lists_older_than(&mut self, list: List) {
+        if Mutant::OlderListsKeepPermits.is_on() {
+            return;
+        }
+        self.running = self.running.split_off(&list.number);
+    }
+
+    /// Returns the waiter of the oldest list, if the limit rises.
+    fn count_completion(&mut self) -> Option<T> {
+        self.completions = (self.completions + 1) % COMPLETIONS_PER_PERMIT;
+        if self.completions > 0 || Mutant::ListLimitNeverRises.is_on() {
+            return None;
+        }
+        self.limit = self.limit.saturating_add(1);
+        let (oldest, waiter) = self.waiting.pop_first()?;
+        self.running.insert(oldest);
+        Some(waiter)
+    }
+
+    fn grant_free_permits(&mut self, mut granted: Vec<T>) -> Vec<T> {
+        while self.running.len() < self.limit
+            && let Some((number, waiter)) =
+                if Mutant::OldestListFirst.is_on() { self.waiting.pop_first() } else { self.waiting.pop_last() }
+        {
+            self.running.insert(number);
+            granted.push(waiter);
+        }
+        granted
+    }
+}

@@ -1,0 +1,99 @@
+//! Tests the concurrency limit of lists: floods keep most of the capacity, and clients that did nothing wrong lose nothing.
+
+use std::time::Duration;
+
+use quorate_core::mutant::Mutant;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+
+use super::simulation::{Flow, Kind, LIST, ListShape, Outcome, SECOND, Violation, ensure, run, run_with_pause};
+use super::{are_answered, flood, goodput};
+
+const SEEDS: u64 = 2;
+const OVER_HTTP: ListShape = ListShape { sends_timeout: false, ..LIST };
+
+/// Lists at `load` times the capacity.
+fn lists(shape: ListShape, load: f64, timeout: Duration, duration: Duration) -> Flow {
+    Flow { timeout: Some(timeout), work: duration.mul_f64(load), duration, ..flood(Kind::List(shape), load) }
+}
+
+/// A job that needs half of its timeout, and runs for so many timeouts.
+fn job(workers: usize, timeouts: u32) -> Flow {
+    let timeout = Kind::List(LIST).work().mul_f64(2.0 * workers as f64);
+    Flow { workers, ..lists(LIST, 0.0, timeout, timeout * timeouts) }
+}
+
+fn are_answered_from(outcomes: &[Outcome], from: Duration) -> bool {
+    are_answered(&Vec::from_iter(outcomes.iter().copied().filter(|outcome| outcome.sent >= from)))
+}
+
+fn floods(random: &mut StdRng) -> Result<(), Violation> {
+    let inline = ListShape { has_inline_results: true, ..LIST };
+    let short = ListShape { batches: 1, batch_time: SECOND / 30, ..inline };
+    let paged = ListShape { batches: 3, batch_time: SECOND / 100, pages: 3, ..inline };
+    let read_slowly = ListShape { reading_time: SECOND / 100, ..LIST };
+    let of_three_seconds = ListShape { batches: 30, batch_time: SECOND / 10, ..LIST };
+    let usual = [LIST, OVER_HTTP, inline, short, paged, read_slowly].map(|it| lists(it, 2.0, SECOND * 3, SECOND * 24));
+    for flow in usual.into_iter().chain([lists(of_three_seconds, 2.0, SECOND * 60, SECOND * 600)]) {
+        ensure(goodput(flow, random)?.0 >= 0.7, "a flood of lists gets most of the capacity")?;
+    }
+    let noisy = lists(OVER_HTTP, 3.0, SECOND * 3, SECOND * 10);
+    let quiet = Flow { store: "quiet", ..lists(LIST, 0.05, SECOND * 3, SECOND * 10) };
+    ensure(are_answered(&run(&[quiet, noisy], random)?[0]), "a quiet store loses nothing")
+}
+
+/// In these runs no list is lost, so the simulation demands that none waits.
+fn jobs_without_overload(random: &mut StdRng) -> Result<(), Violation> {
+    for workers in [20, 60, 150] {
+        ensure(are_answered(&run(&[job(workers, 2)], random)?[0]), "a job that fits loses nothing")?;
+    }
+    let unread = ListShape { reading_time: SECOND * 3600, ..LIST };
+    for (shape, timeout) in [(unread, SECOND * 3), (OVER_HTTP, SECOND / 5)] {
+        let outcomes = run(&[job(60, 3), lists(shape, 0.2, timeout, SECOND * 8)], random)?;
+        ensure(are_answered(&outcomes[0]), "unread lists and early cancellations cost a job nothing")?;
+    }
+    Ok(())
+}
+
+fn jobs_after_overload(random: &mut StdRng) -> Result<(), Violation> {
+    for workers in [20, 60, 150] {
+        let job = job(workers, 10);
+        let timeout = job.duration / 10;
+        let (overload, recovered) = (timeout..timeout * 3, timeout * 7);
+        let flood = Flow { start: overload.start, ..lists(LIST, 2.0, timeout, timeout * 2) };
+        for outcomes in [run(&[job, flood], random)?, run_with_pause(&[job], overload, random)?] {
+            ensure(!are_answered(&outcomes[0]), "a flood or a pause costs a job some lists")?;
+            ensure(are_answered_from(&outcomes[0], recovered), "a job recovers within four timeouts")?;
+        }
+    }
+    Ok(())
+}
+
+fn medium_lists_beside_huge_ones(random: &mut StdRng) -> Result<(), Violation> {
+    let huge = Flow { workers: 10, timeout: None, ..lists(ListShape { batches: 1_000, ..LIST }, 0.0, SECOND, SECOND) };
+    let too_long = ListShape { batches: 200, ..LIST };
+    let burst = lists(too_long, 0.0, SECOND * 2, Duration::ZERO);
+    let lost = Flow { start: SECOND * 2, work: Kind::List(too_long).work() * 3, ..burst };
+    let medium = Flow { start: SECOND * 5, ..lists(LIST, 0.1, SECOND * 3, SECOND * 10) };
+    let outcomes = run(&[medium, lost, huge], random)?;
+    ensure(outcomes[1].iter().all(|outcome| !outcome.is_answered), "three lists are lost")?;
+    ensure(are_answered(&outcomes[0]), "huge lists block no medium list")
+}
+
+fn first_violation() -> Option<(u64, Violation)> {
+    let trials = [jobs_without_overload, medium_lists_beside_huge_ones, jobs_after_overload, floods];
+    let trial = |seed| trials.iter().try_for_each(|trial| trial(&mut StdRng::seed_from_u64(seed)));
+    (0..SEEDS).find_map(|seed| Some((seed, trial(seed).err()?)))
+}
+
+#[test]
+fn the_rules_of_lists_hold() {
+    assert_eq!(first_violation(), None);
+}
+
+#[test]
+fn each_mutant_breaks_a_rule_of_lists() {
+    for mutant in Mutant::LIST_LIMIT {
+        assert!(mutant.during(first_violation).is_some(), "{mutant:?}");
+    }
+}
