@@ -1,62 +1,63 @@
-//! The client and its settings.
+//! The client, its queries and its writes, and how every call is sent.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_convert::to_decision;
-use quorate_core::model::{Decision, IdempotencyKey, StoreRef};
-use quorate_io::{ClientTls, Resolver};
-use quorate_wire::authzed::v1::PartialCaveatInfo;
+use quorate_core::model::{Decision, IdempotencyKey};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as ItemResponse;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
+use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
+use quorate_wire::authzed::v1::{PartialCaveatInfo, ReadRelationshipsRequest, WriteSchemaRequest};
 use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use tonic::{Response, Status, Streaming};
 
 use crate::error::{Error, ErrorKind};
 use crate::filters::{Condition, Filter};
 use crate::internal::{
-    Attempt, CallKind, DEFAULT_TIMEOUT, IDEMPOTENCY_KEY_HEADER, MAX_TIMEOUT, NodeChannel, STORE_HEADER, SetupError,
-    TlsSource, authorization, endpoint, to_metadata,
+    Attempt, CallError, CallKind, IDEMPOTENCY_KEY_HEADER, NodeChannel, random_idempotency_key, to_metadata,
 };
 use crate::lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
 use crate::nodes::Nodes;
+use crate::query::{append_contextual, fully_consistent};
+use crate::relationships::{Pattern, Relationship};
 use crate::requests::{Check, Write, bulk_request};
 
 /// The longest message that is read. A filter, a bulk check or a wildcard's exclusions can exceed tonic's 4 MiB.
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
+const PAGE_SIZE: u32 = 1_000;
+const AWAIT_HEADER: &str = "quorate-await";
+/// With one of these, the application has chosen the state that a read is about.
+const FRESHNESS_HEADERS: [&str; 5] =
+    ["quorate-at", "quorate-consistency", "quorate-max-lag", "quorate-max-staleness", "quorate-zookie"];
 
 /// A client of one cluster. It connects when it is first used, and its clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Client {
-    nodes: Arc<Nodes>,
-    /// The key and the store.
-    metadata: MetadataMap,
+    pub(crate) nodes: Arc<Nodes>,
+    /// The key, the store, and what the application has added.
+    pub(crate) metadata: MetadataMap,
+    pub(crate) timeout: Duration,
+    pub(crate) wait_timeout: Duration,
+}
+
+/// What all attempts of a call share.
+pub(crate) struct Call {
+    pub(crate) kind: CallKind,
+    pub(crate) metadata: MetadataMap,
+    pub(crate) timeout: Duration,
+}
+
+impl Call {
+    pub(crate) fn error(&self, error: CallError) -> Error {
+        let key = self.metadata.get(IDEMPOTENCY_KEY_HEADER).filter(|_| self.kind == CallKind::KeyedWrite);
+        Error::from_call(error).with_idempotency_key(key.and_then(|key| key.to_str().ok()))
+    }
 }
 
 impl Client {
-    /// Begins a client of the cluster with these nodes, which are tried in this order.
-    ///
-    /// An endpoint is `https://HOST:PORT` with TLS, `http://HOST:PORT` without, or `HOST:PORT`, which uses TLS if
-    /// [`ClientBuilder::certificate_authorities`] or a [`ClientBuilder::client_certificate`] are set. A key goes to another
-    /// machine without TLS only with `http://`.
-    #[must_use]
-    pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
-        ClientBuilder {
-            endpoints: endpoints.into_iter().map(Into::into).collect(),
-            key: None,
-            store: None,
-            timeout: DEFAULT_TIMEOUT,
-            authorities: None,
-            identity: None,
-            files: None,
-            resolver: Resolver::shared().clone(),
-        }
-    }
-
     /// Asks a node, and the others in turn if that one is unavailable. Only [`Decision::Allowed`] grants access.
     ///
     /// # Errors
@@ -66,24 +67,41 @@ impl Client {
             let request = check.request.clone();
             async move { permissions(channel).check_permission(request).await }
         };
-        let answer = self.read(send).await?;
+        let answer = self.read(&check.contextual, send).await?;
         decision(answer.permissionship(), answer.partial_caveat_info.as_ref())
     }
 
+    /// Like [`Self::check`], but succeeds only if the subject has the permission.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Denied`] if the check is denied or conditional, and the errors of [`Self::check`].
+    pub async fn authorize(&self, check: &Check) -> Result<(), Error> {
+        match self.check(check).await? {
+            Decision::Allowed => Ok(()),
+            Decision::Denied => Err(check.denied(Vec::new())),
+            Decision::Conditional { missing } => Err(check.denied(missing)),
+        }
+    }
+
     /// Makes up to 10,000 checks in one state, and returns their results in the same order. The state is as fresh as each
-    /// check requires: if they name different zookies, it is fully consistent.
+    /// check requires: if they name different zookies, it is fully consistent. All checks must have the same
+    /// [contextual relationships](Check::relationships), in the same order.
     ///
     /// # Errors
     /// If a node refuses the whole call, or none answers it in time. A check that fails alone has its error in the list.
     pub async fn check_bulk(&self, checks: &[Check]) -> Result<Vec<Result<Decision, Error>>, Error> {
-        if checks.is_empty() {
-            return Ok(Vec::new());
+        let Some(first) = checks.first() else { return Ok(Vec::new()) };
+        if let Some(at) = checks.iter().position(|check| check.contextual != first.contextual) {
+            let message = format!(
+                "check {at} has other contextual relationships than check 0; give all checks the same, or make several calls"
+            );
+            return Err(Error::new(ErrorKind::InvalidInput, message));
         }
         let send = |channel: NodeChannel| {
             let request = bulk_request(checks);
             async move { permissions(channel).check_bulk_permissions(request).await }
         };
-        let pairs = self.read(send).await?.pairs;
+        let pairs = self.read(&first.contextual, send).await?.pairs;
         if pairs.len() != checks.len() {
             return Err(Error::new(ErrorKind::Internal, "the answer has another number of results than checks"));
         }
@@ -107,7 +125,7 @@ impl Client {
                 read_to_end(response.into_inner()).await
             }
         };
-        Ok(Resources::new(lookup, self.read(send).await?))
+        Ok(Resources::new(lookup, self.read(&lookup.contextual, send).await?))
     }
 
     /// Returns the whole list. If a node fails meanwhile, the next starts again.
@@ -122,7 +140,7 @@ impl Client {
                 read_to_end(response.into_inner()).await
             }
         };
-        Ok(Subjects::new(self.read(send).await?))
+        Ok(Subjects::new(self.read(&lookup.contextual, send).await?))
     }
 
     /// Returns a condition for your own database. Ask for a new one for each query.
@@ -135,7 +153,40 @@ impl Client {
             let request = filter.request.clone();
             async move { node.filter_resources(request).await }
         };
-        Condition::new(self.read(send).await?)
+        Condition::new(self.read(&filter.contextual, send).await?)
+    }
+
+    /// Returns all stored relationships that match, from one state. That state is fully consistent, unless
+    /// [metadata](Self::with_metadata) such as `quorate-zookie` asks for another. The timeout is for each 1,000 relationships.
+    ///
+    /// # Errors
+    /// If the pattern has an empty part, a node refuses the read, or none answers in time.
+    pub async fn relationships(&self, pattern: &Pattern) -> Result<Vec<Relationship>, Error> {
+        let has_freshness = FRESHNESS_HEADERS.into_iter().any(|name| self.metadata.contains_key(name));
+        let mut request = ReadRelationshipsRequest {
+            consistency: (!has_freshness).then(fully_consistent),
+            relationship_filter: Some(pattern.to_filter()?),
+            optional_limit: PAGE_SIZE,
+            optional_cursor: None,
+        };
+        let mut all = Vec::new();
+        loop {
+            let send = |channel: NodeChannel| {
+                let request = request.clone();
+                async move {
+                    let response = permissions(channel).read_relationships(request).await?;
+                    read_to_end(response.into_inner()).await
+                }
+            };
+            let mut page = self.read(&[], send).await?;
+            all.extend(page.iter_mut().filter_map(|found| found.relationship.take()).map(Relationship));
+            if page.len() < PAGE_SIZE as usize {
+                return Ok(all);
+            }
+            let cursor = page.pop().and_then(|last| last.after_result_cursor);
+            let cursor = cursor.ok_or_else(|| Error::new(ErrorKind::Internal, "a full page has no cursor"))?;
+            request.optional_cursor = Some(cursor);
+        }
     }
 
     /// Makes the changes, and returns the zookie of the state that has them. While their outcome is unknown, they are sent
@@ -147,36 +198,86 @@ impl Client {
         if write.has_empty_pattern_part {
             return Err(Error::new(ErrorKind::InvalidInput, "a precondition has an empty type, id or relation"));
         }
+        if self.metadata.contains_key(IDEMPOTENCY_KEY_HEADER) {
+            let message = "a write has its own idempotency key: set it with `Write::idempotency_key`, not as metadata";
+            return Err(Error::new(ErrorKind::InvalidInput, message));
+        }
         let key =
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
-        let mut metadata = self.metadata.clone();
-        metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&key));
-        if write.is_awaited {
-            metadata.insert("quorate-await", to_metadata(&"required"));
-        }
-        let send = |attempt: Attempt| {
-            let mut node = PermissionsServiceClient::new(attempt.channel(metadata.clone()));
+        let mut call = Call { timeout: self.timeout, ..self.keyed_write(write.is_awaited) };
+        call.metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&key));
+        let send = |channel: NodeChannel| {
             let request = write.request.clone();
-            async move { node.write_relationships(request).await }
+            async move { permissions(channel).write_relationships(request).await }
         };
-        let answer = self.nodes.call(CallKind::KeyedWrite, send).await.map_err(Error::from_call)?;
+        let answer = self.send(&call, send).await.map_err(|error| call.error(error))?;
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
 
-    async fn read<T, Answer>(&self, send: impl Fn(NodeChannel) -> Answer) -> Result<T, Error>
+    /// Replaces the schema of the store, and returns the zookie of the first state under it.
+    ///
+    /// # Errors
+    /// If a node refuses the schema, or none confirms it in time. See [`Error::effect`].
+    pub async fn write_schema(&self, schema: &str) -> Result<String, Error> {
+        let call = self.keyed_write(false);
+        let send = |channel: NodeChannel| {
+            let request = WriteSchemaRequest { schema: schema.to_owned() };
+            async move { SchemaServiceClient::new(channel).write_schema(request).await }
+        };
+        let answer = self.send(&call, send).await.map_err(|error| call.error(error))?;
+        Ok(answer.into_inner().written_at.unwrap_or_default().token)
+    }
+
+    /// A write with the client's idempotency key, or else a new one.
+    pub(crate) fn keyed_write(&self, is_awaited: bool) -> Call {
+        let mut metadata = self.metadata.clone();
+        if !metadata.contains_key(IDEMPOTENCY_KEY_HEADER) {
+            metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&random_idempotency_key()));
+        }
+        if is_awaited {
+            metadata.insert(AWAIT_HEADER, to_metadata(&"required"));
+        }
+        let timeout = if metadata.contains_key(AWAIT_HEADER) { self.wait_timeout } else { self.timeout };
+        Call { kind: CallKind::KeyedWrite, metadata, timeout }
+    }
+
+    pub(crate) async fn read<T, Answer>(
+        &self,
+        contextual: &[Relationship],
+        send: impl Fn(NodeChannel) -> Answer,
+    ) -> Result<T, Error>
     where
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let send = |attempt: Attempt| send(attempt.channel(self.metadata.clone()));
-        Ok(self.nodes.call(CallKind::Read, send).await.map_err(Error::from_call)?.into_inner())
+        let mut call = Call { kind: CallKind::Read, metadata: self.metadata.clone(), timeout: self.timeout };
+        append_contextual(&mut call.metadata, contextual)?;
+        Ok(self.send(&call, send).await.map_err(Error::from_call)?.into_inner())
+    }
+
+    pub(crate) async fn send<T, Answer>(
+        &self,
+        call: &Call,
+        send: impl Fn(NodeChannel) -> Answer,
+    ) -> Result<Response<T>, CallError>
+    where
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.nodes.call(call.kind, call.timeout, |attempt: Attempt| send(attempt.channel(call.metadata.clone()))).await
     }
 }
 
-fn permissions(channel: NodeChannel) -> PermissionsServiceClient<NodeChannel> {
+/// The edges that an awaited write has not waited for. The metadata has their number and their names: `2: shop-1,shop-7`.
+pub(crate) fn unawaited_edges<T>(response: &Response<T>) -> Vec<String> {
+    let listed = response.metadata().get("quorate-unawaited-points").and_then(|value| value.to_str().ok());
+    let names = listed.and_then(|listed| listed.split_once(": ")).map(|(_, names)| names.split(','));
+    names.into_iter().flatten().map(str::to_owned).collect()
+}
+
+pub(crate) fn permissions(channel: NodeChannel) -> PermissionsServiceClient<NodeChannel> {
     PermissionsServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-fn decision(found: Permissionship, missing: Option<&PartialCaveatInfo>) -> Result<Decision, Error> {
+pub(crate) fn decision(found: Permissionship, missing: Option<&PartialCaveatInfo>) -> Result<Decision, Error> {
     to_decision(found, missing)
         .ok_or_else(|| Error::new(ErrorKind::Internal, "the answer has no decision that this client knows"))
 }
@@ -188,111 +289,4 @@ async fn read_to_end<T>(mut list: Streaming<T>) -> Result<Response<Vec<T>>, Stat
         all.push(message);
     }
     Ok(Response::new(all))
-}
-
-/// The settings of a [`Client`].
-#[derive(Clone)]
-pub struct ClientBuilder {
-    endpoints: Vec<String>,
-    key: Option<String>,
-    store: Option<String>,
-    timeout: Duration,
-    authorities: Option<Certificate>,
-    identity: Option<Identity>,
-    files: Option<ClientTls>,
-    resolver: Resolver,
-}
-
-impl ClientBuilder {
-    /// The bearer key or token that every call carries.
-    #[must_use]
-    pub fn key(self, key: impl Into<String>) -> Self {
-        Self { key: Some(key.into()), ..self }
-    }
-
-    /// The store, by name or id. By default, the store that the key is bound to, else `default`.
-    #[must_use]
-    pub fn store(self, store: impl Into<String>) -> Self {
-        Self { store: Some(store.into()), ..self }
-    }
-
-    /// The time limit of a call with all of its attempts: 10 seconds by default, 30 days at most.
-    #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout: timeout.min(MAX_TIMEOUT), ..self }
-    }
-
-    /// The CAs to trust for the certificates of nodes, in PEM, instead of the system's.
-    #[must_use]
-    pub fn certificate_authorities(self, pem: impl AsRef<[u8]>) -> Self {
-        Self { authorities: Some(Certificate::from_pem(pem)), ..self }
-    }
-
-    /// The client's certificate and its private key, in PEM, for nodes that require one.
-    #[must_use]
-    pub fn client_certificate(self, certificate: impl AsRef<[u8]>, private_key: impl AsRef<[u8]>) -> Self {
-        Self { identity: Some(Identity::from_pem(certificate, private_key)), ..self }
-    }
-
-    /// Uses TLS with files that can be rotated while the client runs, instead of [`Self::certificate_authorities`] and
-    /// [`Self::client_certificate`].
-    #[must_use]
-    pub fn tls_files(self, files: ClientTls) -> Self {
-        Self { files: Some(files), ..self }
-    }
-
-    /// For tests whose names change their addresses. Not a part of the crate's interface.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn resolver(self, resolver: Resolver) -> Self {
-        Self { resolver, ..self }
-    }
-
-    /// Builds the client, without connecting yet. Its connections run on the current Tokio runtime, and end with it.
-    ///
-    /// # Errors
-    /// [`ErrorKind::InvalidInput`], if a setting cannot be used, or outside of a Tokio runtime.
-    pub fn build(self) -> Result<Client, Error> {
-        tokio::runtime::Handle::try_current().map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
-        let mut metadata = MetadataMap::new();
-        if let Some(key) = &self.key {
-            metadata.insert("authorization", authorization(key).map_err(Error::from_setup)?);
-        }
-        if let Some(store) = &self.store {
-            let store: StoreRef = store.parse().map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
-            metadata.insert(STORE_HEADER, to_metadata(&store));
-        }
-        let nodes = self.nodes().map_err(Error::from_setup)?;
-        Ok(Client { nodes: Arc::new(nodes), metadata })
-    }
-
-    fn nodes(&self) -> Result<Nodes, SetupError> {
-        let prefers_tls = self.authorities.is_some() || self.identity.is_some() || self.files.is_some();
-        let mut nodes = Vec::new();
-        for name in &self.endpoints {
-            let tls = || {
-                Ok::<_, SetupError>(self.files.clone().map_or_else(|| TlsSource::Fixed(self.tls()), TlsSource::Files))
-            };
-            nodes.push((name.clone(), endpoint(name, self.key.is_some(), prefers_tls, tls)?));
-        }
-        Nodes::new(nodes, self.resolver.clone(), self.timeout)
-    }
-
-    fn tls(&self) -> ClientTlsConfig {
-        let tls = match &self.authorities {
-            Some(authorities) => ClientTlsConfig::new().ca_certificate(authorities.clone()),
-            None => ClientTlsConfig::new().with_native_roots(),
-        };
-        match &self.identity {
-            Some(identity) => tls.identity(identity.clone()),
-            None => tls,
-        }
-    }
-}
-
-/// Omits the keys, so that they never reach a log.
-impl fmt::Debug for ClientBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientBuilder").field("endpoints", &self.endpoints).finish_non_exhaustive()
-    }
 }

@@ -14,6 +14,8 @@ pub struct Error {
     effect: Effect,
     reason: Option<String>,
     zookie: Option<String>,
+    idempotency_key: Option<Box<str>>,
+    missing_context: Box<[String]>,
     message: String,
 }
 
@@ -34,6 +36,9 @@ pub enum ErrorKind {
     /// An [awaited write](crate::Write::await_enforced) is stored at [`Error::zookie`], but a node or an edge may still answer
     /// without it. Its effect counts as [`Effect::Unknown`]: send the same write again to keep waiting.
     NotEnforced,
+    /// The subject of [`Client::authorize`](crate::Client::authorize) lacks the permission, or has it only with
+    /// [more context](Error::missing_context).
+    Denied,
 }
 
 impl Error {
@@ -62,9 +67,43 @@ impl Error {
         self.zookie.as_deref()
     }
 
+    /// The idempotency key of a failed call that writes. To repeat a call that takes no [`Write`](crate::Write), send this key
+    /// as the [metadata](crate::Client::with_metadata) `quorate-idempotency-key`.
+    #[must_use]
+    pub fn idempotency_key(&self) -> Option<&str> {
+        self.idempotency_key.as_deref()
+    }
+
+    /// After [`ErrorKind::Denied`]: the caveat parameters that the answer depends on, and that the context lacks.
+    #[must_use]
+    pub fn missing_context(&self) -> &[String] {
+        &self.missing_context
+    }
+
     /// An error of a call that changed nothing.
     pub(crate) fn new(kind: ErrorKind, message: impl ToString) -> Self {
-        Self { kind, effect: Effect::None, reason: None, zookie: None, message: message.to_string() }
+        Self {
+            kind,
+            effect: Effect::None,
+            reason: None,
+            zookie: None,
+            idempotency_key: None,
+            missing_context: Box::default(),
+            message: message.to_string(),
+        }
+    }
+
+    /// `denial` says who lacks which permission.
+    pub(crate) fn denied(denial: String, missing_context: Vec<String>) -> Self {
+        let hint = match missing_context.as_slice() {
+            [] => String::new(),
+            names => format!(" without the context {}", names.join(", ")),
+        };
+        Self { missing_context: missing_context.into(), ..Self::new(ErrorKind::Denied, denial + &hint) }
+    }
+
+    pub(crate) fn with_idempotency_key(self, key: Option<&str>) -> Self {
+        Self { idempotency_key: key.map(Box::from), ..self }
     }
 
     pub(crate) fn from_setup(error: SetupError) -> Self {
@@ -87,6 +126,6 @@ impl Error {
             Some(_) => ErrorKind::Refused,
         };
         let zookie = error.detail("zookie").filter(|_| kind == ErrorKind::NotEnforced);
-        Self { kind, effect: error.effect(), reason, zookie, message: error.to_string() }
+        Self { effect: error.effect(), reason, zookie, ..Self::new(kind, error) }
     }
 }

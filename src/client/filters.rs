@@ -6,6 +6,7 @@ use quorate_wire::quorate::v1::{FilterColumn, FilterFormat, FilterResourcesReque
 
 use crate::error::{Error, ErrorKind};
 use crate::query::query_options;
+use crate::relationships::Relationship;
 use crate::requests::Subject;
 
 /// The language of a [`Condition`].
@@ -112,6 +113,7 @@ impl Column {
 #[derive(Debug, Clone)]
 pub struct Filter {
     pub(crate) request: FilterResourcesRequest,
+    pub(crate) contextual: Vec<Relationship>,
 }
 
 impl Filter {
@@ -139,7 +141,7 @@ impl Filter {
             id_type: Some(id.storage),
             ..Default::default()
         };
-        Self { request }
+        Self { request, contextual: Vec::new() }
     }
 
     query_options!();
@@ -161,7 +163,8 @@ impl Filter {
         self
     }
 
-    /// Relationships have the table's ids in escaped form: `a=40b` for `a@b`. Escape the id of the subject yourself.
+    /// Relationships have the table's ids in escaped form: `a=40b` for `a@b`. Spell the ids of the subject and of
+    /// contextual relationships with [`escape_id`](crate::ids::escape_id).
     #[must_use]
     pub fn escaped_ids(mut self) -> Self {
         self.request.escaped_ids = true;

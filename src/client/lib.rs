@@ -1,5 +1,5 @@
-//! A client of Quorate for Rust applications: it checks permissions, lists and filters what a subject may see, and
-//! writes relationships, on whichever node of a cluster answers.
+//! A client of Quorate for Rust applications: it checks permissions, lists and filters what a subject may see, writes
+//! and watches relationships, and suspends subjects, on whichever node of a cluster answers.
 //!
 //! - **Failover.** A call goes to the node that answered last, then to the others. Nothing is sent to a frozen node.
 //! - **Deadlines.** A call ends within [`ClientBuilder::timeout`], with all of its attempts.
@@ -15,8 +15,11 @@
 
 mod abandoned_calls;
 mod client;
+pub mod deletions;
 mod error;
+pub mod explanations;
 mod filters;
+pub mod ids;
 #[doc(hidden)]
 pub mod internal;
 mod lookups;
@@ -24,10 +27,14 @@ mod nodes;
 mod query;
 mod relationships;
 mod requests;
+mod settings;
+pub mod suspensions;
 #[cfg(test)]
 mod tests;
+pub mod watches;
 
-pub use client::{Client, ClientBuilder};
+// Further names belong into the public modules: here, they could collide with other names of a program that imports `*`.
+pub use client::Client;
 pub use error::{Error, ErrorKind};
 pub use filters::{Column, ColumnType, Condition, Dialect, Filter};
 pub use lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
@@ -36,3 +43,4 @@ pub use quorate_core::model::{Decision, Effect};
 pub use quorate_io::{ClientTls, ClientTlsError};
 pub use relationships::{Pattern, Relationship};
 pub use requests::{Check, Object, Subject, Write};
+pub use settings::ClientBuilder;

@@ -4,6 +4,7 @@ use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::LookupPermissionship;
 
 use crate::query::query_options;
+use crate::relationships::Relationship;
 use crate::requests::{Object, Subject};
 
 /// The query for the resources on which a subject has a permission. Its default consistency is that of a
@@ -11,6 +12,7 @@ use crate::requests::{Object, Subject};
 #[derive(Debug, Clone)]
 pub struct ResourceLookup {
     pub(crate) request: wire::LookupResourcesRequest,
+    pub(crate) contextual: Vec<Relationship>,
 }
 
 impl ResourceLookup {
@@ -23,7 +25,7 @@ impl ResourceLookup {
             subject: Some(subject.into().0),
             ..Default::default()
         };
-        Self { request }
+        Self { request, contextual: Vec::new() }
     }
 
     query_options!();
@@ -62,6 +64,7 @@ impl Resources {
 #[derive(Debug, Clone)]
 pub struct SubjectLookup {
     pub(crate) request: wire::LookupSubjectsRequest,
+    pub(crate) contextual: Vec<Relationship>,
 }
 
 impl SubjectLookup {
@@ -74,7 +77,7 @@ impl SubjectLookup {
             subject_object_type: subject_type.into(),
             ..Default::default()
         };
-        Self { request }
+        Self { request, contextual: Vec::new() }
     }
 
     query_options!();

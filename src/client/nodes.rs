@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use crate::abandoned_calls::AbandonedCalls;
-use crate::internal::{Attempt, CallError, CallKind, Failover, Probing, SetupError, Timeout};
+use crate::internal::{Attempt, CallError, CallKind, Failover, Health, SetupError};
 
 /// The longest wait of a call for name servers. A slower lookup goes on, and serves a later call.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_millis(300);
@@ -29,7 +29,6 @@ const PROXY_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Nodes {
     endpoints: Vec<(String, GrpcEndpoint)>,
     resolver: Resolver,
-    timeout: Duration,
     needs_lookup: AtomicBool,
     current: Mutex<Resolved>,
     abandoned: Mutex<AbandonedCalls>,
@@ -42,6 +41,7 @@ struct OpenCall<'a> {
     /// The position of the node at which the call began.
     first: usize,
     begun: Instant,
+    timeout: Duration,
     has_ended: bool,
 }
 
@@ -51,8 +51,8 @@ impl OpenCall<'_> {
         self.nodes.abandoned.lock().note_answer();
         let is_unserved = error.is_some_and(CallError::is_transient);
         // The hedge has failed too, as it does if two nodes are cut off together.
-        if is_unserved && self.begun.elapsed() >= self.nodes.timeout / 2 {
-            self.failover.pass_over(self.first);
+        if is_unserved && self.begun.elapsed() >= self.timeout / 2 {
+            self.failover.pass_over(self.first, "a call that began there was not served in time");
         }
         if is_unserved || self.failover.preferred() != self.first {
             self.nodes.needs_lookup.store(true, Ordering::Relaxed);
@@ -64,9 +64,26 @@ impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
         let is_abandoned = !self.has_ended && self.failover.preferred() == self.first;
         if is_abandoned && self.nodes.abandoned.lock().add(self.begun, Instant::now()) {
-            self.failover.pass_over(self.first);
+            self.failover.pass_over(self.first, "callers have given up waiting for it");
             self.nodes.needs_lookup.store(true, Ordering::Relaxed);
         }
+    }
+}
+
+/// The node that answered last, for a stream that stays there.
+pub(crate) struct ServingNode {
+    failover: Arc<Failover>,
+    at: usize,
+}
+
+impl ServingNode {
+    pub(crate) fn health(&self) -> BoxFuture<'_, Health> {
+        self.failover.health(self.at)
+    }
+
+    /// Lets later calls begin at another node.
+    pub(crate) fn pass_over(&self, cause: &str) {
+        self.failover.pass_over(self.at, cause);
     }
 }
 
@@ -89,12 +106,7 @@ struct Resolved {
 }
 
 impl Resolved {
-    fn new(
-        endpoints: &[(String, GrpcEndpoint)],
-        addresses: Vec<Vec<IpAddr>>,
-        resolver: &Resolver,
-        timeout: Duration,
-    ) -> Self {
+    fn new(endpoints: &[(String, GrpcEndpoint)], addresses: Vec<Vec<IpAddr>>, resolver: &Resolver) -> Self {
         let mut nodes = Vec::new();
         for ((name, endpoint), ips) in endpoints.iter().zip(&addresses) {
             if ips.is_empty() {
@@ -102,55 +114,53 @@ impl Resolved {
             }
             nodes.extend(ips.iter().map(|ip| (format!("{name} ({ip})"), endpoint.clone(), resolver.pinned_to(*ip))));
         }
-        Self {
-            addresses,
-            failover: Arc::new(Failover::with_resolvers(nodes, Timeout::Total(timeout), Probing::Patient)),
-        }
+        Self { addresses, failover: Arc::new(Failover::of_client(nodes)) }
     }
 }
 
 impl Nodes {
-    pub(crate) fn new(
-        endpoints: Vec<(String, GrpcEndpoint)>,
-        resolver: Resolver,
-        timeout: Duration,
-    ) -> Result<Self, SetupError> {
+    pub(crate) fn new(endpoints: Vec<(String, GrpcEndpoint)>, resolver: Resolver) -> Result<Self, SetupError> {
         if endpoints.is_empty() {
             return Err(SetupError::NoEndpoint);
         }
-        let current = Mutex::new(Resolved::new(&endpoints, vec![Vec::new(); endpoints.len()], &resolver, timeout));
-        Ok(Self {
-            endpoints,
-            resolver,
-            timeout,
-            needs_lookup: AtomicBool::new(true),
-            current,
-            abandoned: Mutex::default(),
-        })
+        let current = Mutex::new(Resolved::new(&endpoints, vec![Vec::new(); endpoints.len()], &resolver));
+        Ok(Self { endpoints, resolver, needs_lookup: AtomicBool::new(true), current, abandoned: Mutex::default() })
     }
 
-    pub(crate) async fn call<T, F, Answer>(&self, kind: CallKind, send: F) -> Result<Response<T>, CallError>
+    pub(crate) fn serving(&self) -> ServingNode {
+        let failover = Arc::clone(&self.current.lock().failover);
+        ServingNode { at: failover.preferred(), failover }
+    }
+
+    pub(crate) async fn call<T, F, Answer>(
+        &self,
+        kind: CallKind,
+        timeout: Duration,
+        send: F,
+    ) -> Result<Response<T>, CallError>
     where
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + timeout;
         if self.needs_lookup.load(Ordering::Relaxed) {
-            self.resolve().await;
+            self.resolve(timeout).await;
         }
         let failover = Arc::clone(&self.current.lock().failover);
         let first = failover.preferred();
-        let call = OpenCall { nodes: self, failover: &failover, first, begun: Instant::now(), has_ended: false };
+        let call =
+            OpenCall { nodes: self, failover: &failover, first, begun: Instant::now(), timeout, has_ended: false };
         let mut retries = if kind == CallKind::Read { PROXY_RETRIES } else { 0 };
         let answer = loop {
-            let answer = failover.call_hedged(kind, deadline, &send).await;
+            let answer = failover.call_hedged(kind, timeout, deadline, &send).await;
             // A retry in the second half of the time would be hedged at once.
-            let has_time = Instant::now() + PROXY_PAUSE < deadline - self.timeout / 2;
+            let has_time = Instant::now() + PROXY_PAUSE < deadline - timeout / 2;
             let is_of_proxy = answer.as_ref().is_err_and(|error| error.is_bad_gateway() || error.is_unexplained());
             if retries == 0 || !has_time || !is_of_proxy {
                 break answer;
             }
             retries -= 1;
+            tracing::info!("retrying a read after a proxy's error");
             tokio::time::sleep(PROXY_PAUSE).await;
         };
         call.end(answer.as_ref().err());
@@ -158,10 +168,10 @@ impl Nodes {
     }
 
     /// Keeps the connections, unless the addresses have changed.
-    fn resolve(&self) -> BoxFuture<'_, ()> {
+    fn resolve(&self, timeout: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let _lookup = OpenLookup { needs_lookup: &self.needs_lookup };
-            let found = join_all((0..self.endpoints.len()).map(|at| self.look_up(at))).await;
+            let found = join_all((0..self.endpoints.len()).map(|at| self.look_up(at, timeout))).await;
             let mut current = self.current.lock();
             let mut addresses = current.addresses.clone();
             for (known, found) in addresses.iter_mut().zip(found) {
@@ -173,15 +183,15 @@ impl Nodes {
                 }
             }
             if addresses != current.addresses {
-                *current = Resolved::new(&self.endpoints, addresses, &self.resolver, self.timeout);
+                *current = Resolved::new(&self.endpoints, addresses, &self.resolver);
             }
         })
     }
 
     /// An entry of [`Resolved::addresses`]; `None` if the lookup fails or is late.
-    async fn look_up(&self, at: usize) -> Option<Vec<IpAddr>> {
+    async fn look_up(&self, at: usize, timeout: Duration) -> Option<Vec<IpAddr>> {
         let lookup = self.resolver.resolve(self.endpoints[at].1.host_name()?, 0);
-        let found = tokio::time::timeout(MAX_LOOKUP_WAIT.min(self.timeout / 8), lookup).await.ok()?.ok()?;
+        let found = tokio::time::timeout(MAX_LOOKUP_WAIT.min(timeout / 8), lookup).await.ok()?.ok()?;
         Some(node_addresses(&found))
     }
 }

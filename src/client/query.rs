@@ -1,11 +1,21 @@
-//! What checks, lookups and filters share: their consistency, and the values that they give to caveats.
+//! What checks, lookups and filters share: their consistency, the values that they give to caveats, and their contextual
+//! relationships.
 
+use prost::Message as _;
 use quorate_core::caveat::CaveatContext;
+use quorate_core::model::limits;
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use serde_json::Value;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::error::{Error, ErrorKind};
+use crate::relationships::Relationship;
+
+const CONTEXTUAL_HEADER: &str = "quorate-relationship-bin";
+/// In Base64 and with their names, the headers then fit into the 128 KiB of a node. A larger request would get an error without a
+/// reason, or end the connection that all calls share.
+const MAX_CONTEXTUAL_BYTES: usize = 64 << 10;
 
 /// The values of caveat parameters, for a query or a [`Relationship`](crate::Relationship).
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -20,6 +30,28 @@ impl Context {
         let values = values.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         CaveatContext::from_map(values).map(Self).map_err(|error| Error::new(ErrorKind::InvalidInput, error))
     }
+
+    /// The parameters with their values, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
+        self.0.iter()
+    }
+}
+
+/// Adds the contextual relationships of a query to its metadata.
+pub(crate) fn append_contextual(metadata: &mut MetadataMap, relationships: &[Relationship]) -> Result<(), Error> {
+    let (count, max_count) = (relationships.len(), limits::CONTEXTUAL_RELATIONSHIPS);
+    let bytes: usize = relationships.iter().map(|relationship| relationship.0.encoded_len()).sum();
+    if count > max_count || bytes > MAX_CONTEXTUAL_BYTES {
+        let message = format!(
+            "the query has {count} contextual relationships with {bytes} bytes, but the limits are {max_count} and \
+             {MAX_CONTEXTUAL_BYTES}; send fewer, or store them"
+        );
+        return Err(Error::new(ErrorKind::InvalidInput, message));
+    }
+    for relationship in relationships {
+        metadata.append_bin(CONTEXTUAL_HEADER, MetadataValue::from_bytes(&relationship.0.encode_to_vec()));
+    }
+    Ok(())
 }
 
 pub(crate) fn at_least_as_fresh(zookie: String) -> wire::Consistency {
@@ -30,7 +62,7 @@ pub(crate) fn fully_consistent() -> wire::Consistency {
     wire::Consistency { requirement: Some(Requirement::FullyConsistent(true)) }
 }
 
-/// The methods of a query whose field `request` has `consistency` and `context`.
+/// The methods of a query with the field `contextual`, and whose field `request` has `consistency` and `context`.
 macro_rules! query_options {
     () => {
         /// Requires a state that includes the write which returned `zookie`.
@@ -51,6 +83,14 @@ macro_rules! query_options {
         #[must_use]
         pub fn context(mut self, context: &$crate::Context) -> Self {
             self.request.context = Some(quorate_convert::from_context(&context.0));
+            self
+        }
+
+        /// Adds contextual relationships, which count for this query only, such as the groups of a login token. Each replaces
+        /// a stored one with the same resource, relation and subject. A query may have 200.
+        #[must_use]
+        pub fn relationships(mut self, relationships: &[$crate::Relationship]) -> Self {
+            self.contextual.extend_from_slice(relationships);
             self
         }
     };

@@ -1,15 +1,19 @@
-//! Relationships with a caveat or an expiration, and the patterns with which preconditions match relationships.
+//! Relationships with a caveat or an expiration, and the patterns with which preconditions, reads and deletions
+//! match relationships.
 
+use std::fmt;
 use std::time::SystemTime;
 
-use quorate_convert::from_context;
+use quorate_convert::{from_context, to_context};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::subject_filter::RelationFilter;
 
+use crate::error::{Error, ErrorKind};
 use crate::query::Context;
 use crate::requests::{Object, Subject};
 
-/// A relationship for [`Write::touch_relationship`](crate::Write::touch_relationship), which may have a caveat or expire.
+/// A relationship, which may have a caveat or expire: one to [write](crate::Write::touch_relationship), a
+/// [contextual](crate::Check::relationships) one, or a stored one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Relationship(pub(crate) wire::Relationship);
 
@@ -39,10 +43,53 @@ impl Relationship {
         self.0.optional_expires_at = Some(time.into());
         self
     }
+
+    /// `document:plan` in `document:plan#viewer@user:emil`.
+    #[must_use]
+    pub fn resource(&self) -> Object {
+        Object(self.0.resource.clone().unwrap_or_default())
+    }
+
+    /// `viewer` in `document:plan#viewer@user:emil`.
+    #[must_use]
+    pub fn relation(&self) -> &str {
+        &self.0.relation
+    }
+
+    /// `user:emil` in `document:plan#viewer@user:emil`.
+    #[must_use]
+    pub fn subject(&self) -> Subject {
+        Subject(self.0.subject.clone().unwrap_or_default())
+    }
+
+    /// The name of the [caveat](Self::caveat), if there is one.
+    #[must_use]
+    pub fn caveat_name(&self) -> Option<&str> {
+        self.0.optional_caveat.as_ref().map(|caveat| caveat.caveat_name.as_str())
+    }
+
+    /// The values that are stored with the [caveat](Self::caveat), if there is one.
+    #[must_use]
+    pub fn caveat_context(&self) -> Option<Context> {
+        to_context(self.0.optional_caveat.as_ref()?.context.as_ref()).ok().map(Context)
+    }
+
+    /// When the relationship [expires](Self::expires_at), if it does.
+    #[must_use]
+    pub fn expiration(&self) -> Option<SystemTime> {
+        self.0.optional_expires_at?.try_into().ok()
+    }
 }
 
-/// The relationships that a [precondition](crate::Write::must_exist) is about. A part that is not named matches anything.
-/// A write with an empty type, id or relation in a pattern is refused.
+/// `document:plan#viewer@user:emil`, without the caveat and the expiration.
+impl fmt::Display for Relationship {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}#{}@{}", self.resource(), self.relation(), self.subject())
+    }
+}
+
+/// The relationships that a [precondition](crate::Write::must_exist), a read or a deletion is about. A part that is not
+/// named matches anything. A call with an empty type, id or relation in a pattern is refused.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pattern {
     pub(crate) filter: wire::RelationshipFilter,
@@ -67,6 +114,12 @@ impl Pattern {
         pattern
     }
 
+    /// The relationships of exactly this subject, with resources of all types.
+    #[must_use]
+    pub fn of_subject(subject: impl Into<Subject>) -> Self {
+        Self { filter: wire::RelationshipFilter::default(), has_empty_part: false }.subject(subject)
+    }
+
     /// Only those with this relation.
     #[must_use]
     pub fn relation(mut self, relation: impl Into<String>) -> Self {
@@ -87,5 +140,12 @@ impl Pattern {
             optional_relation: Some(RelationFilter { relation: optional_relation }),
         });
         self
+    }
+
+    pub(crate) fn to_filter(&self) -> Result<wire::RelationshipFilter, Error> {
+        if self.has_empty_part {
+            return Err(Error::new(ErrorKind::InvalidInput, "the pattern has an empty type, id or relation"));
+        }
+        Ok(self.filter.clone())
     }
 }

@@ -1,10 +1,13 @@
 //! The request types of the client: checks and writes, and the objects and subjects in them. The node validates the
 //! names.
 
+use std::fmt;
+
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::precondition::Operation as Expectation;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 
+use crate::error::{Error, ErrorKind};
 use crate::internal::random_idempotency_key;
 use crate::query::{fully_consistent, query_options};
 use crate::relationships::{Pattern, Relationship};
@@ -19,6 +22,36 @@ impl Object {
     pub fn new(object_type: impl Into<String>, id: impl Into<String>) -> Self {
         Self(wire::ObjectReference { object_type: object_type.into(), object_id: id.into() })
     }
+
+    /// The type, such as `document`.
+    #[must_use]
+    pub fn object_type(&self) -> &str {
+        &self.0.object_type
+    }
+
+    /// The id, such as `plan`.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.0.object_id
+    }
+
+    /// The message, for a call that is about exactly one object.
+    pub(crate) fn to_single(&self) -> Result<wire::ObjectReference, Error> {
+        if self.object_type().is_empty() || matches!(self.id(), "" | "*") {
+            return Err(Error::new(
+                ErrorKind::InvalidInput,
+                format!("{:?} does not name one object", self.to_string()),
+            ));
+        }
+        Ok(self.0.clone())
+    }
+}
+
+/// `document:plan`.
+impl fmt::Display for Object {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.object_type(), self.id())
+    }
 }
 
 /// Who a check or a relationship is about: an [`Object`], which converts into a subject, or a [set](Subject::set).
@@ -30,6 +63,26 @@ impl Subject {
     #[must_use]
     pub fn set(object: &Object, relation: impl Into<String>) -> Self {
         Self(wire::SubjectReference { object: Some(object.0.clone()), optional_relation: relation.into() })
+    }
+
+    /// The subject itself, or the object of a set: `group:staff` in `group:staff#member`.
+    #[must_use]
+    pub fn object(&self) -> Object {
+        Object(self.0.object.clone().unwrap_or_default())
+    }
+
+    /// The relation of a set: `member` in `group:staff#member`.
+    #[must_use]
+    pub fn relation(&self) -> Option<&str> {
+        Some(self.0.optional_relation.as_str()).filter(|relation| !relation.is_empty())
+    }
+}
+
+/// `user:emil`, or `group:staff#member`.
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.object())?;
+        self.relation().map_or(Ok(()), |relation| write!(f, "#{relation}"))
     }
 }
 
@@ -44,6 +97,7 @@ impl From<&Object> for Subject {
 #[derive(Debug, Clone)]
 pub struct Check {
     pub(crate) request: wire::CheckPermissionRequest,
+    pub(crate) contextual: Vec<Relationship>,
 }
 
 impl Check {
@@ -56,10 +110,17 @@ impl Check {
             subject: Some(subject.into().0),
             ..Default::default()
         };
-        Self { request }
+        Self { request, contextual: Vec::new() }
     }
 
     query_options!();
+
+    /// The error of a denial.
+    pub(crate) fn denied(&self, missing_context: Vec<String>) -> Error {
+        let wire::CheckPermissionRequest { resource, permission, subject, .. } = self.request.clone();
+        let (resource, subject) = (Object(resource.unwrap_or_default()), Subject(subject.unwrap_or_default()));
+        Error::denied(format!("{subject} does not have the permission {permission} on {resource}"), missing_context)
+    }
 }
 
 /// One request for all `checks`, with a consistency that satisfies each of them.
@@ -153,7 +214,7 @@ impl Write {
 
     /// Succeeds only once no node or edge can answer without the write; otherwise fails with
     /// [`ErrorKind::NotEnforced`](crate::ErrorKind::NotEnforced). An unresponsive node delays the write for 10.5 seconds by
-    /// default, so set a longer [timeout](crate::ClientBuilder::timeout). Nodes before 1.1 refuse such a write.
+    /// default, so set a longer [timeout](crate::Client::with_timeout). Nodes before 1.1 refuse such a write.
     #[must_use]
     pub fn await_enforced(self) -> Self {
         Self { is_awaited: true, ..self }

@@ -1,5 +1,7 @@
 //! Failover, deadlines and retries of the client, against mock nodes on this machine.
 
+mod calls;
+
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -531,12 +533,12 @@ async fn a_name_with_several_addresses_is_several_nodes_and_is_resolved_again() 
     }));
     let name = format!("http://nodes.test:{port}");
     let endpoint = tonic::transport::Endpoint::from_shared(name.clone()).unwrap();
-    let nodes = nodes::Nodes::new(vec![(name, endpoint.into())], resolver, LONG).unwrap();
+    let nodes = nodes::Nodes::new(vec![(name, endpoint.into())], resolver).unwrap();
     let send = |attempt: internal::Attempt| async move {
         PermissionsServiceClient::new(attempt.channel).check_permission(check().request).await
     };
-    nodes.call(internal::CallKind::Read, send).await.expect("the third address answers");
+    nodes.call(internal::CallKind::Read, LONG, send).await.expect("the third address answers");
     *records.lock() = [202, 203, 204].map(address);
-    nodes.call(internal::CallKind::Read, send).await.expect("the new address answers");
+    nodes.call(internal::CallKind::Read, LONG, send).await.expect("the new address answers");
     assert_eq!([&old.received("host")[0], &new.received("host")[0]], ["nodes.test"; 2]);
 }

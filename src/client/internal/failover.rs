@@ -4,6 +4,7 @@
 //! A frozen machine still accepts connections, and a request that is sent there stays without an answer. So nothing is
 //! sent to a node that has not answered a probe of its health, and a node is probed while a call waits for it.
 
+use std::fmt::Display;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
@@ -95,6 +96,8 @@ pub struct Failover {
     /// The node that answered last, which is asked first next time.
     preferred: AtomicUsize,
     timeout: Timeout,
+    /// Whether retries and failed nodes are `tracing` events. Edges, connectors and commands report failures in their own way.
+    has_events: bool,
 }
 
 #[derive(Debug)]
@@ -108,6 +111,8 @@ struct Node {
     is_responsive: AtomicBool,
     /// Whether the last answer was a proxy's, which could not reach the node.
     is_bad_gateway: AtomicBool,
+    /// Whether an event has reported a failure, and the node has not served a call since.
+    is_reported: AtomicBool,
     /// Whether there are other endpoints to prefer.
     has_alternatives: bool,
 }
@@ -210,6 +215,8 @@ struct CallState {
     unknown: Option<CallError>,
     /// Whether any attempt may have taken effect, also by an answer that is not a node's, such as a proxy's UNAVAILABLE.
     may_have_effect: bool,
+    /// Why the next attempt is needed, unless it is the first.
+    retry_cause: Option<String>,
 }
 
 impl CallState {
@@ -249,12 +256,12 @@ impl Failover {
         Ok(Self::with_resolvers(nodes.collect(), timeout, probing))
     }
 
-    /// `endpoints` must not be empty.
-    pub(crate) fn with_resolvers(
-        endpoints: Vec<(String, GrpcEndpoint, Resolver)>,
-        timeout: Timeout,
-        probing: Probing,
-    ) -> Self {
+    /// For a [`Client`](crate::Client), each of whose calls names its timeout. `endpoints` must not be empty.
+    pub(crate) fn of_client(endpoints: Vec<(String, GrpcEndpoint, Resolver)>) -> Self {
+        Self { has_events: true, ..Self::with_resolvers(endpoints, Timeout::Total(DEFAULT_TIMEOUT), Probing::Patient) }
+    }
+
+    fn with_resolvers(endpoints: Vec<(String, GrpcEndpoint, Resolver)>, timeout: Timeout, probing: Probing) -> Self {
         let has_alternatives = endpoints.len() > 1;
         let nodes = endpoints.into_iter().map(|(name, endpoint, resolver)| {
             let connect = || Arc::new(Connection::new(endpoint.clone(), resolver.clone()));
@@ -267,10 +274,11 @@ impl Failover {
                 probe_connection,
                 is_responsive: AtomicBool::new(false),
                 is_bad_gateway: AtomicBool::new(false),
+                is_reported: AtomicBool::new(false),
                 has_alternatives,
             }
         });
-        Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout }
+        Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout, has_events: false }
     }
 
     /// The position of the node that answered last.
@@ -280,9 +288,35 @@ impl Failover {
 
     /// Lets later calls begin after the node at position `at`, unless another node is preferred by now. The connection is replaced
     /// if it stays silent: behind a load balancer, a new one may reach another server.
-    pub(crate) fn pass_over(&self, at: usize) {
+    pub(crate) fn pass_over(&self, at: usize, cause: &str) {
+        self.report_failure(at, &cause);
         self.nodes[at].connection.suspect_silence();
         let _ = self.preferred.compare_exchange(at, (at + 1) % self.nodes.len(), Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Reports a failure once, however many calls meet it.
+    fn report_failure(&self, at: usize, cause: &dyn Display) {
+        let node = &self.nodes[at];
+        if self.has_events && !node.is_reported.swap(true, Ordering::Relaxed) {
+            tracing::warn!(endpoint = %node.endpoint, %cause, "a node has failed");
+        }
+    }
+
+    fn report_retry(&self, at: usize, call: &mut CallState) {
+        if let Some(cause) = call.retry_cause.take().filter(|_| self.has_events) {
+            tracing::info!(endpoint = %self.nodes[at].endpoint, %cause, "retrying a call");
+        }
+    }
+
+    fn record_success(&self, at: usize, timeout: Timeout) {
+        let node = &self.nodes[at];
+        self.preferred.store(at, Ordering::Relaxed);
+        node.connection.note_answer();
+        node.is_bad_gateway.store(false, Ordering::Relaxed);
+        node.is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
+        if node.is_reported.swap(false, Ordering::Relaxed) {
+            tracing::info!(endpoint = %node.endpoint, "a node serves calls again");
+        }
     }
 
     /// Probes the node at this position among the endpoints, without a time limit.
@@ -314,11 +348,12 @@ impl Failover {
         self.run(self.begin(timeout, kind), &AtomicUsize::new(0), send).await
     }
 
-    /// Like [`Self::call`]. After half of the timeout, a call that may be sent twice also goes to the other nodes: a node that
+    /// Like [`Self::call`]. After half of `window`, a call that may be sent twice also goes to the other nodes: a node that
     /// is cut off from its cluster answers probes, but holds calls. The first attempt keeps running, since its node may only be slow.
     pub(crate) async fn call_hedged<T, F, Answer>(
         &self,
         kind: CallKind,
+        window: Duration,
         deadline: Instant,
         send: F,
     ) -> Result<Response<T>, CallError>
@@ -326,8 +361,8 @@ impl Failover {
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let (window, asked) = (self.timeout.retry_window(), AtomicUsize::new(self.preferred()));
-        let call = CallState { deadline, ..self.begin(self.timeout, kind) };
+        let (timeout, asked) = (Timeout::Total(window), AtomicUsize::new(self.preferred()));
+        let call = CallState { deadline, ..self.begin(timeout, kind) };
         let mut first = pin!(self.run(call, &asked, &send));
         if kind == CallKind::Write {
             return first.await;
@@ -339,12 +374,17 @@ impl Failover {
         if self.nodes.iter().all(|node| node.endpoint == self.nodes[slow].endpoint) {
             return first.await;
         }
-        let hedge =
-            CallState { deadline, unprobed: slow + 1..slow + self.nodes.len(), ..self.begin(self.timeout, kind) };
+        let hedge = CallState {
+            deadline,
+            unprobed: slow + 1..slow + self.nodes.len(),
+            retry_cause: Some(format!("{} has not answered within {:?}", self.nodes[slow].endpoint, window / 2)),
+            ..self.begin(timeout, kind)
+        };
         let (error, of_hedge) = match select(first, Box::pin(self.run(hedge, &asked, &send))).await {
             Either::Left((Ok(response), _)) => return Ok(response),
             Either::Right((Ok(response), _)) => {
                 self.nodes[slow].is_responsive.store(false, Ordering::Relaxed);
+                self.report_failure(slow, &"another node was asked later, and answered first");
                 return Ok(response);
             }
             Either::Left((Err(error), _)) if kind == CallKind::Read && !error.is_transient() => return Err(error),
@@ -379,6 +419,7 @@ impl Failover {
         loop {
             let at = self.next_node(&mut call).await?;
             asked.store(at, Ordering::Relaxed);
+            self.report_retry(at, &mut call);
             let attempt =
                 Attempt { channel: self.nodes[at].connection.channel(), timeout: timeout.for_attempt(call.deadline) };
             let answer = async {
@@ -388,10 +429,7 @@ impl Failover {
             };
             let error = match select(pin!(answer), self.wait_for_loss(at, &call)).await {
                 Either::Left((Ok(response), _)) => {
-                    self.preferred.store(at, Ordering::Relaxed);
-                    self.nodes[at].connection.note_answer();
-                    self.nodes[at].is_bad_gateway.store(false, Ordering::Relaxed);
-                    self.nodes[at].is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
+                    self.record_success(at, timeout);
                     return Ok(response);
                 }
                 Either::Left((Err(status), _)) => CallError::new(kind, &self.nodes[at].endpoint, status),
@@ -415,6 +453,7 @@ impl Failover {
             answered: None,
             unknown: None,
             may_have_effect: false,
+            retry_cause: None,
         }
     }
 
@@ -487,9 +526,18 @@ impl Failover {
             call.unprobed.start += 1;
             match probed {
                 Ok(()) => return Some(at),
-                Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
-                Err(ProbeError::Silent) => call.silent.push(at),
-                Err(ProbeError::BadGateway) => call.bad_gateways.push(at),
+                Err(ProbeError::Unreachable(error)) => {
+                    self.report_failure(at, &error);
+                    call.unsent.push((self.nodes[at].endpoint.clone(), error));
+                }
+                Err(ProbeError::Silent) => {
+                    self.report_failure(at, &"it has not answered a probe in time");
+                    call.silent.push(at);
+                }
+                Err(ProbeError::BadGateway) => {
+                    self.report_failure(at, &"its proxy cannot reach it");
+                    call.bad_gateways.push(at);
+                }
             }
         }
         None
@@ -525,6 +573,9 @@ impl Failover {
             node.is_responsive.store(false, Ordering::Relaxed);
         }
         node.is_bad_gateway.store(error.is_bad_gateway(), Ordering::Relaxed);
+        if !error.is_answer() || error.is_bad_gateway() {
+            self.report_failure(at, &error);
+        }
         // These settle what earlier attempts left open. A cluster that refuses the key has refused it in every attempt.
         if error.is_not_enforced() || error.refuses_idempotency_key() {
             return Some(error);
@@ -533,6 +584,7 @@ impl Failover {
             // A refusal by one node does not undo what another one may have done.
             return Some(call.unknown.take().unwrap_or(error).after_attempts(call.may_have_effect));
         }
+        call.retry_cause = Some(error.to_string());
         call.may_have_effect |= error.effect() != Effect::None;
         if error.outcome_unknown() {
             call.unknown.get_or_insert(error);

@@ -1,0 +1,149 @@
+//! What the calls send, refuse and report. `tests/sdk` has their scenarios against real nodes.
+
+use std::io;
+use std::time::SystemTime;
+
+use super::*;
+use crate::suspensions::{Resumption, Suspension};
+use crate::watches::Watch;
+use crate::{Context, ids};
+
+fn emil() -> Object {
+    Object::new("user", "emil")
+}
+
+fn member(group: &str) -> Relationship {
+    Relationship::new(&Object::new("group", group), "member", &emil())
+}
+
+/// For each request, whether it had more than 30 seconds.
+fn were_patient(node: &MockNode) -> Vec<bool> {
+    let is_long =
+        |text: String| text.strip_suffix('u').is_some_and(|micros| micros.parse::<u64>().unwrap() > 30_000_000);
+    node.received("grpc-timeout").into_iter().map(is_long).collect()
+}
+
+#[tokio::test]
+async fn a_deletion_has_the_long_timeout_and_a_write_the_usual_one() {
+    let node = MockNode::start([fail(ErrorCode::UnknownDefinition, Effect::None)]).await;
+    let client = Client::builder([&node.endpoint]).build().unwrap();
+    let pattern = Pattern::of_subject(&emil());
+    client.delete_relationships(&pattern).await.unwrap_err();
+    client.write(&write().await_enforced()).await.unwrap_err();
+    client.with_timeout(Duration::from_secs(20)).delete_relationships(&pattern).await.unwrap_err();
+    client.with_timeout(Duration::from_secs(90)).write(&write().await_enforced()).await.unwrap_err();
+    assert_eq!(were_patient(&node), [true, false, false, true]);
+    assert_eq!(node.received("quorate-await"), ["required"; 4]);
+}
+
+#[tokio::test]
+async fn a_clone_has_its_own_metadata_and_knows_the_failed_node() {
+    let failed = MockNode::start([fail(ErrorCode::Unavailable, Effect::None)]).await;
+    let healthy = MockNode::start([Reply::Succeed]).await;
+    let original = client([&failed.endpoint, &healthy.endpoint], LONG).with_metadata("traceparent", "first").unwrap();
+    let clone = original.with_timeout(2 * LONG).with_store("tenant").unwrap().with_metadata("Traceparent", "second");
+    for client in [&original, &clone.unwrap(), &original] {
+        client.authorize(&check()).await.unwrap();
+    }
+    assert_eq!(healthy.received("quorate-store"), ["shop", "tenant", "shop"]);
+    assert_eq!(healthy.received("traceparent"), ["first", "second", "first"]);
+    assert_eq!(failed.received("host").len(), 1);
+}
+
+#[tokio::test]
+async fn input_that_could_mean_something_else_is_refused_before_any_request() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    let client = client([&node.endpoint], LONG);
+    let mut errors = vec![client.with_store("").unwrap_err(), client.with_actor(" ").unwrap_err()];
+    for name in
+        ["Authorization", "quorate-store", "grpc-timeout", "quorate-relationship-bin", "quorate-watch-snapshot", ""]
+    {
+        errors.push(client.with_metadata(name, "value").unwrap_err());
+    }
+    errors.extend(["", "a\nb", "ü"].map(|value| client.with_metadata("traceparent", value).unwrap_err()));
+    let keyed = client.with_metadata(KEY, "job-7").unwrap();
+    errors.push(keyed.write(&write()).await.unwrap_err());
+    errors.push(client.resume(&Resumption::new([&emil(), &Object::new("", "ann")])).await.unwrap_err());
+    errors.push(client.suspend(&Suspension::new([&emil(), &Object::new("user", "*")], "why")).await.unwrap_err());
+    for watch in [Watch::after(""), Watch::existing().types([""])] {
+        errors.push(client.watch(&watch).await.unwrap_err());
+    }
+    let with = |groups: &[&str]| groups.iter().fold(check(), |check, group| check.relationships(&[member(group)]));
+    for checks in [[with(&[]), with(&["a"])], [with(&["a"]), with(&[])], [with(&["a", "b"]), with(&["b"])]] {
+        errors.push(client.check_bulk(&checks).await.unwrap_err());
+    }
+    for error in errors {
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None), "{error:?}");
+    }
+    assert!(node.requests.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_hedge_carries_the_contextual_relationships_of_both_lists() {
+    let (slow, second) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Succeed]).await);
+    let check = check().relationships(&[member("a"), member("b")]).relationships(&[member("c")]);
+    client([&slow.endpoint, &second.endpoint], SHORT).authorize(&check).await.unwrap();
+    for node in [slow, second] {
+        assert_eq!(node.requests.lock()[0].get_all("quorate-relationship-bin").iter().count(), 3);
+    }
+}
+
+#[tokio::test]
+async fn an_answer_without_an_explanation_is_an_error_even_if_it_allows() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    assert_eq!(client([&node.endpoint], LONG).explain(&check()).await.unwrap_err().kind(), ErrorKind::Internal);
+}
+
+#[test]
+fn a_relationship_and_an_id_are_read_as_they_were_made() {
+    let (stored, end) = (Context::new([("most", 100)]).unwrap(), SystemTime::now());
+    let staff = Subject::set(&Object::new("group", ids::escape_id("r&d=*")), "member");
+    let made = Relationship::new(&emil(), "manager", staff).caveat("below", &stored).expires_at(end);
+    assert_eq!(made.to_string(), "user:emil#manager@group:r=26d=3D=2A#member");
+    assert_eq!(
+        (made.caveat_name(), made.caveat_context(), made.expiration()),
+        (Some("below"), Some(stored), Some(end))
+    );
+    assert_eq!(ids::unescape_id(made.subject().object().id()).as_deref(), Some("r&d=*"));
+    assert_eq!((member("a").caveat_context(), member("a").subject().relation()), (None, None));
+}
+
+static EVENTS: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+
+struct EventWriter;
+
+impl io::Write for EventWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        EVENTS.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A subscriber of this thread alone would miss the events that another test's thread has reached first.
+#[tokio::test]
+async fn each_retry_is_an_event_and_a_failed_node_is_reported_once() {
+    tracing_subscriber::fmt().with_writer(|| EventWriter).with_ansi(false).init();
+    let bad_gateway = || Reply::Http(502, "");
+    let proxy = MockNode::start([bad_gateway(), bad_gateway(), Reply::Succeed]).await;
+    let sealed = MockNode::start([fail(ErrorCode::Unavailable, Effect::None)]).await;
+    let span = tracing::info_span!("observed");
+    let client = client([&sealed.endpoint, &proxy.endpoint], LONG);
+    tracing::Instrument::instrument(client.authorize(&check()), span).await.unwrap();
+    let events = String::from_utf8(EVENTS.lock().clone()).unwrap();
+    let count = |words: &str| {
+        let words = format!("{words} endpoint={}", proxy.endpoint);
+        events.lines().filter(|line| line.contains("observed") && line.contains(&words)).count()
+    };
+    assert_eq!(["a node has failed", "retrying a call", "a node serves calls again"].map(count), [1, 3, 1], "{events}");
+}
+
+#[test]
+fn the_manual_shows_the_example_service() {
+    let page = include_str!("../../../docs/develop/rust.md");
+    assert!(page.contains(include_str!("../examples/notes/src/main.rs")));
+    assert!(page.contains(include_str!("../examples/notes/schema.zed")));
+}

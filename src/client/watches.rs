@@ -1,0 +1,311 @@
+//! The request and the results of [`Client::watch`]: every change of relationships, once and in order.
+//!
+//! A watch is one stream after another. Each stream begins after the last zookie that the application has received, at any node.
+
+use std::fmt;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_convert::to_context;
+use quorate_core::model::Backoff;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::watch_service_client::WatchServiceClient;
+use quorate_wire::authzed::v1::{RelationshipUpdate, WatchKind, WatchRequest, WatchResponse, ZedToken};
+use quorate_wire::quorate::v1::GetFloorsRequest;
+use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::{Status, Streaming};
+
+use crate::client::{Client, MAX_RESPONSE_BYTES};
+use crate::error::{Error, ErrorKind};
+use crate::internal::{Attempt, CallError, CallKind, DEFAULT_TIMEOUT, Health, MAX_TIMEOUT, NodeChannel};
+use crate::nodes::ServingNode;
+use crate::relationships::Relationship;
+
+pub(crate) const SNAPSHOT_HEADER: &str = "quorate-watch-snapshot";
+/// With the hash, a node refuses to resume if the cluster was rolled back meanwhile.
+const HISTORY_HASH_HEADER: &str = "x-quorate-watch-history-hash";
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// A stream that has lasted this long was no failed attempt: a proxy may end each stream before its first checkpoint.
+const MIN_SERVED: Duration = Duration::from_secs(1);
+/// How long a stream may be quiet before each probe of its node, and how long the probe may take.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// A node repeats its checkpoint every 20 seconds. After this many probes without one, the stream itself is dead.
+const MAX_PROBES: usize = 9;
+
+/// The request of [`Client::watch`]: where the watch begins, and what it is about.
+#[derive(Debug, Clone)]
+pub struct Watch {
+    start: Start,
+    types: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+enum Start {
+    Existing,
+    After(String),
+    Now,
+}
+
+impl Watch {
+    /// Begins with all existing relationships, as touches. These changes have no zookie; a checkpoint after them has the first.
+    #[must_use]
+    pub fn existing() -> Self {
+        Self { start: Start::Existing, types: Vec::new() }
+    }
+
+    /// Begins after the state of a zookie, such as that of a [`Change`] or of a write.
+    #[must_use]
+    pub fn after(zookie: impl Into<String>) -> Self {
+        Self { start: Start::After(zookie.into()), types: Vec::new() }
+    }
+
+    /// Begins with a checkpoint of the state in which [`Client::watch`] was called.
+    #[must_use]
+    pub fn from_now() -> Self {
+        Self { start: Start::Now, types: Vec::new() }
+    }
+
+    /// Only the relationships whose resources have one of these types. Without any, all relationships.
+    #[must_use]
+    pub fn types(mut self, types: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.types.extend(types.into_iter().map(Into::into));
+        self
+    }
+}
+
+/// One transaction, a part of the existing relationships, or a checkpoint without updates.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Change {
+    /// What has changed.
+    pub updates: Vec<Update>,
+    /// Where to [resume](Watch::after) after this change. `None` for a part of the existing relationships.
+    pub zookie: Option<String>,
+}
+
+/// The change of one relationship.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Update {
+    /// The relationship exists now, with this caveat and this expiration.
+    Touch(Relationship),
+    /// The relationship no longer exists.
+    Delete(Relationship),
+}
+
+/// A running watch. Dropping it ends the watch.
+pub struct Changes(BoxStream<'static, Result<Change, Error>>);
+
+impl Changes {
+    /// Waits for the next change, and resumes at any node after a failure. No change is lost if the future is dropped, as in
+    /// `tokio::select!`.
+    ///
+    /// # Errors
+    /// If no node has served the watch within the [time limit](crate::ClientBuilder::wait_timeout), or a node refuses it, for
+    /// example because the cluster no longer has the history after the zookie. The next call then tries again from the same
+    /// zookie. If the existing relationships break off, every call fails: discard them, and begin a new watch.
+    pub async fn next(&mut self) -> Result<Change, Error> {
+        self.0.next().await.expect("the stream of a watch has no end")
+    }
+}
+
+impl fmt::Debug for Changes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Changes").finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Begins a watch. It reports relationships only, and no suspensions.
+    ///
+    /// # Errors
+    /// If the zookie or a type is empty, or for [`Watch::from_now`] if no node answers. [`Changes::next`] reports all else.
+    pub async fn watch(&self, watch: &Watch) -> Result<Changes, Error> {
+        if watch.types.iter().any(String::is_empty) || matches!(&watch.start, Start::After(it) if it.is_empty()) {
+            return Err(Error::new(ErrorKind::InvalidInput, "the watch has an empty zookie or type"));
+        }
+        let (after, checkpoint) = match &watch.start {
+            Start::Existing => (None, None),
+            Start::After(zookie) => (Some(zookie.clone()), None),
+            // Without a zookie, a watch that broke before its first message would resume with a gap.
+            Start::Now => {
+                let zookie = Some(self.current_zookie().await?);
+                (zookie.clone(), Some(Ok(Change { updates: Vec::new(), zookie })))
+            }
+        };
+        let follower = Follower {
+            client: self.clone(),
+            types: watch.types.clone(),
+            after,
+            history_hash: AsciiMetadataValue::from_static(""),
+            is_in_snapshot: false,
+            stream: None,
+        };
+        // The stream keeps the future of an unfinished `next`.
+        let changes = futures::stream::unfold((follower, false), |(mut follower, has_failed)| async move {
+            // A loop that ignores errors must not spin.
+            if has_failed {
+                sleep(MAX_PAUSE).await;
+            }
+            let change = follower.next_change().await;
+            let has_failed = change.is_err();
+            Some((change, (follower, has_failed)))
+        });
+        Ok(Changes(futures::stream::iter(checkpoint).chain(changes).boxed()))
+    }
+
+    async fn current_zookie(&self) -> Result<String, Error> {
+        let send = |channel: NodeChannel| async move {
+            ConsistencyServiceClient::new(channel).get_floors(GetFloorsRequest {}).await
+        };
+        let zookie = self.read(&[], send).await?.read_at.map(|zookie| zookie.token);
+        zookie.ok_or_else(|| Error::new(ErrorKind::Internal, "the answer has no zookie"))
+    }
+}
+
+/// The position of a watch, and its current stream.
+struct Follower {
+    client: Client,
+    types: Vec<String>,
+    /// `None` until all existing relationships have arrived.
+    after: Option<String>,
+    history_hash: AsciiMetadataValue,
+    /// Whether the application has a part of the existing relationships. No other stream can continue those.
+    is_in_snapshot: bool,
+    stream: Option<OpenStream>,
+}
+
+impl Follower {
+    async fn next_change(&mut self) -> Result<Change, Error> {
+        let patience = self.client.wait_timeout;
+        let (mut deadline, mut backoff) = (Instant::now() + patience, Backoff::new(FIRST_PAUSE, MAX_PAUSE));
+        loop {
+            let error = match self.stream.take() {
+                Some(mut stream) => match stream.receive().await {
+                    Ok(response) => {
+                        self.stream = Some(stream);
+                        return Ok(self.advance(response));
+                    }
+                    Err(error) => {
+                        if stream.opened.elapsed() >= MIN_SERVED {
+                            deadline = Instant::now() + patience;
+                            backoff.reset();
+                        } else if may_resume(&error) {
+                            stream.node.pass_over("it has ended a watch at once");
+                        }
+                        error
+                    }
+                },
+                None if self.is_in_snapshot => {
+                    let message = "the existing relationships broke off: discard them, and begin a new watch";
+                    return Err(Error::new(ErrorKind::Unavailable, message));
+                }
+                None => match self.open(deadline).await {
+                    Ok(stream) => {
+                        self.stream = Some(stream);
+                        continue;
+                    }
+                    Err(error) => error,
+                },
+            };
+            let pause = backoff.next_pause();
+            if !may_resume(&error) || Instant::now() + pause >= deadline {
+                return Err(Error::from_call(error));
+            }
+            tracing::info!(cause = %error, "a watch is interrupted");
+            sleep(pause).await;
+        }
+    }
+
+    fn open(&self, deadline: Instant) -> impl Future<Output = Result<OpenStream, CallError>> + use<> {
+        let request = WatchRequest {
+            optional_object_types: self.types.clone(),
+            optional_start_cursor: self.after.clone().map(|token| ZedToken { token }),
+            optional_update_kinds: vec![
+                WatchKind::IncludeRelationshipUpdates.into(),
+                WatchKind::IncludeCheckpoints.into(),
+            ],
+            ..Default::default()
+        };
+        let mut metadata = self.client.metadata.clone();
+        metadata.insert(HISTORY_HASH_HEADER, self.history_hash.clone());
+        if self.after.is_none() {
+            metadata.insert(SNAPSHOT_HEADER, AsciiMetadataValue::from_static("true"));
+        }
+        let nodes = self.client.nodes.clone();
+        async move {
+            let send = |attempt: Attempt| {
+                // The time limit is for the beginning of the stream, and must not end it.
+                let channel = Attempt { timeout: MAX_TIMEOUT, ..attempt }.channel(metadata.clone());
+                let mut node = WatchServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
+                let request = request.clone();
+                async move { node.watch(request).await }
+            };
+            let limit = DEFAULT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+            let responses = nodes.call(CallKind::Read, limit, send).await?.into_inner();
+            Ok(OpenStream { responses, node: nodes.serving(), opened: Instant::now() })
+        }
+    }
+
+    /// Moves the position past a response.
+    fn advance(&mut self, response: WatchResponse) -> Change {
+        let zookie = response.changes_through.map(|zookie| zookie.token);
+        if zookie.is_some() {
+            self.after.clone_from(&zookie);
+            let entry = to_context(response.full_revision_metadata.get(2)).unwrap_or_default();
+            let hash = entry.get("history_hash").and_then(|hash| hash.as_str()?.parse().ok());
+            self.history_hash = hash.unwrap_or_else(|| AsciiMetadataValue::from_static(""));
+        }
+        self.is_in_snapshot = self.after.is_none();
+        Change { updates: response.updates.into_iter().map(to_update).collect(), zookie }
+    }
+}
+
+fn to_update(update: RelationshipUpdate) -> Update {
+    let is_deleted = update.operation() == Operation::Delete;
+    let relationship = Relationship(update.relationship.unwrap_or_default());
+    if is_deleted { Update::Delete(relationship) } else { Update::Touch(relationship) }
+}
+
+fn may_resume(error: &CallError) -> bool {
+    error.is_transient() || error.is_unexplained()
+}
+
+/// One call of `Watch` that a node has accepted.
+struct OpenStream {
+    responses: Streaming<WatchResponse>,
+    node: ServingNode,
+    opened: Instant,
+}
+
+impl OpenStream {
+    async fn receive(&mut self) -> Result<WatchResponse, CallError> {
+        let status = tokio::select! {
+            biased;
+            response = self.responses.message() => match response {
+                Ok(Some(response)) => return Ok(response),
+                Ok(None) => Status::unavailable("the node has ended the watch"),
+                Err(status) => status,
+            },
+            cause = wait_for_fault(&self.node) => {
+                self.node.pass_over(cause);
+                Status::unavailable(cause)
+            }
+        };
+        Err(CallError::in_stream(status))
+    }
+}
+
+/// A node that is frozen, or cut off from its cluster, keeps its streams open, and looks like a cluster without changes.
+async fn wait_for_fault(node: &ServingNode) -> &'static str {
+    for _ in 0..MAX_PROBES {
+        sleep(PROBE_INTERVAL).await;
+        if timeout(PROBE_INTERVAL, node.health()).await != Ok(Health::Serving) {
+            return "the node of the watch is silent, or not ready";
+        }
+    }
+    "the watch gets no checkpoints"
+}
