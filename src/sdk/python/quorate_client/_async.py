@@ -153,6 +153,7 @@ class AsyncClient(BaseClient):
     check = _awaitable(_reads.check)
     authorize = _awaitable(_reads.authorize)
     decide = _awaitable(_reads.decide)
+    explain = _awaitable(_reads.explain)
     check_many = _awaitable(_reads.check_many)
     authorize_change = _awaitable(_reads.authorize_change)
     filter = _awaitable(_reads.filter_resources)

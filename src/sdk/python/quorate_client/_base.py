@@ -108,10 +108,10 @@ class BaseClient:
         token = ",".join(zookie for zookie in zookies if zookie)
         return {"at_least_as_fresh": {"token": token}} if token else self._default_consistency
 
-    def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None) -> Flow[Any]:
+    def _read(self, name: str, fields: Mapping[str, Any], timeout: float | None, metadata: Metadata = ()) -> Flow[Any]:
         called = method(name)
-        limit = seconds(timeout, self._timeout)
-        return (yield from call_hedged(self._nodes, called, called.request(**fields), self._metadata, limit)).response
+        request, limit = called.request(**fields), seconds(timeout, self._timeout)
+        return (yield from call_hedged(self._nodes, called, request, [*self._metadata, *metadata], limit)).response
 
     def _send(self, called: Method, request: Any, metadata: Metadata, timeout: float | None) -> Flow[tuple[Any, tuple[str, ...]]]:
         """Makes any call. Returns the response, and the names of the unawaited edges."""

@@ -11,7 +11,7 @@ from ._base import BaseClient, Zookies
 from ._columns import Column, ColumnType, Resource, as_column
 from ._errors import InvalidRequest
 from ._references import Id, Name
-from ._relationships import Context
+from ._relationships import Context, ContextualRelationships
 from ._results import Filter
 from ._steps import Flow
 
@@ -28,6 +28,7 @@ class FilterOptions(TypedDict, total=False):
     fixed: Mapping[str, Id | Name]
     at_least: Zookies
     context: Context | None
+    relationships: ContextualRelationships
     timeout: float | None
 
 
@@ -117,14 +118,14 @@ class Model:
         return _reads.filter_resources(client, self.type, permission, subject, **table, **options)
 
     def compare(
-        self, client: BaseClient, permission: str, subject: Name, context: Context | None, rows: Iterable[Sequence[Any]]
+        self, client: BaseClient, permission: str, subject: Name, options: FilterOptions, rows: Iterable[Sequence[Any]]
     ) -> Flow[None]:
         """Raises AssertionError unless checks allow exactly the selected rows. A row is its id, and whether it is selected."""
         found = [(self._id_in_cluster(cell), bool(is_selected)) for cell, is_selected in rows if cell is not None]
         if not found:
             raise AssertionError(f"the table of {self.type} has no row, so there is nothing to compare")
         checks = [((self.type, row_id), permission, subject) for row_id, _ in found]
-        answers = yield from _reads.check_many(client, checks, context=context)
+        answers = yield from _reads.check_many(client, checks, context=options["context"], relationships=options["relationships"])
         differences = [
             f"{self.type}:{row_id}: the filter "
             + ("selects it, but a check denies" if is_selected else "omits it, but a check allows")

@@ -9,11 +9,22 @@ from ._base import BaseClient, Zookies, seconds
 from ._columns import Column, as_column, encode_column
 from ._endpoints import LOG
 from ._errors import Denied, InvalidRequest, QuorateError, from_status, is_reset, unavailable
+from ._explanations import Explanation, decode_explanation
 from ._references import Id, Name, Reference
-from ._relationships import Context, Match, Relationship, Update, decode_relationship, encode_context, encode_match
+from ._relationships import (
+    Context,
+    ContextualRelationships,
+    Match,
+    Relationship,
+    Update,
+    decode_relationship,
+    encode_context,
+    encode_contextual,
+    encode_match,
+)
 from ._results import Answers, Change, Decision, Everyone, Filter
 from ._retries import Backoff, await_addresses, call_hedged, connected
-from ._steps import Emit, Flow, ItemFlow, Receive, Subscribe, Wait
+from ._steps import Emit, Flow, ItemFlow, Metadata, Receive, Subscribe, Wait
 
 T = TypeVar("T")
 
@@ -29,10 +40,20 @@ def _query(client: BaseClient, resource: Name, permission: str, subject: Name, c
     return {**fields, "permission": permission, "context": encode_context(context)}
 
 
-def _ask(client: BaseClient, name: str, fields: dict[str, Any], consistency: object, timeout: float | None) -> Flow[Any]:
+def _ask(
+    client: BaseClient, name: str, fields: dict[str, Any], consistency: object, contextual: Metadata, timeout: float | None
+) -> Flow[Any]:
+    """Asks the edges first, unless the check has contextual relationships, which edges refuse."""
+    if contextual:
+        return (yield from client._read(name, {**fields, "consistency": consistency}, timeout, contextual))
     called = method(name)
     request, limit = called.request(consistency=consistency, **fields), seconds(timeout, client._timeout)
     return (yield from call_hedged(client._nodes, called, request, client._metadata, limit, client._edges)).response
+
+
+def _decision(answer: Any) -> Decision:
+    missing = tuple(answer.partial_caveat_info.missing_required_context)
+    return Decision(answer.permissionship == _CHECK_ALLOWS, missing, answer.checked_at.token)
 
 
 def _require_allowed(answer: Any, query: dict[str, Any]) -> None:
@@ -53,11 +74,15 @@ def check(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[bool]:
-    """Whether the subject has the permission. False if that depends on a value that `context` lacks."""
-    query = _query(self, resource, permission, subject, context)
-    answer = yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)
+    """Whether the subject has the permission. False if that depends on a value that `context` lacks.
+
+    relationships: up to 200 results of `touch`, which count for this call only, such as the groups of a login token.
+    """
+    query, contextual = _query(self, resource, permission, subject, context), encode_contextual(self._spelling, relationships)
+    answer = yield from _ask(self, "CheckPermission", query, self._consistency(at_least), contextual, timeout)
     return bool(answer.permissionship == _CHECK_ALLOWS)
 
 
@@ -69,11 +94,12 @@ def authorize(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[None]:
     """Raises Denied unless the subject has the permission."""
-    query = _query(self, resource, permission, subject, context)
-    _require_allowed((yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)), query)
+    query, contextual = _query(self, resource, permission, subject, context), encode_contextual(self._spelling, relationships)
+    _require_allowed((yield from _ask(self, "CheckPermission", query, self._consistency(at_least), contextual, timeout)), query)
 
 
 def decide(
@@ -84,13 +110,31 @@ def decide(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[Decision]:
     """Like `check`, with the missing context and the zookie of the answer."""
-    query = _query(self, resource, permission, subject, context)
-    answer = yield from _ask(self, "CheckPermission", query, self._consistency(at_least), timeout)
-    missing = tuple(answer.partial_caveat_info.missing_required_context)
-    return Decision(answer.permissionship == _CHECK_ALLOWS, missing, answer.checked_at.token)
+    query, contextual = _query(self, resource, permission, subject, context), encode_contextual(self._spelling, relationships)
+    return _decision((yield from _ask(self, "CheckPermission", query, self._consistency(at_least), contextual, timeout)))
+
+
+def explain(
+    self: BaseClient,
+    resource: Name,
+    permission: str,
+    subject: Name,
+    *,
+    at_least: Zookies = None,
+    context: Context | None = None,
+    relationships: ContextualRelationships = (),
+    timeout: float | None = None,
+) -> Flow[Explanation]:
+    """Like `decide`, with the reasons. It costs more, and its result may name other people's relationships."""
+    fields = _query(self, resource, permission, subject, context)
+    fields |= {"consistency": self._consistency(at_least), "with_tracing": True}
+    metadata = [("x-quorate-proof", "typed"), *encode_contextual(self._spelling, relationships)]
+    answer = yield from self._read("CheckPermission", fields, timeout, metadata)
+    return decode_explanation(self._spelling, _decision(answer), answer.debug_trace.check)
 
 
 def check_many(
@@ -99,14 +143,15 @@ def check_many(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[list[bool]]:
     """The answer to each (resource, permission, subject), in order. Raises if one of them cannot be answered."""
     items, answers = [_query(self, *one, context) for one in checks], Answers()
-    consistency = self._consistency(at_least)
+    consistency, contextual = self._consistency(at_least), encode_contextual(self._spelling, relationships)
     for start in range(0, len(items), _CHECKS_PER_CALL):
         batch = {"items": items[start : start + _CHECKS_PER_CALL]}
-        for pair in (yield from _ask(self, "CheckBulkPermissions", batch, consistency, timeout)).pairs:
+        for pair in (yield from _ask(self, "CheckBulkPermissions", batch, consistency, contextual, timeout)).pairs:
             if pair.HasField("error"):
                 raise from_status(pair.error, is_read=True)
             answers.append(pair.item.permissionship == _CHECK_ALLOWS)
@@ -130,11 +175,16 @@ def authorize_change(
 
 
 def _pages(
-    client: BaseClient, name: str, fields: dict[str, Any], timeout: float | None, convert: Callable[[Any], T | None]
+    client: BaseClient,
+    name: str,
+    fields: dict[str, Any],
+    timeout: float | None,
+    convert: Callable[[Any], T | None],
+    metadata: Metadata = (),
 ) -> ItemFlow[T]:
     """Each page is read whole before the application sees it. So an unread list holds no stream, and any node can continue it."""
     while True:
-        page = yield from client._read(name, fields, timeout)
+        page = yield from client._read(name, fields, timeout, metadata)
         for result in page:
             if (item := convert(result)) is not None:
                 yield Emit(item)
@@ -151,6 +201,7 @@ def lookup_resources(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> ItemFlow[str]:
     """The ids of the objects on which the subject has the permission. `timeout` is for each page of 1,000."""
@@ -161,7 +212,7 @@ def lookup_resources(
     fields: dict[str, Any] = {"resource_object_type": resource_type, "permission": permission}
     fields |= {"subject": self._spelling.subject(subject), "optional_limit": _PAGE_SIZE}
     fields |= {"consistency": self._consistency(at_least), "context": encode_context(context)}
-    return _pages(self, "LookupResources", fields, timeout, convert)
+    return _pages(self, "LookupResources", fields, timeout, convert, encode_contextual(self._spelling, relationships))
 
 
 def lookup_subjects(
@@ -172,6 +223,7 @@ def lookup_subjects(
     *,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> ItemFlow[str | Everyone]:
     """The ids of the subjects that have the permission, and an `Everyone` if a wildcard has it."""
@@ -187,7 +239,7 @@ def lookup_subjects(
     fields: dict[str, Any] = {"resource": self._spelling.object(resource), "permission": permission}
     fields |= {"subject_object_type": subject_type, "optional_concrete_limit": _PAGE_SIZE}
     fields |= {"consistency": self._consistency(at_least), "context": encode_context(context)}
-    return _pages(self, "LookupSubjects", fields, timeout, convert)
+    return _pages(self, "LookupSubjects", fields, timeout, convert, encode_contextual(self._spelling, relationships))
 
 
 def relationships(
@@ -213,6 +265,7 @@ def filter_resources(
     placeholder_offset: int = 0,
     at_least: Zookies = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[Filter]:
     """A condition for your database that selects the rows on which the subject has the permission.
@@ -240,7 +293,7 @@ def filter_resources(
         "placeholder": placeholder,
         "placeholder_offset": placeholder_offset,
     }
-    answer = yield from self._read("FilterResources", fields, timeout)
+    answer = yield from self._read("FilterResources", fields, timeout, encode_contextual(self._spelling, relationships))
     sql, missing = answer.sql, tuple(answer.missing_required_context)
     condition = answer.elasticsearch_query if dialect == "elasticsearch" else sql.condition
     if not condition or not answer.column_types_applied:

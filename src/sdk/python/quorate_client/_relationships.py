@@ -2,7 +2,7 @@
 
 import base64
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -16,12 +16,16 @@ from google.protobuf.json_format import MessageToDict
 from ._api import message
 from ._errors import InvalidRequest
 from ._references import Name, Reference, Spelling, duration_text, in_utc, required, time_text
+from ._steps import Metadata
 
 Context: TypeAlias = Mapping[str, Any]
 # An application writes any name; results have references.
 N_co = TypeVar("N_co", bound=Name, covariant=True)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+# In Base64 and with their names, the headers then fit into the 128 KiB of a node. A larger request would get an error without a
+# reason, or end the connection that all calls share.
+_MAX_CONTEXTUAL, _MAX_CONTEXTUAL_BYTES = 200, 64 << 10
 
 
 @dataclass(frozen=True)
@@ -41,6 +45,10 @@ class Relationship(Generic[N_co]):
 class Update(Generic[N_co]):
     operation: Literal["touch", "create", "delete"]
     relationship: Relationship[N_co]
+
+
+ContextualRelationships: TypeAlias = Sequence[Update[Name]]
+"""Results of `touch`, which count for one query only."""
 
 
 @dataclass(frozen=True)
@@ -124,16 +132,35 @@ def encode_update(spelling: Spelling, update: Update[Name]) -> dict[str, Any]:
     return {"operation": f"OPERATION_{update.operation.upper()}", "relationship": encoded}
 
 
+def encode_contextual(spelling: Spelling, relationships: ContextualRelationships) -> Metadata:
+    """The metadata with a query's contextual relationships."""
+    # An iterator would be empty in the second query, which would then miss a ban.
+    if not isinstance(relationships, Sequence) or isinstance(relationships, str):
+        raise InvalidRequest(f"`relationships` must be a list or a tuple, but is {relationships!r}")
+    encoded = []
+    for update in relationships:
+        if not isinstance(update, Update) or update.operation != "touch":
+            raise InvalidRequest(f"a contextual relationship must be the result of touch(…), but is {update!r}")
+        fields = encode_update(spelling, update)["relationship"]
+        encoded.append(message("authzed.api.v1.Relationship")(**fields).SerializeToString())
+    count, size = len(encoded), sum(map(len, encoded))
+    if count > _MAX_CONTEXTUAL or size > _MAX_CONTEXTUAL_BYTES:
+        raise InvalidRequest(
+            f"the query has {count} contextual relationships with {size} bytes, but the limits are {_MAX_CONTEXTUAL} and "
+            f"{_MAX_CONTEXTUAL_BYTES}; send fewer, or store them"
+        )
+    return [("quorate-relationship-bin", it) for it in encoded]
+
+
 def decode_relationship(spelling: Spelling, stored: Any) -> Relationship[Reference]:
-    caveat, expiry = stored.optional_caveat, stored.optional_expires_at
-    has_expiry = stored.HasField("optional_expires_at")
+    caveat = stored.optional_caveat
     return Relationship(
         spelling.reference(stored.resource),
         stored.relation,
         spelling.reference(stored.subject.object, stored.subject.optional_relation),
         caveat.caveat_name or None,
         MessageToDict(caveat.context) if caveat.caveat_name else None,
-        _EPOCH + timedelta(seconds=expiry.seconds, microseconds=expiry.nanos // 1000) if has_expiry else None,
+        decode_time(stored.optional_expires_at) if stored.HasField("optional_expires_at") else None,
     )
 
 
@@ -168,6 +195,10 @@ def encode_precondition(spelling: Spelling, precondition: Precondition) -> dict[
 def encode_time(moment: datetime) -> Any:
     since = in_utc(moment) - _EPOCH
     return message("google.protobuf.Timestamp")(seconds=since.days * 86400 + since.seconds, nanos=since.microseconds * 1000)
+
+
+def decode_time(timestamp: Any) -> datetime:
+    return _EPOCH + timedelta(seconds=timestamp.seconds, microseconds=timestamp.nanos // 1000)
 
 
 def encode_context(context: Context | None) -> Any:

@@ -98,6 +98,7 @@ class Client(BaseClient):
     check = _blocking(_reads.check)
     authorize = _blocking(_reads.authorize)
     decide = _blocking(_reads.decide)
+    explain = _blocking(_reads.explain)
     check_many = _blocking(_reads.check_many)
     authorize_change = _blocking(_reads.authorize_change)
     filter = _blocking(_reads.filter_resources)

@@ -21,7 +21,7 @@ from ._django_subclasses import returned_subclasses
 from ._errors import InvalidRequest
 from ._models import FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
 from ._references import Name
-from ._relationships import Context
+from ._relationships import Context, ContextualRelationships
 from ._results import Filter
 from ._steps import Flow
 from ._sync import Client
@@ -166,15 +166,17 @@ def assert_filter_matches_checks(
     *,
     using: str | None = None,
     context: Context | None = None,
+    relationships: ContextualRelationships = (),
 ) -> None:
     """For tests: checks every row of `model`, and raises AssertionError unless `permitted` selects exactly the allowed ones."""
     if not isinstance(client, Client):
         raise TypeError("this assertion queries the database synchronously, and needs a Client")
     described = _describe(model, "", using)
-    condition = permitted(client, model, permission, subject, using=using, context=context)
+    options = FilterOptions(context=context, relationships=relationships)
+    condition = permitted(client, model, permission, subject, using=using, **options)
     is_selected = models.Case(models.When(models.Q(condition), then=1), default=0)
     rows = model._base_manager.using(using).values_list(described.expressions[0], is_selected)
-    client._run(described.compare(client, permission, subject, context, rows))
+    client._run(described.compare(client, permission, subject, options, rows))
 
 
 def _key_names(model: Any) -> list[str]:

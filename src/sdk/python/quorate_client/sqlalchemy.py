@@ -22,7 +22,7 @@ from ._columns import ColumnType
 from ._errors import InvalidRequest
 from ._models import Dialect, FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
 from ._references import Name
-from ._relationships import Context
+from ._relationships import Context, ContextualRelationships
 from ._results import Filter
 from ._steps import Flow
 from ._sync import Client
@@ -105,31 +105,52 @@ def permitted(
 
 @overload
 def assert_filter_matches_checks(
-    client: Client, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+    client: Client,
+    session: Any,
+    model: Any,
+    permission: str,
+    subject: Name,
+    *,
+    context: Context | None = None,
+    relationships: ContextualRelationships = (),
 ) -> None: ...
 @overload
 def assert_filter_matches_checks(
-    client: AsyncClient, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+    client: AsyncClient,
+    session: Any,
+    model: Any,
+    permission: str,
+    subject: Name,
+    *,
+    context: Context | None = None,
+    relationships: ContextualRelationships = (),
 ) -> Coroutine[Any, Any, None]: ...
 def assert_filter_matches_checks(
-    client: Client | AsyncClient, session: Any, model: Any, permission: str, subject: Name, *, context: Context | None = None
+    client: Client | AsyncClient,
+    session: Any,
+    model: Any,
+    permission: str,
+    subject: Name,
+    *,
+    context: Context | None = None,
+    relationships: ContextualRelationships = (),
 ) -> Any:
     """For tests: checks every row of `model`, and raises AssertionError unless `permitted` selects exactly the allowed ones."""
-    described = _describe(session, model)
+    described, options = _describe(session, model), FilterOptions(context=context, relationships=relationships)
 
     def query(condition: Permitted) -> Any:
         return sqlalchemy.select(described.expressions[0], sqlalchemy.case((condition, 1), else_=0)).where(*condition.criteria)
 
     async def compare(client: AsyncClient) -> None:
-        rows = await session.execute(query(await permitted(client, session, model, permission, subject, context=context)))
-        await client._run(described.compare(client, permission, subject, context, rows))
+        rows = await session.execute(query(await permitted(client, session, model, permission, subject, **options)))
+        await client._run(described.compare(client, permission, subject, options, rows))
 
     if isinstance(client, AsyncClient):
         return Pending(compare(client))
     if hasattr(session, "run_sync"):
         raise TypeError("an async session needs an AsyncClient, such as the fixture async_quorate, and `await`")
-    rows = session.execute(query(permitted(client, session, model, permission, subject, context=context)))
-    return client._run(described.compare(client, permission, subject, context, rows))
+    rows = session.execute(query(permitted(client, session, model, permission, subject, **options)))
+    return client._run(described.compare(client, permission, subject, options, rows))
 
 
 def _own_rows(model: Any, id_column: Any) -> tuple[Any, ...]:

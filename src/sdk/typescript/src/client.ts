@@ -12,6 +12,7 @@ import { ObjectService } from '../generated/quorate/v1/object_pb.js';
 import { StoreService } from '../generated/quorate/v1/store_pb.js';
 import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
 import { AbortError, AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
+import { Explanation } from './explanations.js';
 import { type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { Failure } from './failure.js';
 import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
@@ -85,16 +86,27 @@ export class Client {
   /** A check with its details. Test `allowed`: the result itself is truthy. */
   async decide(resource: ObjectName, permission: string, subject: SubjectName, options: CheckOptions = {}): Promise<Decision> {
     requireOptions(options, CHECK_OPTIONS);
-    const call = this.#session.read(options, 'check');
+    const call = this.#session.query(options, 'check');
     const request = { ...this.#item([resource, permission, subject], options), consistency: call.consistency };
     const { response } = await this.#session.unary(PERMISSIONS.checkPermission, request, call);
     return toDecision(response, response.checkedAt?.token);
   }
 
+  /** Like `decide`, with the reasons. It costs more, and its result may name other people's relationships. */
+  async explain(resource: ObjectName, permission: string, subject: SubjectName, options: CheckOptions = {}): Promise<Explanation> {
+    requireOptions(options, CHECK_OPTIONS);
+    const call = this.#session.query(options);
+    const metadata = call.metadata.clone();
+    metadata.set('x-quorate-proof', 'typed');
+    const request = { ...this.#item([resource, permission, subject], options), consistency: call.consistency, withTracing: true };
+    const { response } = await this.#session.unary(PERMISSIONS.checkPermission, request, { ...call, metadata });
+    return new Explanation(toDecision(response, response.checkedAt?.token), response.debugTrace, this.#session.names);
+  }
+
   /** The answers to many checks, in their order. Throws if one of them fails. */
   async checkMany(checks: readonly Check[], options: CheckOptions = {}): Promise<boolean[]> {
     requireOptions(options, CHECK_OPTIONS);
-    const call = this.#session.read(options, 'check');
+    const call = this.#session.query(options, 'check');
     const items = requireArray('the checks', checks).map((check) => {
       if (!Array.isArray(check) || check.length !== 3) throw invalid('each check', '[resource, permission, subject]', check);
       return this.#item(check, options);
@@ -120,7 +132,7 @@ export class Client {
     resource: ObjectName,
     permission: string,
     subject: SubjectName,
-    options: Omit<CheckOptions, 'atLeast'> = {},
+    options: Omit<CheckOptions, 'atLeast' | 'relationships'> = {},
   ): Promise<string> {
     requireOptions(options, ['context', ...COMMON_OPTIONS]);
     const check: Check = [resource, permission, subject];
@@ -369,7 +381,7 @@ export class Client {
     options: CheckOptions,
     table: Description,
   ): Promise<FilterResourcesResponse> {
-    const call = this.#session.read(options);
+    const call = this.#session.query(options);
     const query = this.#resourceQuery(type, permission, subject, options);
     const request = { ...table, ...query, consistency: call.consistency };
     return (await this.#session.unary(FilterService.method.filterResources, request, call)).response;
@@ -377,7 +389,7 @@ export class Client {
 
   async *#lookupResources(type: string, permission: string, subject: SubjectName, options: CheckOptions = {}) {
     requireOptions(options, CHECK_OPTIONS);
-    const call = this.#session.read(options);
+    const call = this.#session.query(options);
     const query = this.#resourceQuery(type, permission, subject, options);
     const request = { ...query, consistency: call.consistency, optionalLimit: PAGE_SIZE };
     for await (const found of this.#pages(PERMISSIONS.lookupResources, request, call)) {
@@ -389,7 +401,7 @@ export class Client {
   async *#lookupSubjects(resource: ObjectName, permission: string, type: string, options: CheckOptions = {}) {
     requireOptions(options, CHECK_OPTIONS);
     const { names } = this.#session;
-    const call = this.#session.read(options);
+    const call = this.#session.query(options);
     const request = {
       optionalConcreteLimit: PAGE_SIZE,
       resource: names.object(resource),

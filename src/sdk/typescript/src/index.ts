@@ -4,6 +4,7 @@ export { Client } from './client.js';
 export type { Check, ConditionalWriteOptions } from './client.js';
 export type { JsonObject, JsonValue } from '@bufbuild/protobuf';
 export type { Decision, DeletedObject, List, Resumed, Suspended, Written } from './results.js';
+export type { Explanation, Proof, Step, Verdict } from './explanations.js';
 export type {
   CallOptions,
   CheckOptions,

@@ -5,6 +5,7 @@ import { inspect, types } from 'node:util';
 import type { JsonObject, JsonValue } from '@bufbuild/protobuf';
 import { type Timestamp, timestampFromDate } from '@bufbuild/protobuf/wkt';
 import { InvalidRequest } from './errors.js';
+import type { Update } from './relationships.js';
 
 /** `full` sees every acknowledged write. `fast` is answered from a replica, which may be up to 10 seconds behind. */
 export type Consistency = 'full' | 'fast';
@@ -30,6 +31,8 @@ export interface ReadOptions extends CommonOptions {
 
 export interface CheckOptions extends ReadOptions {
   context?: Context | undefined;
+  /** Up to 200 results of `touch`, which count for this call only, such as the groups of a login token. */
+  relationships?: readonly Update[] | undefined;
 }
 
 export interface WriteOptions extends CommonOptions {
@@ -59,7 +62,7 @@ export interface CallOptions extends CommonOptions {
 
 export const COMMON_OPTIONS = ['timeoutMs', 'signal'];
 export const READ_OPTIONS = ['atLeast', ...COMMON_OPTIONS];
-export const CHECK_OPTIONS = [...READ_OPTIONS, 'context'];
+export const CHECK_OPTIONS = [...READ_OPTIONS, 'context', 'relationships'];
 export const WRITE_OPTIONS = ['wait', 'reason', 'idempotencyKey', ...COMMON_OPTIONS];
 
 /** Longer times overflow Node's timers. */

@@ -1,12 +1,14 @@
-// The parts of a write (updates and preconditions), the patterns that match relationships, and relationships as results.
+// The parts of a write (updates and preconditions), the patterns that match relationships, contextual relationships, and
+// relationships as results.
 
 import type { JsonObject, MessageInitShape } from '@bufbuild/protobuf';
 import { timestampDate } from '@bufbuild/protobuf/wkt';
 import * as core from '../generated/authzed/api/v1/core_pb.js';
 import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
 import { InvalidRequest } from './errors.js';
-import { type Context, invalid, requireOptions, requireText, toContext, toTimestamp } from './options.js';
+import { type Context, invalid, requireArray, requireOptions, requireText, toContext, toTimestamp } from './options.js';
 import { type Names, type ObjectName, type Reference, type SubjectName, nameToText } from './references.js';
+import { encode } from './transport.js';
 
 export interface Qualifiers {
   /** The relationship counts only where this caveat holds. */
@@ -36,6 +38,12 @@ export interface Pattern {
 
 export const QUALIFIERS = ['caveat', 'caveatContext', 'expiresAt'];
 const PATTERN = ['resource', 'resourceType', 'relation', 'subject'];
+const MAX_CONTEXTUAL = 200;
+/**
+ * In Base64 and with their names, the headers then fit into the 128 KiB of a node. A larger request would get an error without a
+ * reason, or end the connection that all calls share.
+ */
+const MAX_CONTEXTUAL_BYTES = 64 << 10;
 
 /** A part of a request, which becomes a message once a client says how to spell ids. */
 export class Part<Kind extends string> {
@@ -161,6 +169,24 @@ export function mustNotExist(pattern: Matching): Precondition {
 function precondition(operation: permissions.Precondition_Operation, pattern: Matching): Precondition {
   const content = { mustExist: operation === permissions.Precondition_Operation.MUST_MATCH, ...pattern?.content };
   return new Part('precondition', content, (names) => ({ operation, filter: Part.toWire('pattern', pattern, names) }));
+}
+
+/** @internal The values of the metadata with a query's contextual relationships. */
+export function toContextual(relationships: readonly Update[], names: Names): Buffer[] {
+  const encoded = requireArray('relationships', relationships).map((it) => {
+    if (!(it instanceof Part) || it.content.operation !== 'touch') {
+      throw invalid('a contextual relationship', 'the result of touch()', it);
+    }
+    return encode(core.RelationshipSchema, Part.toWire('update', it, names).relationship ?? {});
+  });
+  const bytes = encoded.reduce((sum, it) => sum + it.length, 0);
+  if (encoded.length > MAX_CONTEXTUAL || bytes > MAX_CONTEXTUAL_BYTES) {
+    throw new InvalidRequest(
+      `the query has ${encoded.length} contextual relationships with ${bytes} bytes, but the limits are ${MAX_CONTEXTUAL} and ` +
+        `${MAX_CONTEXTUAL_BYTES}; send fewer, or store them`,
+    );
+  }
+  return encoded;
 }
 
 /** @internal */

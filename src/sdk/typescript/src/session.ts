@@ -7,9 +7,10 @@ import type { ConsistencySchema } from '../generated/authzed/api/v1/permission_s
 import { Host } from './endpoint.js';
 import { InvalidRequest } from './errors.js';
 import { type Call, IDEMPOTENCY_KEY } from './failover.js';
-import { type ReadOptions, type WriteOptions, type Zookie } from './options.js';
+import { type CheckOptions, type ReadOptions, type WriteOptions, type Zookie } from './options.js';
 import { invalid, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
 import { Names } from './references.js';
+import { toContextual } from './relationships.js';
 import { SETTINGS, type Settings } from './settings.js';
 import { AWAIT, type Method, Transport } from './transport.js';
 
@@ -82,6 +83,16 @@ export class Session {
     if (this.#ownsTransport) this.transport.close();
     // After `Client.fromEnv().withStore(…)`, nobody has the original client to close it.
     else this.transport.disconnectWhenIdle();
+  }
+
+  /** A check, a lookup or a filter. One with contextual relationships goes to the nodes, since edges refuse those. */
+  query(options: CheckOptions, kind: 'check' | 'read' = 'read'): Read {
+    const { relationships = [] } = options;
+    const [read, contextual] = [this.read(options, kind), toContextual(relationships, this.names)];
+    if (contextual.length === 0) return read;
+    const metadata = read.metadata.clone();
+    for (const it of contextual) metadata.add('quorate-relationship-bin', it);
+    return { ...read, kind: 'read', metadata };
   }
 
   read(options: ReadOptions, kind: 'check' | 'read' = 'read'): Read {
