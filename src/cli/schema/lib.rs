@@ -6,6 +6,7 @@
 mod change_line;
 mod comparison;
 mod diff;
+mod generate;
 mod large_stack;
 mod requirement;
 mod rollout;
@@ -51,6 +52,8 @@ enum SchemaCommand {
     /// Print the schema
     #[command(after_help = write::READ_EXAMPLES)]
     Read(quorate_cli_common::past::PastArgs),
+    /// Generate constants for the schema's names, in Python, TypeScript, Rust or Go
+    Generate(generate::GenerateArgs),
     /// List the versions that can still be read
     Versions(versions::VersionsArgs),
     /// Print a version
@@ -70,6 +73,7 @@ async fn run(args: SchemaArgs) -> Result<Exit, Failure> {
         SchemaCommand::Write(write) => write::run(&args.connection, write).await,
         SchemaCommand::Diff(diff) => diff::run(&args.connection, diff).await,
         SchemaCommand::Read(past) => write::read(&args.connection, past).await,
+        SchemaCommand::Generate(generate) => generate::run(&args.connection, generate).await,
         SchemaCommand::Versions(versions) => versions::run(&args.connection, versions).await,
         SchemaCommand::Show(show) => versions::show(&args.connection, show).await,
         SchemaCommand::Shadow(shadow) => shadow::run(&args.connection, shadow).await,

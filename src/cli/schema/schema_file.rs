@@ -1,6 +1,7 @@
 //! Loads a schema file and its imports as one text, and maps each line of that text back to its file and line.
 
-use std::path::Path;
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::input_file;
@@ -11,7 +12,9 @@ use quorate_core::schema::spicedb::Imported;
 use quorate_core::schema::{Schema, spicedb};
 use quorate_io::wall_clock;
 use quorate_validation::text_format::file_kind::FileKind;
-use quorate_validation::{Environment, OpenfgaFileKind, model_text, openfga_kind, validate, with_imports};
+use quorate_validation::{
+    Environment, Files, OpenfgaFileKind, TextFileError, model_text, openfga_kind, validate, with_imports,
+};
 
 /// A schema as one text, with the origin of its parts.
 #[derive(Debug)]
@@ -21,12 +24,19 @@ pub(super) struct LoadedSchema {
     written: String,
     /// `None` without imports: then positions in the text are positions in the file.
     imported: Option<Imported>,
+    /// The paths and texts of a model's modules, which `text` has as JSON.
+    pub(super) modules: Vec<(PathBuf, String)>,
 }
 
 impl LoadedSchema {
+    /// A schema that is one text.
+    pub(super) fn of_text(text: String) -> Self {
+        Self { written: text.clone(), text, imported: None, modules: Vec::new() }
+    }
+
     /// The origin of `line`: the file, relative to the directory of the first one, and the line in it. `None` without
     /// imports.
-    fn origin_of(&self, line: usize) -> Option<(&str, usize)> {
+    pub(super) fn origin_of(&self, line: usize) -> Option<(&str, usize)> {
         self.imported.as_ref()?.origin_of(line)
     }
 
@@ -66,18 +76,36 @@ pub(super) fn load(file: &Path) -> Result<LoadedSchema, Failure> {
         .map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
     // Check the model here, where the names of its files are known, and before there is a schema.
     if let Some(kind) = openfga_kind(file, &text) {
-        return Ok(LoadedSchema { text: model(kind, file, &text)?, written: text, imported: None });
+        let modules = ModuleFiles::default();
+        let model = model(&modules, kind, file, &text)?;
+        return Ok(LoadedSchema { text: model, written: text, imported: None, modules: modules.0.into_inner() });
     }
     match FileKind::from_file(file, &text) {
         Some(FileKind::Schema) | None => {}
         Some(other) => return Err(input_file::misplaced(other, file, "a schema")),
     }
     let imported = with_imports(&Disk, file, text.clone()).map_err(|error| Failure::new(error.to_string()))?;
-    Ok(LoadedSchema { text: imported.text.clone(), written: text, imported: Some(imported) })
+    Ok(LoadedSchema { text: imported.text.clone(), written: text, imported: Some(imported), modules: Vec::new() })
+}
+
+/// Reads from the disk, and keeps the modules that it has read.
+#[derive(Default)]
+struct ModuleFiles(RefCell<Vec<(PathBuf, String)>>);
+
+impl Files for ModuleFiles {
+    fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError> {
+        Disk.read(path, max_bytes)
+    }
+
+    fn read_below(&self, directory: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
+        let text = Disk.read_below(directory, name, max_bytes)?;
+        self.0.borrow_mut().push((directory.join(name), text.clone()));
+        Ok(text)
+    }
 }
 
 /// Returns the model in a file of this kind, validated and as one text.
-fn model(kind: OpenfgaFileKind, path: &Path, text: &str) -> Result<String, Failure> {
+fn model(files: &dyn Files, kind: OpenfgaFileKind, path: &Path, text: &str) -> Result<String, Failure> {
     let file = path.display();
     let refuse = |what: &str, hint: &str| Err(Failure::usage(format!("{file} is {what}, not a model")).hint(hint));
     match kind {
@@ -86,7 +114,7 @@ fn model(kind: OpenfgaFileKind, path: &Path, text: &str) -> Result<String, Failu
         }
         OpenfgaFileKind::Module => refuse("one module", "write fga.mod, which lists all modules of the model"),
         OpenfgaFileKind::Model | OpenfgaFileKind::Modules => {
-            model_text(&Disk, kind, path, text).map_err(|problem| Failure::new(problem.at(path)))
+            model_text(files, kind, path, text).map_err(|problem| Failure::new(problem.at(path)))
         }
     }
 }

@@ -170,7 +170,7 @@ fn with_model<T>(response: Response<T>) -> Response<(T, Option<String>)> {
     Response::from_parts(metadata, (message, model), extensions)
 }
 
-fn named(file: &Path) -> std::borrow::Cow<'_, str> {
+pub(super) fn named(file: &Path) -> std::borrow::Cow<'_, str> {
     if file == Path::new("-") { "standard input".into() } else { file.to_string_lossy() }
 }
 
