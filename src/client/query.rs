@@ -17,7 +17,7 @@ const CONTEXTUAL_HEADER: &str = "quorate-relationship-bin";
 /// reason, or end the connection that all calls share.
 const MAX_CONTEXTUAL_BYTES: usize = 64 << 10;
 
-/// The values of caveat parameters, for a query or a [`Relationship`](crate::Relationship).
+/// The values of caveat parameters, for a query or a [`Relationship`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Context(pub(crate) CaveatContext);
 

@@ -7,11 +7,13 @@ iterator gets that name; an iterator has the calls `next` (up to so many items) 
 addresses that the driver's resolver gives for a name.
 
 The answer is {"result": …} or {"error": {"type", "message", "code", "reason", "effect", "zookie", "missing_context"}}.
-A relationship is a string, and other results are objects with the package's fields.
+A relationship, a reference and a time are strings, and other results are objects with the package's fields. An explanation also
+has its `text`.
 
-The driver of a client that is no package has only what failures.py needs: `connect` (`endpoints`, `key`, `store`, `consistency`,
-`timeout`, `wait_timeout`), `check`, `grant`, `revoke`, `lookup_resources`, `watch` (`after`), `resolve` and `close`. Its error has
-the type `Unavailable` if the client has given up after transient errors.
+The Rust driver has the calls of that client, and gives its errors the packages' types. The drivers for Go and Java have only
+what failures.py needs: `connect` (`endpoints`, `key`, `store`, `consistency`, `timeout`, `wait_timeout`), `check`, `grant`,
+`revoke`, `lookup_resources`, `watch` (`after`), `resolve` and `close`. Their errors have the type `Unavailable` if the client
+has given up after transient errors.
 """
 
 import itertools
@@ -30,7 +32,7 @@ RETURN_A_HANDLE = ("with_store", "with_actor", "create_store", "lookup_resources
 PACKAGES = ("python", "asyncio", "node")
 # By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
 # until its timeout while no node is up; the others fail at once.
-LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"watch", "waiting"}}
+LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"waiting"}}
 
 
 class Failure(Exception):

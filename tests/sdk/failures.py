@@ -1,6 +1,7 @@
 """The table of failures that every client goes through: the packages, the Rust client, and the connection files for Go and Java."""
 
 import itertools
+import signal
 import time
 import uuid
 from collections.abc import Iterator
@@ -138,8 +139,6 @@ def a_list_that_breaks_is_whole_or_raises(store: Store) -> None:
 
 @with_each
 def a_watch_that_breaks_misses_and_repeats_nothing(store: Store) -> None:
-    if not store.driver.has("watch"):
-        return
     start = store.client.grant("note:start", "viewer", "user:ann")["zookie"]
     work(store.client, "")
     with Relay(store.cluster.clients[0]) as relay:
@@ -147,6 +146,31 @@ def a_watch_that_breaks_misses_and_repeats_nothing(store: Store) -> None:
         changes = store.connect(relay.port).watch(after=start)
         assert next_updates(changes, 3) == [f"touch note:{number}#viewer@user:ann" for number in range(3)]
         changes.close()
+
+
+def a_watch_leaves_a_node_that_is_frozen_or_cut_off(shared: list[Store]) -> None:
+    """Such a node keeps the stream open. Only the Rust client notices both."""
+    with partitioned(shared) as (cluster, follower, [store]):
+        follower_first = [cluster.clients[(follower + step) % 3] for step in range(3)]
+        writer = store.connect(*follower_first[1:])
+
+        def receive_news(changes: Handle, name: str) -> None:
+            work(writer, name)
+            assert next_updates(changes, 3) == [f"touch note:{name}{number}#viewer@user:ann" for number in range(3)]
+
+        def watch_at_the_follower(name: str) -> Handle:
+            changes: Handle = store.connect(*follower_first).watch(after=writer.grant(*VIEWER)["zookie"])
+            receive_news(changes, name)
+            return changes
+
+        changes = watch_at_the_follower("connected")
+        with cluster.cut_off(follower):
+            receive_news(changes, "cut")
+        cluster.await_ready(follower)
+        changes = watch_at_the_follower("running")
+        cluster.processes[follower].send_signal(signal.SIGSTOP)
+        receive_news(changes, "frozen")
+        cluster.processes[follower].send_signal(signal.SIGCONT)
 
 
 SCENARIOS: list[Scenario] = [

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from calls import ANN, SCHEMA, Store, next_updates
-from drivers import Driver, Failure, Handle, raises
+from contextual import two_hundred_contextual_relationships_all_count
+from drivers import Driver, Failure, Handle, fn, raises
 from harness import KEY, Cluster, Processes, call, free_ports, wait_for
 from relay import Relay, lose_request
 
@@ -62,20 +63,18 @@ def no_call_fails_when_the_leader_is_killed(stores: list[Store]) -> None:
     leader = wait_for("a leader", cluster.leader)[0]
     leader_first = [cluster.clients[(leader + step) % 3] for step in range(3)]
 
-    def watch_at_the_leader(store: Store) -> tuple[Store, Handle | None]:
+    def watch_at_the_leader(store: Store) -> tuple[Store, Handle]:
         start = store.client.grant("note:0", "viewer", "user:ann")["zookie"]
-        changes = store.connect(*leader_first).watch(after=start) if store.driver.has("watch") else None
+        changes = store.connect(*leader_first).watch(after=start)
         work(store.client, "before")
-        if changes:
-            next_updates(changes, 3)
+        next_updates(changes, 3)
         return store, changes
 
-    def go_on(watching: tuple[Store, Handle | None]) -> None:
+    def go_on(watching: tuple[Store, Handle]) -> None:
         store, changes = watching
         work(store.client, "after")
-        if changes:
-            assert next_updates(changes, 3) == [f"touch note:after{number}#viewer@user:ann" for number in range(3)]
-            changes.close()
+        assert next_updates(changes, 3) == [f"touch note:after{number}#viewer@user:ann" for number in range(3)]
+        changes.close()
         if store.driver.is_package:
             assert store.connect(*leader_first).resume("user:ann")["ended"] == 0
             # A write that cannot be repeated gets past a dead node too.
@@ -160,6 +159,11 @@ def a_revocation_is_enforced_beside_an_edge(stores: list[Store]) -> None:
             client = wait_for("the edge answers", answered_by_the_edge)
             with raises("InvalidRequest"):
                 store.driver.connect(relay.port, edges=[f"localhost:{port}"])
+            ban = [fn.touch("note:1", "banned", "user:ann")]
+            assert client.check(*ANN, relationships=ban) is False and client.explain(*ANN)["allowed"] is True
+            # An edge among the `endpoints` must not answer without the ban.
+            with raises("QuorateError", reason="UNSUPPORTED"):
+                store.connect(port, consistency="fast").check(*ANN, relationships=ban)
             # The edge holds another store than this one, so a node must answer.
             with raises("NotFound", reason="UNKNOWN_STORE"):
                 client.with_store("absent").check(*ANN)
@@ -230,7 +234,9 @@ def mutual_tls_works_and_an_unenforced_write_raises(stores: list[Store]) -> None
         together(clients, revoke)
 
 
+# tests/proxies runs these too.
 SCENARIOS = [
+    with_each(two_hundred_contextual_relationships_all_count),
     a_node_that_failed_is_avoided,
     a_revocation_is_enforced_beside_an_edge,
     no_call_fails_while_a_node_is_frozen,

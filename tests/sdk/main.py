@@ -12,18 +12,31 @@ from functools import partial
 
 import calls
 import connection_files
+import contextual
+import explanations
 import failover
 import failures
 import faults
+import removals
 from calls import Store
 from drivers import PACKAGES, Driver
 from faults import Scenario, together, with_each
 from harness import Cluster, Processes, end_on_signals, scratch_folder
 
-FOR_PACKAGES = [*map(with_each, calls.SCENARIOS + failover.SCENARIOS), *faults.SCENARIOS]
+FOR_ALL_THREE = [*map(with_each, contextual.SCENARIOS + removals.SCENARIOS), *explanations.SCENARIOS]
+FOR_PACKAGES = [*map(with_each, calls.SCENARIOS + failover.SCENARIOS), *FOR_ALL_THREE, *faults.SCENARIOS]
+# The packages' other scenarios need their spelling of names and values, or their way of retrying.
+ALSO_FOR_RUST = [
+    calls.suspensions_and_deletions_say_what_they_did,
+    calls.a_watch_resumes_without_gaps_or_raises,
+    failover.an_idle_watch_outlasts_the_resets_of_a_proxy,
+    failover.a_resume_is_sent_once_if_its_key_is_refused,
+    failover.a_repeated_suspend_or_resume_changes_nothing,
+]
 # What each driver runs besides the table of failures.
 ALSO: dict[str, list[Scenario]] = {
     **dict.fromkeys(PACKAGES, FOR_PACKAGES),
+    "rust": [*map(with_each, ALSO_FOR_RUST), *FOR_ALL_THREE, failures.a_watch_leaves_a_node_that_is_frozen_or_cut_off],
     "go": connection_files.SCENARIOS,
     "java": connection_files.SCENARIOS,
 }

@@ -22,6 +22,8 @@ class Call:
     forward: Callable[[], Iterator[bytes]]
     arrived_at: float
     authority: str
+    headers: list[tuple[str, Any]]
+    """Like `metadata`, with each value of a repeated name."""
 
     def fail(self, code: grpc.StatusCode = grpc.StatusCode.UNAVAILABLE) -> NoReturn:
         self.context.abort(code, "as scripted")
@@ -132,12 +134,16 @@ class Relay(grpc.GenericRpcHandler):
         """The metadata `name` of each call of `method`."""
         return [call.metadata.get(name) for call in self.calls if call.method == method]
 
+    def counts(self, method: str, name: str) -> list[int]:
+        """How many values of the metadata `name` each call of `method` had."""
+        return [sum(it == name for it, _ in call.headers) for call in self.calls if call.method == method]
+
     def service(self, details: Any) -> Any:
         def handle(request: bytes, context: Any) -> Iterator[bytes]:
-            metadata = {name: text for name, text in context.invocation_metadata() if name != "user-agent"}
+            headers = [(name, text) for name, text in context.invocation_metadata() if name != "user-agent"]
 
             def forward() -> Iterator[bytes]:
-                responses: Any = self.node.unary_stream(details.method)(request, metadata=tuple(metadata.items()))
+                responses: Any = self.node.unary_stream(details.method)(request, metadata=tuple(headers))
                 try:
                     yield from responses
                 except grpc.RpcError:
@@ -145,7 +151,7 @@ class Relay(grpc.GenericRpcHandler):
                     context.abort(responses.code(), responses.details())
 
             method, authority = details.method.rpartition("/")[2], context._rpc_event.call_details.host.decode()
-            call = Call(method, request, metadata, context, forward, time.monotonic(), authority)
+            call = Call(method, request, dict(headers), context, forward, time.monotonic(), authority, headers)
             self.calls.append(call)
             yield from next(self.faults.get(call.method, iter([pass_on])))(call)
 

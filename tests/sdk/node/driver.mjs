@@ -3,6 +3,7 @@
 import { promises as dns } from 'node:dns';
 import { isIP } from 'node:net';
 import { createInterface } from 'node:readline';
+import { inspect } from 'node:util';
 import * as sdk from 'quorate-client';
 
 const camel = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
@@ -36,9 +37,11 @@ function toArguments({ call, args = [], options = {} }) {
 function toResult(result) {
   if (!isObject(result)) return result ?? null;
   if (Array.isArray(result)) return result.map(toResult);
-  if ('resource' in result) return `${result.resource}#${result.relation}@${result.subject}`;
+  if (result instanceof Date) return result.toISOString();
+  if ('type' in result && 'id' in result) return String(result);
+  if ('subject' in result) return `${result.resource}#${result.relation}@${result.subject}`;
   const entries = Object.entries(result).map(([name, it]) => [snake(name), name === 'liftedRestrictions' ? it : toResult(it)]);
-  return Object.fromEntries(entries);
+  return Object.fromEntries('root' in result ? [...entries, ['text', inspect(result)]] : entries);
 }
 
 /** The addresses that scenarios have given to names. */

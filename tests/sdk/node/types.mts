@@ -12,7 +12,7 @@ import {
   sql,
   touch,
 } from 'quorate-client';
-import type { Change, Effect, Table, Written } from 'quorate-client';
+import type { Change, Effect, Explanation, Table, Written } from 'quorate-client';
 export type { Check, ConditionalWriteOptions, ErrorFields, JsonObject, Members, PrismaWhere, Retry } from 'quorate-client';
 
 const quorate = Client.fromEnv({ key: process.env.KEY, consistency: 'fast' });
@@ -41,7 +41,9 @@ const NOTES: Table = { id: { type: 'integer' }, columns: { parent: { name: 'fold
 const query: { text: string; values: unknown[] } = sql`SELECT ${await quorate.filter('note', 'view', 'user:ann', NOTES)}`;
 const effect = (error: unknown): Effect | readonly string[] | undefined =>
   error instanceof Denied ? error.missingContext : error instanceof QuorateError ? error.effect : undefined;
-export { allowed, changes, effect, query };
+const relationships = [touch('group:eng', 'member', 'user:ann')];
+const why: Explanation = await quorate.explain('note:7', 'view', 'user:ann', { relationships });
+export { allowed, changes, effect, query, why };
 
 // @ts-expect-error: a misspelled option
 await quorate.grant('note:7', 'viewer', 'user:ann', { expires: new Date() });
@@ -51,5 +53,7 @@ await quorate.check(['note', row.zookie], 'view', 'user:ann');
 await quorate.check(members('group:eng', 'member'), 'view', 'user:ann');
 // @ts-expect-error: a pattern is no update
 await quorate.write([matching({ resource: 'note:7' })]);
+// @ts-expect-error: the check of a change takes no contextual relationships
+await quorate.authorizeChange('note:7', 'view', 'user:ann', { relationships });
 // @ts-expect-error: a suspension needs a reason
 await quorate.suspend('user:ann', {});

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Any
 
 import quorate_client
-from quorate_client import AsyncClient, Client, QuorateError, Relationship, Written
+from quorate_client import AsyncClient, Client, Explanation, QuorateError, Reference, Relationship, Written
 
 CLIENT = AsyncClient if "--asyncio" in sys.argv else Client
 CONVERSIONS: dict[str, Any] = {"pair": lambda *parts: parts, "time": datetime.fromisoformat, "bigint": int}
@@ -40,10 +40,11 @@ def decoded(given: Any) -> Any:
 def encoded(result: Any) -> Any:
     if isinstance(result, Written):
         return {"zookie": result.zookie, "unawaited_edges": result.unawaited_edges}
-    if isinstance(result, Relationship):
+    if isinstance(result, Relationship | Reference | datetime):
         return str(result)
     if dataclasses.is_dataclass(result):
-        return {field.name: encoded(getattr(result, field.name)) for field in dataclasses.fields(result)}
+        fields = {field.name: encoded(getattr(result, field.name)) for field in dataclasses.fields(result)}
+        return fields | {"text": str(result)} if isinstance(result, Explanation) else fields
     return [encoded(it) for it in result] if isinstance(result, list | tuple | frozenset) else result
 
 

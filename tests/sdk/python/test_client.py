@@ -248,6 +248,27 @@ def test_a_watch_whose_read_was_cancelled_does_not_look_finished(client: Client,
         asyncio.run(read_after_cancelling())
 
 
+def test_contextual_relationships_are_a_list_of_touches(client: Client) -> None:
+    grant, check = ("note:1", "viewer", "user:zoe"), ("note:1", "view", "user:zoe")
+    mistakes: list[Any] = [
+        None,
+        "",
+        touch(*grant),
+        iter([touch(*grant)]),
+        [grant],
+        [delete(*grant)],
+        [touch(*grant[:2], "user:*")],
+    ]
+    for mistake in mistakes:
+        with pytest.raises(InvalidRequest):
+            client.check(*check, relationships=mistake)
+    assert client.decide(*check, relationships=(touch(*grant),)).allowed
+    with pytest.raises(TypeError, match="relationships"):
+        client.authorize_change(*check, relationships=[touch(*grant)])  # type: ignore[call-arg]
+    with pytest.raises(TypeError, match="allowed"):
+        bool(client.explain(*check))
+
+
 def test_only_a_subject_can_be_many(client: Client) -> None:
     for many in everyone("note"), members("org:acme", "member"):
         with pytest.raises(InvalidRequest):

@@ -275,6 +275,12 @@ def test_an_async_client_makes_the_same_filter(async_quorate: AsyncClient) -> No
     assert ids(Note.objects.filter(asyncio.run(permitted(async_quorate, Note, "view", "user:ann")))) == [1, 2]
 
 
+def test_a_filter_has_its_contextual_relationships(client: Client) -> None:
+    ban = [touch("note:1", "banned", "user:ann")]
+    assert ids(Note.objects.filter(permitted(client, Note, "view", "user:ann", relationships=ban))) == [2]
+    assert_filter_matches_checks(client, Note, "view", "user:ann", relationships=ban)
+
+
 def test_the_assertion_finds_a_row_that_differs(client: Client) -> None:
     assert_filter_matches_checks(client, Note, "view", "user:ann")
     Note.objects.create(id=5, author="ann")

@@ -8,7 +8,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from quorate_client import Client
+from quorate_client import Client, members, touch
 
 PAGE = Path(__file__).parents[3] / "docs/develop/python.md"
 
@@ -34,3 +34,17 @@ def test_the_examples_do_what_the_page_says(quorate: Client, monkeypatch: pytest
     assert [asyncio.run(status_of(page.app, "/notes/7", user)) for user in ("ann", "eve", "*")] == [200, 403, 400]
     page.test_the_list_of_notes_agrees_with_checks(quorate)
     page.engine.dispose()
+
+
+def test_an_explanation_prints_as_the_page_of_features_says(quorate: Client) -> None:
+    text = PAGE.with_name("client-features.md").read_text()
+
+    def blocks(language: str) -> list[str]:
+        return re.findall(rf"^```{language}\n(.*?)\n```$", text, re.MULTILINE | re.DOTALL)
+
+    quorate.write_schema(blocks("zed")[0])
+    quorate.grant("note:7", "viewer", members("group:eng", "member"))
+    printed: list[object] = []
+    page = {"quorate": quorate, "touch": touch, "token": {"groups": ["ops", "eng"]}, "print": printed.append}
+    exec("\n".join(blocks("python")[:2]), page)  # noqa: S102 (the repository's own page)
+    assert list(map(str, printed)) == blocks("text")

@@ -266,6 +266,14 @@ def test_an_async_session_is_filtered(client: Client, async_quorate: AsyncClient
     assert asyncio.run(visible()) == [1, 2]
 
 
+def test_a_cached_statement_has_the_contextual_relationships_of_its_own_filter(client: Client, session: Session) -> None:
+    for banned, expected in ([1], [2]), ([2], [1]), ([], [1, 2]):
+        bans = [touch(("note", it), "banned", "user:ann") for it in banned]
+        query = sa.select(Note.id).where(permitted(client, session, Note, "view", "user:ann", relationships=bans))
+        assert sorted(session.scalars(query)) == expected
+        assert_filter_matches_checks(client, session, Note, "view", "user:ann", relationships=bans)
+
+
 def test_the_assertion_finds_a_row_that_differs(client: Client, session: Session) -> None:
     assert_filter_matches_checks(client, session, Note, "view", "user:ann")
     session.add(Note(id=5, author="ann"))

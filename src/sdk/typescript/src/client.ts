@@ -93,7 +93,12 @@ export class Client {
   }
 
   /** Like `decide`, with the reasons. It costs more, and its result may name other people's relationships. */
-  async explain(resource: ObjectName, permission: string, subject: SubjectName, options: CheckOptions = {}): Promise<Explanation> {
+  async explain(
+    resource: ObjectName,
+    permission: string,
+    subject: SubjectName,
+    options: CheckOptions = {},
+  ): Promise<Explanation> {
     requireOptions(options, CHECK_OPTIONS);
     const call = this.#session.query(options);
     const metadata = call.metadata.clone();

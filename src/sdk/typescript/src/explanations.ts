@@ -149,11 +149,11 @@ function drawProof(proof: Proof, depth: number, prefix: string): string[] {
 }
 
 function drawStep(step: Step, depth: number): string[] {
-  const { relationship: it, proof } = step;
+  const { relationship: it, expired, values, missingContext, proof } = step;
   const prefix = step.excludes ? 'unless ' : '';
   const title = it ? `${it.resource}#${it.relation}@${it.subject}` : (step.call ?? (step.redacted && '(redacted)'));
   if (!title) return proof ? drawProof(proof, depth, prefix) : [];
-  const notes = [it?.caveat && `with ${it.caveat}`, step.expired && 'expired', step.values.join(', '), needs(step.missingContext)];
+  const notes = [it?.caveat && `with ${it.caveat}`, expired && 'expired', values.join(', '), needs(missingContext)];
   return [line(depth, prefix + title, step.verdict, notes), ...(proof ? drawProof(proof, depth + 1, '') : [])];
 }
 
