@@ -57,6 +57,14 @@ impl Change {
     }
 }
 
+/// A row, and its new state.
+#[derive(Debug, Clone)]
+pub struct RowUpdate {
+    pub table: TableName,
+    pub key: RowKey,
+    pub change: Change,
+}
+
 /// The last change of each row.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
@@ -128,9 +136,10 @@ impl PendingChanges {
     }
 
     /// The changes in the order in which they happened.
-    pub fn into_ordered(self) -> Vec<(TableName, RowKey, Change)> {
-        let mut ordered: Vec<_> = self.rows.into_iter().map(|((table, key), change)| (table, key, change)).collect();
-        ordered.sort_by(|(_, a_key, a), (_, b_key, b)| (a.version, a_key).cmp(&(b.version, b_key)));
+    pub fn into_ordered(self) -> Vec<RowUpdate> {
+        let mut ordered: Vec<_> =
+            self.rows.into_iter().map(|((table, key), change)| RowUpdate { table, key, change }).collect();
+        ordered.sort_by(|a, b| (a.change.version, &a.key).cmp(&(b.change.version, &b.key)));
         ordered
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_core::model::limits;
 use quorate_wire::quorate::v1 as wire;
 
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
@@ -57,7 +57,7 @@ pub(crate) trait Source: Send + Sync {
     fn linked(&self) -> Vec<TableName>;
 
     /// Restores the row stored as `row`, as far as its values were stored; `None` if its table is not mapped.
-    fn stored(&self, row: &wire::SourceRow) -> Option<(TableName, RowKey, Change)>;
+    fn stored(&self, row: &wire::SourceRow) -> Option<RowUpdate>;
 }
 
 /// Stores the changes of a source.
@@ -132,18 +132,18 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     }
 
     /// Fills in the unchanged values that the source omitted.
-    pub(crate) async fn complete(&self, changes: &mut [(TableName, RowKey, Change)]) -> Result<(), ConnectorError> {
+    pub(crate) async fn complete(&self, changes: &mut [RowUpdate]) -> Result<(), ConnectorError> {
         let mut lacking: BTreeMap<TableName, Vec<usize>> = BTreeMap::new();
-        for (at, (name, _, change)) in changes.iter().enumerate() {
+        for (at, RowUpdate { table: name, change, .. }) in changes.iter().enumerate() {
             if matches!(&change.state, State::Present { table, values } if table.lacks_a_value(values)) {
                 lacking.entry(name.clone()).or_default().push(at);
             }
         }
         for (name, row_ids) in lacking {
-            let keys: Vec<String> = row_ids.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
+            let keys: Vec<String> = row_ids.iter().map(|at| changes[*at].key.as_str().to_owned()).collect();
             let stored = self.stored_rows(&name.to_string(), &keys).await?;
             for at in row_ids {
-                let (_, key, change) = &mut changes[at];
+                let RowUpdate { key, change, .. } = &mut changes[at];
                 let Some(row) = stored.get(key.as_str()) else { continue };
                 let State::Present { table, values } = &mut change.state else { continue };
                 let kept = kept(&row.content);
@@ -178,11 +178,11 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     /// that `end` returns for the one before.
     pub(crate) async fn changes(
         &mut self,
-        changes: Vec<(TableName, RowKey, Change)>,
+        changes: Vec<RowUpdate>,
         end: impl Fn(S::Position) -> S::Position,
     ) -> Result<(), ConnectorError> {
         let changes = if self.is_linked { self.lookups.apply(changes) } else { changes };
-        let derive = |(table, key, change): &(TableName, RowKey, Change)| row_change(table, key, change, &self.lookups);
+        let derive = |RowUpdate { table, key, change }: &RowUpdate| row_change(table, key, change, &self.lookups);
         let mut derived: Vec<wire::RowChange> = changes.iter().map(derive).collect();
         if let Some(wire::RowChange { table, key, .. }) = derived.iter().find(|change| is_too_large(change)) {
             return Err(ConnectorError::Stuck(format!(
@@ -227,7 +227,7 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let mut cursor = Vec::new();
         loop {
             let page = self.page(&table.to_string(), cursor).await?;
-            for (table, key, change) in page.rows.iter().filter_map(|row| self.source.stored(row)) {
+            for RowUpdate { table, key, change } in page.rows.iter().filter_map(|row| self.source.stored(row)) {
                 self.lookups.offer(&table, &key, &change);
             }
             if page.cursor.is_empty() {
@@ -298,7 +298,8 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
                 if is_kept(&mut self.source, row) {
                     has_kept = true;
                 } else {
-                    gone.push((table.clone(), RowKey::stored(&row.key), Change { version, state: State::Gone }));
+                    let change = Change { version, state: State::Gone };
+                    gone.push(RowUpdate { table: table.clone(), key: RowKey::stored(&row.key), change });
                 }
             }
             if !gone.is_empty() {

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::{ColumnValue, RowKey};
 
@@ -125,11 +125,11 @@ impl RowLookups {
     }
 
     /// Applies changes in order, and adds the rows whose relationships change because of them.
-    pub fn apply(&mut self, mut changes: Vec<(TableName, RowKey, Change)>) -> Vec<(TableName, RowKey, Change)> {
+    pub fn apply(&mut self, mut changes: Vec<RowUpdate>) -> Vec<RowUpdate> {
         self.drop_older(&mut changes);
         let mut touched: HashMap<(usize, &RowKey), RowVersion> = HashMap::new();
         let mut changed: HashSet<u32> = HashSet::new();
-        for (name, key, change) in &changes {
+        for RowUpdate { table: name, key, change } in &changes {
             let at = self.table(name);
             let matters = match &change.state {
                 State::Present { table, values } => {
@@ -174,7 +174,8 @@ impl RowLookups {
             let table = self.bound[row.values.bound as usize].clone();
             let state = State::Present { values: row.values.unpack(&table), table };
             let name = self.tables[row.table as usize].name.clone();
-            all.push((name, RowKey::stored(&row.key), Change { version: row.version, state }));
+            let change = Change { version: row.version, state };
+            all.push(RowUpdate { table: name, key: RowKey::stored(&row.key), change });
         }
         all
     }
@@ -188,9 +189,9 @@ impl RowLookups {
     }
 
     /// If the source repeats changes, drops states that are older than the known state of their row.
-    fn drop_older(&mut self, changes: &mut Vec<(TableName, RowKey, Change)>) {
+    fn drop_older(&mut self, changes: &mut Vec<RowUpdate>) {
         let Some(mut newest) = self.newest.take() else { return };
-        changes.retain(|(name, key, change)| {
+        changes.retain(|RowUpdate { table: name, key, change }| {
             let known = newest.entry((self.table(name), key.as_str().into())).or_insert(change.version);
             let is_older = change.version < *known;
             *known = change.version.max(*known);
@@ -336,8 +337,9 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
             let values = row.iter().map(|text| ColumnValue::Text((*text).to_owned())).collect();
             let state = if is_gone { State::Gone } else { State::Present { table: table.clone(), values } };
             let change = Change { version: RowVersion { commit: self.version, part: 0 }, state };
-            let all = self.lookups.apply(vec![(table.name().clone(), RowKey::new([row[0]]), change)]);
-            let derive = |(_, key, change): (TableName, RowKey, Change)| {
+            let all =
+                self.lookups.apply(vec![RowUpdate { table: table.name().clone(), key: RowKey::new([row[0]]), change }]);
+            let derive = |RowUpdate { key, change, .. }| {
                 assert_eq!(change.version.commit, self.version, "what is derived again is newer than it was");
                 let State::Present { table, values } = &change.state else {
                     return (key.to_string(), "gone".to_owned());
@@ -380,8 +382,12 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
             let values = row.iter().map(|text| ColumnValue::Text((*text).to_owned())).collect();
             let state = if is_gone { State::Gone } else { State::Present { table: table.clone(), values } };
             let change = Change { version: RowVersion { commit: 1, part }, state };
-            let all = bench.lookups.apply(vec![(table.name().clone(), RowKey::new([row[0]]), change)]);
-            all.into_iter().map(|(_, key, change)| (key.to_string(), change.version.part)).collect::<Vec<_>>()
+            let all = bench.lookups.apply(vec![RowUpdate {
+                table: table.name().clone(),
+                key: RowKey::new([row[0]]),
+                change,
+            }]);
+            all.into_iter().map(|row| (row.key.to_string(), row.change.version.part)).collect::<Vec<_>>()
         };
         let row = |key: &str, part: u64| (key.to_owned(), part);
         assert_eq!(change("members", &["m", "red", "1"], 256, false), [row("m", 256)]);

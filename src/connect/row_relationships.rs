@@ -12,7 +12,7 @@ use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::row_change;
 use serde_json::{Map, Value as Json};
 
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::{Column, ColumnValue, RowKey};
 use crate::row_lookups::RowLookups;
@@ -146,14 +146,14 @@ pub fn kept(content: &[u8]) -> HashMap<String, ColumnValue> {
 }
 
 /// Restores the row that was stored as `row`, as far as its values were stored.
-pub(crate) fn stored(table: &Arc<BoundTable>, row: &wire::SourceRow) -> (TableName, RowKey, Change) {
+pub(crate) fn stored(table: &Arc<BoundTable>, row: &wire::SourceRow) -> RowUpdate {
     let kept = kept(&row.content);
     let unknown = if kept.is_empty() { ColumnValue::Unchanged } else { ColumnValue::Null };
     let value = |column: &Column| kept.get(&column.name).unwrap_or(&unknown).clone();
     let values = table.columns().iter().map(value).collect();
     let state = State::Present { table: table.clone(), values };
     let change = Change { version: RowVersion { commit: row.version, part: row.part }, state };
-    (table.name().clone(), RowKey::stored(&row.key), change)
+    RowUpdate { table: table.name().clone(), key: RowKey::stored(&row.key), change }
 }
 
 /// Divides changes into calls, in order.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::model::SourceFindings;
+use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1 as wire;
 use tokio::sync::{mpsc, oneshot};
 
@@ -120,6 +121,9 @@ impl DailyComparison {
         self.due_at = now() + INTERVAL_MS;
         match outcome {
             Ok(Outcome::Differs(difference)) => return Err(ConnectorError::Altered(difference)),
+            Ok(Outcome::Equal(_)) if Mutant::ComparisonAlwaysReloads.is_on() => {
+                return Err(ConnectorError::Altered("a day has passed".to_owned()));
+            }
             Ok(Outcome::Equal(_)) if ingester.source.skipped.has_untracked() => {
                 return Err(ConnectorError::Altered("too many deletions were skipped to track them".to_owned()));
             }
@@ -205,6 +209,9 @@ impl Comparison {
             let (compared, keys) = self.other_rows(&table, newest.share, &matching, room).await?;
             rows += compared;
             suspects.insert(topic, keys);
+        }
+        if Mutant::ComparisonFindsNothing.is_on() {
+            suspects.clear();
         }
         let mut has_snapshot = false;
         for must_wait in [false, true] {

@@ -97,6 +97,7 @@ impl Connector for Attempts {
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
         let mut position = stored.clone().unwrap_or_default();
+        position.reconcile.restore();
         if phase == wire::ReconcilePhase::None {
             position.reconcile = OpenReconcile::default();
         }

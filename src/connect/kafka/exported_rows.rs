@@ -9,7 +9,7 @@ use quorate_core::model::Tuple;
 use serde_json::value::RawValue;
 
 use super::tables::{Shape, stored_columns};
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::mapping::{Mapping, RowError, TableMapping, TableName};
@@ -48,7 +48,7 @@ impl ExportedTable {
         mapping: &Mapping,
         mapped: &TableMapping,
         shape: Option<Shape>,
-    ) -> Result<Vec<(TableName, RowKey, Change)>, String> {
+    ) -> Result<Vec<RowUpdate>, String> {
         if self.rows.is_empty() {
             return Ok(Vec::new());
         }
@@ -75,7 +75,7 @@ impl ExportedTable {
             let mut values = row.clone();
             values.resize(columns.len(), ColumnValue::Null);
             let state = State::Present { table: table.clone(), values };
-            Ok((self.name.clone(), key, Change { version: RowVersion::default(), state }))
+            Ok(RowUpdate { table: self.name.clone(), key, change: Change { version: RowVersion::default(), state } })
         };
         self.rows.iter().map(change).collect()
     }
@@ -107,7 +107,7 @@ pub(super) async fn derive_rows<C: ConnectorApi>(
         }
         tables.push((name, changes));
     }
-    let derive = |(_, key, change): (TableName, RowKey, Change)| {
+    let derive = |RowUpdate { key, change, .. }| {
         let State::Present { table, values } = change.state else { return None };
         Some((key, table.relationships(&lookups.resolve(&table, &values, &ColumnValue::Null).0)))
     };

@@ -24,12 +24,12 @@ use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1::{self as wire, row_change};
 use serde::{Deserialize, Serialize};
 
-use super::ingest::{RowUpdate, TopicIngester, Topics};
+use super::ingest::{TopicIngester, Topics};
 use super::partition_merge::now;
 use super::position::TopicsPosition;
 use super::tables::COLUMNS;
 use super::verdicts::{Absence, Fate, fate};
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -116,9 +116,17 @@ pub(super) struct OpenReconcile {
     pub(super) held_below: BTreeMap<String, u64>,
     /// Whether the reconcile began without a reload, so that the rows which stay have not been sent again yet.
     pub(super) must_resend: bool,
+    /// Only in a stored position: the true `unseen_below`, if that field has a value for 1.5. See [`Topics::stored_reconcile`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    true_unseen_below: Option<u64>,
 }
 
 impl OpenReconcile {
+    /// Reverses [`Topics::stored_reconcile`].
+    pub(super) fn restore(&mut self) {
+        self.unseen_below = self.true_unseen_below.take().or(self.unseen_below);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -193,7 +201,7 @@ pub(super) struct MissedBySnapshot {
 pub(super) fn deletion(RowId { table, key }: &RowId, generation: u64) -> Option<RowUpdate> {
     let table = TableName::parse(table).filter(|name| name.to_string() == *table)?;
     let version = RowVersion { commit: generation.saturating_sub(1), part: u64::MAX };
-    Some((table, RowKey::stored(key), Change { version, state: State::Gone }))
+    Some(RowUpdate { table, key: RowKey::stored(key), change: Change { version, state: State::Gone } })
 }
 
 /// The change that stores a row again exactly as it is.
@@ -218,6 +226,21 @@ impl Topics {
     /// The topic of `table` with its loss, if it has one.
     pub(super) fn loss_of(&self, table: &str) -> Option<(&String, &Loss)> {
         self.losses.get_key_value(self.topic_names.get(table)?)
+    }
+
+    /// The open reconcile, in a form that a connector of 1.5 can take over. That version leaves an unseen user whom only grants
+    /// join to the sweep, which would not remove those grants. So 1.5 reads that no row is unseen, and then holds the user too.
+    /// If some rows do wait for the sweep, 1.5 reads that it must reload.
+    pub(super) fn stored_reconcile(&self) -> OpenReconcile {
+        let mut stored = self.reconcile.clone();
+        let is_joined_only_by_grants =
+            |table: &String| self.effects.is_looked_up(table) && !self.effects.is_looked_up_by_restriction(table);
+        if stored.unseen_below.is_some() && stored.held_below.keys().any(is_joined_only_by_grants) {
+            let holds_all_unseen = self.held.as_ref().is_some_and(|held| held.others.is_empty());
+            stored.true_unseen_below = stored.unseen_below;
+            stored.unseen_below = holds_all_unseen.then_some(0);
+        }
+        stored
     }
 
     /// The status of a source that holds rows.
@@ -264,17 +287,20 @@ impl Topics {
 
     /// Whether the rows of `table` that an incomplete snapshot has not reached stay in the joins of grants, too.
     pub(super) fn keeps_joins(&self, table: &str) -> bool {
+        if Mutant::DoubtfulRowsLeaveJoins.is_on() {
+            return false;
+        }
         self.effects.is_looked_up(table) && self.loss_of(table).is_none_or(|(_, loss)| loss.is_of_snapshot())
     }
 
     /// The stored values of a held row that takes part in a join, so that a ban follows when its user's login changes.
     /// `None` if the row was stored under a mapping that used other columns: deriving it again could lift the ban.
     pub(super) fn joined_values(&self, row: &wire::SourceRow) -> Option<RowUpdate> {
-        let (name, key, change) = self.stored(row)?;
-        let State::Present { table, values } = &change.state else { return None };
+        let update = self.stored(row)?;
+        let State::Present { table, values } = &update.change.state else { return None };
         let stored = kept(&row.content);
         let is_complete = table.used(values).all(|(column, _)| stored.contains_key(column));
-        (is_complete && self.is_linked(&name)).then_some((name, key, change))
+        (is_complete && self.is_linked(&update.table)).then_some(update)
     }
 }
 
@@ -345,7 +371,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 } else if self.source.reconcile.is_unseen(&row) {
                     held.others.insert(RowId::of(&row));
                 } else {
-                    joined.extend(self.source.stored(&row).filter(|(table, ..)| self.source.is_linked(table)));
+                    joined.extend(self.source.stored(&row).filter(|it| self.source.is_linked(&it.table)));
                 }
             }
             self.lookups.apply(joined);
@@ -363,7 +389,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     /// Lets other rows look up the stored values of an unseen row. Otherwise a ban would be lost with the row of its user.
     pub(super) fn offer_to_joins(&mut self, row: &wire::SourceRow) {
         if self.source.effects.is_looked_up(&row.table)
-            && let Some((table, key, change)) = self.source.stored(row)
+            && let Some(RowUpdate { table, key, change }) = self.source.stored(row)
         {
             self.lookups.offer(&table, &key, &change);
         }

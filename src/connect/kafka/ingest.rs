@@ -14,23 +14,19 @@ use super::relation_effects::RelationEffects;
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
 use super::verdicts::{Absence, Fate};
-use crate::change::{Change, RowVersion};
+use crate::change::{RowUpdate, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
 use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::{BoundTable, TableName};
-use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
 
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
-
-/// A row and its new state, in the form that [`ingest::Ingester::changes`] takes.
-pub(super) type RowUpdate = (TableName, RowKey, Change);
 
 pub(super) struct Topics {
     name: String,
@@ -154,7 +150,7 @@ impl Source for Topics {
         let trouble = if trouble.is_empty() { self.pending_work(position).unwrap_or_default() } else { trouble };
         let mut stored = position.clone();
         stored.losses.clone_from(&self.losses);
-        stored.reconcile.clone_from(&self.reconcile);
+        stored.reconcile = self.stored_reconcile();
         stored.skipped = self.skipped.to_stored();
         stored.delayed.clone_from(&self.late.removals);
         let progress =
@@ -177,7 +173,7 @@ impl Source for Topics {
         self.linked.clone()
     }
 
-    fn stored(&self, row: &wire::SourceRow) -> Option<(TableName, RowKey, Change)> {
+    fn stored(&self, row: &wire::SourceRow) -> Option<RowUpdate> {
         self.bound.get(&row.table).map(|table| stored(table, row))
     }
 }
@@ -251,7 +247,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let Batch { beside, renewed, unseen, in_snapshot, old_deletions, position, .. } = batch;
         let rows = changes.len();
         beside.iter().for_each(|row| self.source.note_seen(&row.table, &row.key));
-        changes.iter().for_each(|(table, key, _)| self.source.note_seen(&table.to_string(), key.as_str()));
+        changes.iter().for_each(|row| self.source.note_seen(&row.table.to_string(), row.key.as_str()));
         if renewed.is_empty() && old_deletions.is_empty() {
             self.changes(changes, |_| position.clone()).await?;
         } else {

@@ -28,7 +28,7 @@ use super::reload::{Reload, StoredRow};
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
 use super::verdicts::{Evidence, Verdict, judge};
-use crate::change::{Change, RowVersion};
+use crate::change::{Change, RowUpdate, RowVersion};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -211,6 +211,8 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
         let (mut rows, mut omitted) = (0, OmittedValues::default());
         // After a truncation of the topic, the cluster can have later values than the topic.
         let has_all_values = self.ingester.source.losses.get(self.topic) != Some(&Loss::Truncated);
+        // The last row of the second pass, once a third pass may follow.
+        let mut last_row = None;
         for is_third_pass in [false, true] {
             if is_third_pass && omitted.is_empty() {
                 break;
@@ -226,7 +228,11 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
                             (self.builder.decode(&message), self.newest.later_event(&message, &record));
                         omitted.forget_older(self.builder, &message);
                         let next = DecodedNewest { message, decoded, later };
-                        if !(has_all_values && omitted.put_aside(self.builder, &next)) {
+                        let is_aside = has_all_values && omitted.put_aside(self.builder, &next);
+                        if (is_aside || last_row.is_some()) && !is_deletion(&next.decoded) {
+                            last_row = Some(next.message.clone());
+                        }
+                        if !is_aside {
                             newest.push(next);
                         }
                     }
@@ -237,6 +243,11 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
                 }
                 self.ingester.send_heartbeat().await?;
             }
+        }
+        if let Some(message) = last_row {
+            // The third pass has read older rows, whose columns may have had other types.
+            let decoded = self.builder.decode(&message);
+            self.builder.row_state(self.topic, &decoded);
         }
         self.store(&mut rows).await?;
         self.ingester.store_denials(self.reload, &self.table).await
@@ -341,9 +352,9 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
         }
         let Some(state) = self.builder.row_state(self.topic, decoded) else { return Ok(false) };
         let change = Change { version: RowVersion::default(), state };
-        let mut changes = [(self.table.clone(), RowKey::stored(&row.key), change)];
+        let mut changes = [RowUpdate { table: self.table.clone(), key: RowKey::stored(&row.key), change }];
         self.ingester.complete(&mut changes).await?;
-        let [(table, key, change)] = changes;
+        let [RowUpdate { table, key, change }] = changes;
         let wanted = row_change(&table, &key, &change, &RowLookups::default());
         Ok(has_other_values(&wanted, row, self.ingester.source.is_linked(&table)))
     }

@@ -12,7 +12,7 @@ use super::change_batches::BatchBuilder;
 use super::offset_range::OffsetRange;
 use super::position::TopicsPosition;
 use super::tables::{COLUMNS, Tables};
-use crate::change::State;
+use crate::change::{RowUpdate, State};
 use crate::error::ConnectorError;
 use crate::mapping::{Mapping, RowError};
 use crate::preview::{Preview, TablePreview};
@@ -81,7 +81,7 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
         }
         let batch = builder.take();
         let mut rows = Vec::new();
-        for (_, key, change) in batch.changes.into_ordered() {
+        for RowUpdate { key, change, .. } in batch.changes.into_ordered() {
             let given = match change.state {
                 State::Gone => Ok(Vec::new()),
                 State::Present { table, mut values } => {

@@ -19,18 +19,17 @@ use quorate_wire::quorate::v1::{self as wire, row_change::Change as Outcome};
 
 use super::change_batches::Batch;
 use super::held_rows::{HeldRows, Loss, Losses, RowId, add_loss, deletion};
-use super::ingest::{RowUpdate, TopicIngester, has_other_values, row_digest};
+use super::ingest::{TopicIngester, has_other_values, row_digest};
 use super::partition_merge::now;
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
 use super::tables::COLUMNS;
 use super::verdicts::{Absence, Fate, fate};
-use crate::change::{Change, State};
+use crate::change::{RowUpdate, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::ingest::Position;
 use crate::mapping::TableName;
-use crate::row::RowKey;
 use crate::row_comparison::{RowMatch, text_of};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, is_too_large, relationships_of, row_change};
 
@@ -98,16 +97,8 @@ struct Deferred {
     impact: Impact,
     /// The order in which the changes were read.
     sequence: u64,
-    table: TableName,
-    key: RowKey,
-    change: Change,
+    update: RowUpdate,
     difference: Difference,
-}
-
-impl Deferred {
-    fn update(&self) -> RowUpdate {
-        (self.table.clone(), self.key.clone(), self.change.clone())
-    }
 }
 
 /// The relationships that a change adds to those of its row, and removes from them.
@@ -204,12 +195,12 @@ impl Reload {
         }
     }
 
-    fn defer(&mut self, impact: Impact, (table, key, change): RowUpdate, difference: Difference) {
-        let row = row_digest(&table.to_string(), key.as_str());
+    fn defer(&mut self, impact: Impact, update: RowUpdate, difference: Difference) {
+        let row = row_digest(&update.table.to_string(), update.key.as_str());
         // A row comes twice if the encoding of its key has changed.
-        if self.deferred.get(&row).is_none_or(|known| known.change.version <= change.version) {
+        if self.deferred.get(&row).is_none_or(|known| known.update.change.version <= update.change.version) {
             self.sequence += 1;
-            self.deferred.insert(row, Deferred { impact, sequence: self.sequence, table, key, change, difference });
+            self.deferred.insert(row, Deferred { impact, sequence: self.sequence, update, difference });
         }
     }
 }
@@ -237,7 +228,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
 
     /// Defers a change if it affects access, and otherwise returns it.
     fn compare(&mut self, reload: &mut Reload, update: RowUpdate) -> Option<RowUpdate> {
-        let (name, key, change) = &update;
+        let RowUpdate { table: name, key, change } = &update;
         // A row that an unfinished snapshot has not reached has an earlier generation than the reload.
         let is_doubtful = change.version.commit < self.position.since && !matches!(change.state, State::Gone);
         if !reload.has_rows && !is_doubtful {
@@ -303,11 +294,11 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             let only_removes = change.impact == Impact::Denies && own.is_empty() && !removed.is_empty();
             only_removes
                 && removed.iter().all(|it| added.contains(&it.whole))
-                && !self.source.effects.is_looked_up(&change.table.to_string())
+                && !self.source.effects.is_looked_up(&change.update.table.to_string())
         };
         due.sort_by_cached_key(|change| (is_replaced(change), change.impact, change.sequence));
         for step in due.chunks(rows_per_step()) {
-            self.changes(step.iter().map(|change| change.update()).collect(), Position::next_step).await?;
+            self.changes(step.iter().map(|change| change.update.clone()).collect(), Position::next_step).await?;
         }
         reload.deferred.retain(|_, change| !is_due(change));
         Ok(())
@@ -324,10 +315,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             .collect();
         let is_due = |change: &Deferred| {
             // Such a row may have been compared before the rows that it looks up were read.
-            let is_uncertain = matches!(&change.change.state, State::Present { table, .. }
+            let is_uncertain = matches!(&change.update.change.state, State::Present { table, .. }
                 if table.is_looked_up() && !table.lookups().is_empty());
             let is_replaced = change.difference.removed.iter().any(|it| granted.contains(&it.objects.subject));
-            change.impact == Impact::Denies && change.table == *table && !is_uncertain && !is_replaced
+            change.impact == Impact::Denies && change.update.table == *table && !is_uncertain && !is_replaced
         };
         self.store_early(reload, is_due).await
     }
@@ -367,11 +358,13 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     ) -> Result<(), ConnectorError> {
         let mut due: Vec<&Deferred> = reload.deferred.values().filter(|change| is_due(change)).collect();
         due.sort_by_key(|change| change.sequence);
-        let parts: Vec<&[&Deferred]> =
-            due.chunk_by(|a, b| a.table == b.table).flat_map(|table| table.chunks(PREFERRED_CALL_ROWS)).collect();
+        let parts: Vec<&[&Deferred]> = due
+            .chunk_by(|a, b| a.update.table == b.update.table)
+            .flat_map(|table| table.chunks(PREFERRED_CALL_ROWS))
+            .collect();
         let mut stored: HashSet<u64> = HashSet::new();
         for part in parts {
-            let updates: Vec<RowUpdate> = part.iter().map(|change| change.update()).collect();
+            let updates: Vec<RowUpdate> = part.iter().map(|change| change.update.clone()).collect();
             match self.changes(updates, Position::next_step).await {
                 Err(ConnectorError::Stuck(_)) => break,
                 result => result?,
@@ -499,7 +492,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         reload.held.add(RowId::of(row), self.source.effects.of_row(row).grants);
         // If a version of another kind of connector were stored again, the row's next message could count as older.
         let Some(update) = self.source.joined_values(row).filter(|_| row.version < self.position.since) else { return };
-        let (table, key, change) = &update;
+        let RowUpdate { table, key, change } = &update;
         let wanted = row_change(table, key, change, &self.lookups);
         match Impact::of_write(&self.source.effects, &wanted, Some(row)) {
             Some(impact) if relationships_of(&wanted).count() >= row.relationships.len() => {

@@ -349,8 +349,8 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
         let mut found = HashMap::new();
         for row in page.rows {
             // The writer gives the change the version of its own position.
-            let (_, key, change) = reader.table().change(row, RowVersion::default())?;
-            found.insert(key, change);
+            let update = reader.table().change(row, RowVersion::default())?;
+            found.insert(update.key, update.change);
         }
         let mut rows: Vec<(RowKey, Option<Change>)> = Vec::new();
         for (key, row) in stored {

@@ -14,14 +14,13 @@ use super::pgoutput::{Lsn, lsn_text};
 use super::position::DatabasePosition;
 use super::stream_journal::{ComparisonSummary, Repairs, StreamJournal, SuspectRows};
 use super::tables::{Table, Tables};
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
 use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::TableName;
-use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::source_lease::PositionUpdate;
 
@@ -122,7 +121,7 @@ impl Source for Database<'_> {
         self.tables.iter().filter(|table| table.is_linked()).map(Table::name).cloned().collect()
     }
 
-    fn stored(&self, row: &wire::SourceRow) -> Option<(TableName, RowKey, Change)> {
+    fn stored(&self, row: &wire::SourceRow) -> Option<RowUpdate> {
         self.tables.stored(row)
     }
 }
@@ -179,7 +178,7 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         let Batch { changes, emptied, end, time } = batch;
         let rows = changes.len();
         let changes = changes.into_ordered();
-        self.source.journal.changed(changes.iter().map(|(table, key, _)| (table, key)));
+        self.source.journal.changed(changes.iter().map(|row| (&row.table, &row.key)));
         if let Some((tables, _)) = &emptied {
             self.source.journal.emptied(tables);
         }
@@ -229,7 +228,8 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
             (self.listener)(ConnectorEvent::Note(message));
         }
         if !found.is_empty() {
-            let changes = found.into_iter().map(|(_, key, change)| (table.clone(), key, change)).collect();
+            let changes =
+                found.into_iter().map(|(_, key, change)| RowUpdate { table: table.clone(), key, change }).collect();
             self.changes(changes, Position::next_step).await?;
         }
         // Nobody waits for the result if the comparison has ended.

@@ -17,7 +17,7 @@ use super::error::PostgresError;
 use super::pgoutput::Lsn;
 use super::replication_slot::ExportedSnapshot;
 use super::tables::{Table, Tables};
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::TableName;
 use crate::row::RowKey;
@@ -28,12 +28,10 @@ const READ_AHEAD: usize = 2;
 /// The most rows whose changes are remembered. With more, the stream waits until a table is read.
 const MAX_OVERTAKEN_ROWS: usize = 500_000;
 
-type RowChange = (TableName, RowKey, Change);
-
 /// Some rows as they were at the start of the slot.
 pub(super) struct SnapshotRows {
     pub(super) table: TableName,
-    pub(super) rows: Vec<RowChange>,
+    pub(super) rows: Vec<RowUpdate>,
     /// Whether the table has no more.
     pub(super) is_last: bool,
 }
@@ -88,7 +86,7 @@ impl InitialLoad {
     }
 
     /// The next rows of the query; fewer than usual at its end.
-    async fn next(&mut self, table: &Table) -> Result<Vec<RowChange>, PostgresError> {
+    async fn next(&mut self, table: &Table) -> Result<Vec<RowUpdate>, PostgresError> {
         // Newer than all changes in the snapshot, and older than all that follow; with room for further versions, when
         // a lookup changes what a row gives.
         let version = RowVersion { commit: self.start, part: u64::MAX / 2 };
@@ -178,14 +176,14 @@ impl OvertakenRows {
     }
 
     /// Remembers the rows that `changes` are of. Returns those that need not wait.
-    pub(super) fn remember(&mut self, changes: Vec<RowChange>) -> Vec<RowChange> {
+    pub(super) fn remember(&mut self, changes: Vec<RowUpdate>) -> Vec<RowUpdate> {
         if self.tables.is_empty() {
             return changes;
         }
         let mut ready = Vec::new();
-        for (table, key, mut change) in changes {
+        for RowUpdate { table, key, mut change } in changes {
             if !self.tables.contains(&table) {
-                ready.push((table, key, change));
+                ready.push(RowUpdate { table, key, change });
                 continue;
             }
             let looked_up = self.looked_up.get(&table).into_iter().flatten();
@@ -202,15 +200,15 @@ impl OvertakenRows {
                 row_id.insert_entry(Some(change));
             } else {
                 row_id.insert_entry(None);
-                ready.push((table, key, change));
+                ready.push(RowUpdate { table, key, change });
             }
         }
         ready
     }
 
     /// What to store of rows that were read: the newer changes that waited for them, and those without a newer change.
-    pub(super) fn replace(&mut self, rows: Vec<RowChange>) -> Vec<RowChange> {
-        let newest = |(table, key, row): RowChange| {
+    pub(super) fn replace(&mut self, rows: Vec<RowUpdate>) -> Vec<RowUpdate> {
+        let newest = |RowUpdate { table, key, change: row }| {
             let row_id = (table, key);
             let row = match self.rows.get_mut(&row_id) {
                 None => row,
@@ -220,16 +218,16 @@ impl OvertakenRows {
                     change
                 }
             };
-            Some((row_id.0, row_id.1, row))
+            Some(RowUpdate { table: row_id.0, key: row_id.1, change: row })
         };
         rows.into_iter().filter_map(newest).collect()
     }
 
     /// Forgets a table that was read to its end. Returns the changes that still wait: their rows were read before them.
-    pub(super) fn take_waiting(&mut self, table: &TableName) -> Vec<RowChange> {
+    pub(super) fn take_waiting(&mut self, table: &TableName) -> Vec<RowUpdate> {
         self.tables.remove(table);
         let rows = self.rows.extract_if(|(of, _), _| of == table);
-        rows.filter_map(|((table, key), waiting)| Some((table, key, waiting?))).collect()
+        rows.filter_map(|((table, key), waiting)| Some(RowUpdate { table, key, change: waiting? })).collect()
     }
 
     /// Rows were stored; perhaps all are.
@@ -261,11 +259,12 @@ mod tests {
         let change = |key: &str, commit: u64, who: Option<ColumnValue>| {
             let values = who.map(|who| vec![ColumnValue::Text(key.to_owned()), who]);
             let state = values.map_or(State::Gone, |values| State::Present { table: table.clone(), values });
-            (table.name().clone(), RowKey::new([key]), Change { version: RowVersion { commit, part: 0 }, state })
+            let change = Change { version: RowVersion { commit, part: 0 }, state };
+            RowUpdate { table: table.name().clone(), key: RowKey::new([key]), change }
         };
         let who = |name: &str| Some(ColumnValue::Text(name.to_owned()));
-        let shown = |changes: Vec<RowChange>| {
-            let show = |(_, key, change): RowChange| {
+        let shown = |changes: Vec<RowUpdate>| {
+            let show = |RowUpdate { key, change, .. }| {
                 let who = match &change.state {
                     State::Gone => "gone".to_owned(),
                     State::Present { values, .. } => values[1].text().unwrap_or("lacks").to_owned(),

@@ -15,7 +15,7 @@ use super::column_types::bind;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
 use super::quoting::{identifier, table_identifier};
-use crate::change::{Change, RowVersion, State};
+use crate::change::{Change, RowUpdate, RowVersion, State};
 use crate::mapping::{BoundLookup, BoundTable, Mapping, Problem, RowError, TableName};
 use crate::row::{Column, ColumnKind, ColumnValue, RowKey};
 use crate::row_relationships::stored;
@@ -171,7 +171,7 @@ impl Tables {
     }
 
     /// Restores the row stored as `row`, as far as its values were stored; `None` if its table is not mapped.
-    pub(super) fn stored(&self, row: &wire::SourceRow) -> Option<(TableName, RowKey, Change)> {
+    pub(super) fn stored(&self, row: &wire::SourceRow) -> Option<RowUpdate> {
         let table = self.tables.iter().find(|table| table.source.name.to_string() == row.table)?;
         Some(stored(&table.bound, row))
     }
@@ -262,10 +262,10 @@ impl Table {
     }
 
     /// A row of [`Self::select`] as a change.
-    pub(super) fn change(&self, row: Row, version: RowVersion) -> Result<(TableName, RowKey, Change), PostgresError> {
+    pub(super) fn change(&self, row: Row, version: RowVersion) -> Result<RowUpdate, PostgresError> {
         let (key, values) = self.values(row)?;
         let state = State::Present { table: self.bound.clone(), values };
-        Ok((self.source.name.clone(), key, Change { version, state }))
+        Ok(RowUpdate { table: self.source.name.clone(), key, change: Change { version, state } })
     }
 
     /// The relationships of a row of [`Self::select_with_lookups`].

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::*;
+use crate::change::RowUpdate;
 use crate::mapping::Mapping;
 
 #[derive(serde::Deserialize)]
@@ -67,7 +68,7 @@ fn builder(prefix: &str) -> BatchBuilder {
 
 /// The changes of rows, and the renewed tables.
 fn outcome(batch: Batch) -> Vec<String> {
-    let text = |(table, key, change): (TableName, RowKey, Change)| match change.state {
+    let text = |RowUpdate { table, key, change }| match change.state {
         State::Gone => format!("{} {key} gone", table.name),
         State::Present { table: bound, values } if bound.lacks_a_value(&values) => {
             format!("{} {key} lacks", table.name)
@@ -179,7 +180,7 @@ fn repeated_events_change_nothing() {
     messages.iter().for_each(|message| builder.read(message).expect("valid"));
     let newest = |builder: &mut BatchBuilder| -> HashMap<_, _> {
         let changes = builder.take().changes.into_ordered();
-        changes.into_iter().map(|(table, key, change)| ((table, key), change.version)).collect()
+        changes.into_iter().map(|RowUpdate { table, key, change }| ((table, key), change.version)).collect()
     };
     let known = newest(&mut builder);
     let is_change = |message: &&Message| {
@@ -239,7 +240,7 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
             .changes
             .into_ordered()
             .into_iter()
-            .map(|(table, key, change)| (format!("{} {key}", table.name), change.version))
+            .map(|RowUpdate { table, key, change }| (format!("{} {key}", table.name), change.version))
             .collect();
         let is_older = |row: &str, at: usize| versions[row] < batch.renewed[at].1;
         assert!(!is_older("folders 1", 0) && !is_older("folders 2", 0));
@@ -260,8 +261,8 @@ fn rows_of_a_snapshot_stay_if_the_rest_of_their_table_arrives_after_its_end() {
     }
     let batch = builder.take();
     let (_, deleted_below) = batch.renewed.iter().rfind(|(table, _)| table.name == "folders").expect("it ended");
-    let rows = batch.changes.into_ordered().into_iter().filter(|(table, ..)| table.name == "folders");
-    assert_eq!(rows.filter(|(.., change)| change.version >= *deleted_below).count(), 2);
+    let rows = batch.changes.into_ordered().into_iter().filter(|row| row.table.name == "folders");
+    assert_eq!(rows.filter(|row| row.change.version >= *deleted_below).count(), 2);
 }
 
 #[test]
@@ -332,8 +333,8 @@ fn a_deletion_in_a_compressed_transaction_counts() {
     let changes = builder.take().changes.into_ordered();
     let gone: Vec<String> = changes
         .into_iter()
-        .filter(|(_, _, change)| matches!(change.state, State::Gone))
-        .map(|(_, key, _)| key.to_string())
+        .filter(|row| matches!(row.change.state, State::Gone))
+        .map(|row| row.key.to_string())
         .collect();
     assert_eq!(gone, ["300"]);
 }

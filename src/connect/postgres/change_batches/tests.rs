@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::change::RowUpdate;
 
 const MAPPING: &str = r#"
 source = "a"
@@ -53,7 +54,7 @@ fn builder() -> BatchBuilder {
 fn outcome(builder: &mut BatchBuilder) -> Vec<String> {
     let mut batches = Vec::new();
     while let Some(Batch { changes, emptied, end, .. }) = builder.take() {
-        let text = |(table, key, change): (TableName, RowKey, Change)| match change.state {
+        let text = |RowUpdate { table, key, change }| match change.state {
             State::Gone => format!("{} {key} gone", table.name),
             State::Present { table: bound, values } if bound.lacks_a_value(&values) => {
                 format!("{} {key} lacks", table.name)

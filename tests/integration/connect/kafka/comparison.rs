@@ -49,9 +49,16 @@ impl Bench {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_difference_that_lasts_is_repaired_and_revocations_arrive_meanwhile() {
+    assert!(repairs_a_difference(None).await);
+    assert!(!repairs_a_difference(Some("comparison-finds-nothing")).await);
+}
+
+/// Returns `false` if the comparison ends without finding the difference.
+async fn repairs_a_difference(mutant: Option<&str>) -> bool {
     let bench = Bench::new(&["crm.public.passes"]).await;
     let mut command = bench.command(&["run"], "crm");
     command.env("QUORATE_CLOCK_AHEAD_FILE", bench.home.path().join("clock"));
+    command.envs(mutant.map(|mutant| ("QUORATE_MUTANT", mutant)));
     bench.send(pass(1, "\"tom\"", 9_000)).await;
     bench.send(pass(2, "\"ann\"", 9_100)).await;
     // These are no differences: a row that fails, an unreadable one, one without a key, an omitted value, and another encoding of a key.
@@ -79,6 +86,10 @@ async fn only_a_difference_that_lasts_is_repaired_and_revocations_arrive_meanwhi
 
     let mut ahead_ms = 25 * HOUR_MS;
     while !bench.log().contains("rows differ") {
+        if bench.log().contains("found no difference") {
+            stop(&mut connector).await;
+            return false;
+        }
         ahead_ms += 61_000;
         assert!(ahead_ms < 26 * HOUR_MS, "{}", bench.log());
         bench.set_clock(ahead_ms).await;
@@ -91,4 +102,5 @@ async fn only_a_difference_that_lasts_is_repaired_and_revocations_arrive_meanwhi
     })
     .await;
     stop(&mut connector).await;
+    true
 }

@@ -19,6 +19,7 @@ use self::Step::{
 use self::database::Change::{self, Clear, Delete, Put, Rekey, Rename, Truncate};
 use self::database::Snapshot::{self, Blocking, Initial, Interrupted, Unfinished, Without};
 use self::database::Table::{self, Bans, Members, Shares, TeamBans, Viewers};
+use super::reloads::end_holds_of_joined_users;
 use crate::harness::{say, seed};
 
 const HISTORIES: u64 = 12;
@@ -240,7 +241,7 @@ async fn grants_keep_the_rows_that_they_join_during_an_interrupted_snapshot() {
     let shared = [Send(Put((Members, 1, 1))), Send(Put((Shares, 0, 1))), Start(Ordinary), Step::Snapshot(Interrupted)];
     // After a restart, a changed share finds its team too.
     let later = [Start(Reload), Start(Ordinary), Send(Rekey((Shares, 0, 1)))];
-    check(&[&shared[..], &later].concat(), &[]).await;
+    check(&[&shared[..], &later].concat(), &[("doubtful-rows-leave-joins", Rule::ReloadIsIdle)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -249,7 +250,7 @@ async fn a_comparison_overlooks_the_rows_that_change_meanwhile() {
     let days =
         [(0, 0), (0, 1), (1, 0), (1, 1)].map(|(object, subject)| [Stop, Send(Put((Members, object, subject))), Day]);
     let steps = [&[Start(Ordinary)], days.as_flattened()].concat();
-    check(&steps, &[]).await;
+    check(&steps, &[("comparison-always-reloads", Rule::ComparisonOnlyReads)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -281,4 +282,7 @@ async fn a_first_load_during_a_snapshot_has_the_bans_that_the_snapshot_has_not_r
 #[ignore = "needs the binary of 1.4.0 or later in TEST_RELEASED"]
 async fn an_earlier_release_takes_a_hold_over_and_hands_it_back() {
     check(&[&HOLD[..], &[Start(Released), Start(Reload), Start(Ordinary)]].concat(), &[]).await;
+    // No history deletes a row that others join.
+    let released = std::env::var("TEST_RELEASED").expect("an earlier binary");
+    end_holds_of_joined_users(Some(&released)).await;
 }

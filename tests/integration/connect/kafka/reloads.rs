@@ -1,15 +1,18 @@
 //! Tests reloads of a Kafka source in situations that the random histories do not have.
 
+use std::process::Command;
 use std::time::Duration;
 
 use futures::future::join_all;
 use krafka::Record;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::super::{SCHEMA, stop};
+use super::super::stop;
 use super::Bench;
+use crate::harness::wire::cluster::ReadSourceRowsRequest;
 use crate::harness::{KEY, SETTLE_LIMIT, binary, eventually, logged, run_at, run_command};
 
 /// Passes connections on to `target`, with at most 100 KB a second in that direction.
@@ -53,8 +56,26 @@ async fn a_reload_ends_although_its_last_call_outlasts_the_time_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_its_missing_users() {
+    end_holds_of_joined_users(None).await;
+}
+
+/// Holds users whom only grants join, and ends that hold after a restart, with the binary `released` if there is one.
+pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
+    // Without a permission, a relation does not count as a grant.
+    const GRANTS: &str = "
+        definition user {}
+        definition folder {}
+        definition team {
+            relation member: user
+            permission enter = member
+        }
+        definition pass {
+            relation holder: user
+            permission enter = holder
+        }";
     const MAPPING: &str = r#"
         source = "crm"
+        tables.guests.relationships = ["team:guests#member@user:{login}"]
         tables.passes.relationships = ["pass:{id}#holder@user:{id -> users.login}"]"#;
     let event = |table: &str, id: i64, marker: &str, position: i64| {
         let op = if marker == "false" { 'c' } else { 'r' };
@@ -63,37 +84,55 @@ async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_it
         let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"id":{id}}}"#));
         record.timestamp(1_700_000_000_000 + position * 100 + id)
     };
-    for is_confirmed in [true, false] {
-        let bench = Bench::with(SCHEMA, MAPPING, 1, &[]).await;
-        for table in ["users", "passes"] {
+    let is_version_1_4 = released.is_some_and(|released| {
+        let version = Command::new(released).arg("--version").output().expect("the binary starts");
+        String::from_utf8_lossy(&version.stdout).contains(" 1.4.")
+    });
+    // An unseen guest is not held, but waits for the sweep.
+    for (is_confirmed, has_unseen_guest) in [(true, false), (false, false), (true, true)] {
+        let bench = Bench::with(GRANTS, MAPPING, 1, &[]).await;
+        let count = async |text: &str| bench.relationships().await.iter().filter(|it| it.contains(text)).count();
+        for (table, rows) in [("users", 10), ("passes", 10), ("guests", 2)] {
             assert!(bench.broker.create_topic(&format!("crm.public.{table}"), 1));
-        }
-        for (table, id) in ["users", "passes"].into_iter().flat_map(|table| (0..10).map(move |id| (table, id))) {
-            bench.send(event(table, id, "false", 100 + id)).await;
+            for id in 0..rows {
+                bench.send(event(table, id, "false", 100 + id)).await;
+            }
         }
         assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
         bench.send(event("users", 0, "first", 500)).await;
+        if has_unseen_guest {
+            bench.send(event("guests", 0, "true", 500)).await;
+        }
         assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
         let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], "crm"));
         logged("9 rows that were not seen are kept, because other rows join them", || bench.log()).await;
         logged("following changes", || bench.log()).await;
         stop(&mut connector).await;
-        assert_eq!(bench.relationships().await.len(), 10);
+        assert_eq!((count("#holder").await, count("#member").await), (10, 2));
 
-        connector = bench.spawn(bench.command(&["run"], "crm"));
+        let (mut command, log_start) = (bench.command(&["run"], "crm"), bench.log().len());
+        if let Some(released) = released {
+            let today = std::mem::replace(&mut command, Command::new(released));
+            command.args(today.get_args());
+        }
+        connector = bench.spawn(command);
+        let log = || bench.log().split_off(log_start);
+        logged("following changes", log).await;
         if is_confirmed {
             let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
             assert_eq!(ran.code, Some(0), "{ran:?}");
         } else {
             bench.send(event("users", 1, "last", 500)).await;
         }
+        let expected = (if is_confirmed { 1 } else { 2 }, if has_unseen_guest { 1 } else { 2 });
         eventually("the passes of the missing users are gone", 2 * SETTLE_LIMIT, async || {
-            let passes = bench.relationships().await;
-            if passes.len() == if is_confirmed { 1 } else { 2 } { Ok(()) } else { Err((passes, bench.log())) }
+            let found = (count("#holder").await, count("#member").await);
+            if found == expected { Ok(()) } else { Err((found, bench.log())) }
         })
         .await;
         bench.await_stored().await;
-        assert_eq!(bench.log().matches("reading all rows").count(), 1, "{}", bench.log());
+        let may_reload = is_version_1_4 || (released.is_some() && has_unseen_guest);
+        assert!(may_reload || !log().contains("reading all rows"), "{}", bench.log());
         stop(&mut connector).await;
     }
 }
@@ -125,4 +164,31 @@ async fn an_omitted_value_is_the_last_one_in_the_topic() {
     holders_after(&["the_third_long_name", OMITTED]).await;
     bench.send(Record::new("passes", r#"{"id":1,"person":"ann"}"#.to_owned()).key(r#"{"id":1}"#)).await;
     assert_eq!(holders_after(&[]).await, ["pass:1#holder@user:ann"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_message_that_omits_a_value_does_not_bring_old_column_types_back() {
+    let bench = Bench::new(&["passes"]).await;
+    let send = async |id: Value, person: &str| {
+        let id_type = if id.is_string() { "string" } else { "int32" };
+        let fields = json!([{ "field": "id", "type": id_type }, { "field": "person", "type": "string" }]);
+        let (schema, row) = (json!({ "type": "struct", "fields": fields }), json!({ "id": id, "person": person }));
+        let value = format!(r#"{{"schema":{schema},"payload":{row}}}"#);
+        bench.send(Record::new("passes", value).key(id.to_string()).partition(0)).await;
+    };
+    let columns_after = async |args: &[&str]| {
+        let ran = bench.run(args, "").await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        let (source, table) = ("crm".to_owned(), ".columns".to_owned());
+        let request = ReadSourceRowsRequest { source, table, ..Default::default() };
+        let page = bench.cluster.client(0).clone().connectors.read_source_rows(request).await.expect("it answers");
+        String::from_utf8(page.into_inner().rows.pop().expect("the columns are stored").content).expect("JSON")
+    };
+    send(json!(1), "somebody_with_a_long_name").await;
+    let old = columns_after(&["run", "--once"]).await;
+    send(json!(1), "__debezium_unavailable_value").await;
+    send(json!("two"), "ann").await;
+    let new = columns_after(&["run", "--once"]).await;
+    assert_ne!(old, new);
+    assert_eq!(columns_after(&["run", "--once", "--reconcile"]).await, new);
 }
