@@ -411,10 +411,9 @@ mod tests {
         let mut older = Box::pin(acquire(Some(call().deadline)));
         assert!(futures::poll!(&mut older).is_pending());
         let list = services.lookups.lookup_resources(call(), documents_of("b", 0, None));
-        let (unread, ()) = tokio::join!(list, async {
-            permits.await_waiting_lists(2).await;
-            drop(running);
-        });
+        let unread = tokio::time::timeout_at(call().deadline.into(), list).await.expect("the headers need no permit");
+        permits.await_waiting_lists(2).await;
+        drop(running);
         older.await.expect("the unread list has released the permit");
         assert_eq!(collect(unread.expect("valid")).await.len(), 4000);
     }

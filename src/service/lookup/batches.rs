@@ -2,7 +2,7 @@
 //! request, and the rest on the evaluation pool.
 //!
 //! A list that is not complete after its first batch on the pool is *long*. A long list needs a permit, and so does the first batch of a
-//! list with inline results: see `overload/list_permits.rs`. A list waits for its permits before it has sent anything. Until its first
+//! list with inline results: see `overload/list_permits.rs`. A list waits for its permits before it has sent a result. Until its first
 //! result, a list's batches wait among its client's new calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +21,7 @@ use super::{BATCHES_AHEAD, LookupService};
 use crate::Call;
 use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
-use crate::overload::{EvaluationPool, ListPermit, Work};
+use crate::overload::{EvaluationPool, List, Work};
 use crate::schema_cache::ReadySchema;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 use crate::walk_memory::{FREE_OBJECTS, Walk};
@@ -228,41 +228,33 @@ impl BatchRunner {
         if let Some(permit) = first_permit {
             permit.end(&left);
         }
-        let rest = match left {
-            Ok(Some(mut left)) => {
-                // While the list waits, its results and its walk count as those of a list that nobody reads.
-                let mut unsent = batches.no_memory();
-                unsent.resize(found.bytes());
-                memory.worked(&left.lookup, left.cpu);
-                let permit = permits.acquire(list, self.queue, self.deadline);
-                let permit = memory.await_reader(&mut left.lookup, permit).await?;
-                Ok(Some((left, permit)))
-            }
-            ended => ended.map(|_| None),
-        };
         drop(memory);
-        if !found.is_empty() {
-            batches.send_first(found);
-        }
         batches.later_queue = self.queue;
-        match rest {
-            Ok(Some((left, permit))) => {
+        match left {
+            // A long list waits for its permit in its own task, so that the response's headers leave: an edge waits only briefly for those.
+            Ok(Some(left)) => {
                 tokio::spawn(Client::current().serve(async move {
-                    let ended = self.look_up(&batches, left, &permit).await;
-                    permit.end(&ended);
+                    let ended = self.run_long_list(&batches, list, found, left).await;
                     batches.end(ended);
                 }));
             }
-            ended => batches.end(ended.map(drop)),
+            ended => {
+                if !found.is_empty() {
+                    batches.send_first(found);
+                }
+                batches.end(ended.map(drop));
+            }
         }
         Ok(())
     }
 
-    async fn look_up<T, L, N>(
+    /// Waits for a permit, sends what was `found` so far, and runs the other batches.
+    async fn run_long_list<T, L, N>(
         &self,
         batches: &StreamSender<Vec<T>>,
-        left: Remainder<L, N>,
-        permit: &ListPermit,
+        list: List,
+        found: Vec<T>,
+        Remainder { mut lookup, mut next, cpu }: Remainder<L, N>,
     ) -> Result<(), StreamError>
     where
         T: Send + 'static,
@@ -270,19 +262,33 @@ impl BatchRunner {
         L: Walk,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
-        let mut under_way = Some(left);
         let mut memory = self.pool.walks.claim_for(Client::current(), &self.ready.plan);
-        while let Some(Remainder { mut lookup, next, cpu }) = under_way.take() {
-            memory.worked(&lookup, cpu);
-            let slot = permit.release_while(memory.await_reader(&mut lookup, batches.reserve())).await?;
-            let until_seen = permit.release_while(batches.pause_until(memory.await_room(&mut lookup))).await?;
-            let (found, left) = self.run_batch(batches, lookup, next, until_seen).await?;
+        memory.worked(&lookup, cpu);
+        // For the memory limits, waiting for a permit is like waiting for a reader: the results are unread, and the walk is idle.
+        let mut unsent = batches.no_memory();
+        unsent.resize(found.bytes());
+        let permit = batches.while_read(self.pool.lists.acquire(list, self.queue, self.deadline));
+        let permit = memory.await_reader(&mut lookup, permit).await?;
+        drop(unsent);
+        let other_batches = async {
             if !found.is_empty() {
-                slot.send(found);
+                batches.reserve_slot().await?.send(found);
             }
-            under_way = left;
-        }
-        Ok(())
+            loop {
+                let slot = permit.release_while(memory.await_reader(&mut lookup, batches.reserve())).await?;
+                let until_seen = permit.release_while(batches.pause_until(memory.await_room(&mut lookup))).await?;
+                let (found, left) = self.run_batch(batches, lookup, next, until_seen).await?;
+                if !found.is_empty() {
+                    slot.send(found);
+                }
+                let Some(left) = left else { return Ok(()) };
+                memory.worked(&left.lookup, left.cpu);
+                (lookup, next) = (left.lookup, left.next);
+            }
+        };
+        let ended = other_batches.await;
+        permit.end(&ended);
+        ended
     }
 
     async fn run_batch<T, L, N>(

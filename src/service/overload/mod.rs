@@ -26,8 +26,8 @@ mod turns;
 mod wait_queue;
 
 pub use admission_control::AdmissionControl;
+pub(crate) use concurrency_limit::List;
 pub(crate) use evaluation_pool::{EvaluationPool, STACK_BYTES};
 pub(crate) use fair_queue::Work;
-pub(crate) use list_permits::ListPermit;
 pub use turns::{TURN_CALLS, Turns};
 pub use wait_queue::{Dequeued, Wait};
