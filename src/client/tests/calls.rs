@@ -140,10 +140,3 @@ async fn each_retry_is_an_event_and_a_failed_node_is_reported_once() {
     };
     assert_eq!(["a node has failed", "retrying a call", "a node serves calls again"].map(count), [1, 3, 1], "{events}");
 }
-
-#[test]
-fn the_manual_shows_the_example_service() {
-    let page = include_str!("../../../docs/develop/rust.md");
-    assert!(page.contains(include_str!("../examples/notes/src/main.rs")));
-    assert!(page.contains(include_str!("../examples/notes/schema.zed")));
-}

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use quorate_client::suspensions::{Resumption, Suspension};
 use quorate_client::{
     Check, Client, Column, ColumnType, Context, Decision, Dialect, Effect, Error, ErrorKind, Filter, Object, Pattern,
     Relationship, ResourceLookup, Subject, SubjectLookup, Write,
@@ -9,7 +10,7 @@ use quorate_client::{
 use tokio::io::{AsyncReadExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::harness::{Cluster, KEY};
+use crate::harness::{Cluster, KEY, run};
 
 const SCHEMA: &str = "
 use expiration
@@ -225,13 +226,69 @@ async fn a_list_that_breaks_off_is_repeated_or_an_error() -> Result<(), Error> {
     Ok(())
 }
 
+const MANUAL: &str = include_str!("../../../docs/develop/rust.md");
+const FEATURES: &str = include_str!("../../../docs/develop/client-features.md");
+
+/// The blocks of code in this language.
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    page.split(&format!("```{language}\n")).skip(1).filter_map(|rest| rest.split("```").next()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_denies_and_a_resumption_allows_again() -> Result<(), Error> {
+    let (_cluster, client) = start().await;
+    let (plan, budget, emil) = (document("plan"), document("budget"), Object::new("user", "emil"));
+    client.write(&Write::new().touch(&plan, "viewer", &emil).touch(&budget, "viewer", &emil)).await?;
+
+    let revocation = Write::new().delete(&plan, "viewer", &emil).await_enforced();
+    client.with_timeout(Duration::from_secs(60)).write(&revocation).await?;
+
+    client.suspend(&Suspension::new([&emil], "token stolen")).await?;
+    client.resume(&Resumption::new([&emil])).await?;
+
+    let denial = client.authorize(&Check::new(&plan, "view", &emil)).await.expect_err("revoked");
+    assert_eq!(denial.kind(), ErrorKind::Denied);
+    client.authorize(&Check::new(&budget, "view", &emil).fully_consistent()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_explanation_with_contextual_relationships_prints_as_the_manual_says() -> Result<(), Error> {
+    let (_cluster, client) = start().await;
+    let (note, ann, token_groups) = (Object::new("note", "7"), Object::new("user", "ann"), ["ops", "eng"]);
+    client.write_schema(blocks(FEATURES, "zed")[0]).await?;
+    let eng = Subject::set(&Object::new("group", "eng"), "member");
+    client.write(&Write::new().touch(&note, "viewer", eng).await_enforced()).await?;
+
+    let member_of = |name| Relationship::new(&Object::new("group", name), "member", &ann);
+    let groups: Vec<Relationship> = token_groups.into_iter().map(member_of).collect();
+    client.authorize(&Check::new(&note, "view", &ann).relationships(&groups)).await?;
+
+    let why = client.explain(&Check::new(&note, "view", &ann).relationships(&groups)).await?;
+    println!("{why}");
+    assert_eq!(blocks(FEATURES, "text"), [format!("{why}\n")]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_example_service_has_the_names_of_the_manuals_schema() {
+    let schema = concat!(env!("CARGO_MANIFEST_DIR"), "/src/client/examples/notes/schema.zed");
+    assert_eq!(blocks(MANUAL, "zed"), [std::fs::read_to_string(schema).expect("readable")]);
+    let ran = run(&["schema", "generate", schema, "--language", "rust"], Duration::from_secs(60)).await;
+    let (_first_line, names) =
+        include_str!("../../../src/client/examples/notes/src/names.rs").split_once("\n\n").expect("two paragraphs");
+    assert_eq!(names, ran.out, "{}", ran.err);
+}
+
 #[test]
 fn the_manual_quotes_tested_code() {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let tested =
-        words(concat!(include_str!("rust_client.rs"), include_str!("../../../src/client/examples/first_check.rs")));
-    for block in include_str!("../../../docs/develop/rust.md").split("```rust").skip(1) {
-        let code = block.split("```").next().unwrap_or_default();
+    let tested = words(concat!(
+        include_str!("rust_client.rs"),
+        include_str!("../../../src/client/examples/first_check.rs"),
+        include_str!("../../../src/client/examples/notes/src/main.rs"),
+    ));
+    let (before_names, _) = FEATURES.split_once("## Generated names").expect("the last section");
+    for code in [MANUAL, before_names].into_iter().flat_map(|page| blocks(page, "rust")) {
         assert!(tested.contains(&words(code)), "{code}");
     }
 }
