@@ -464,7 +464,9 @@ fn meaning(message: &Value) -> Value {
         whole.get("payload").cloned().unwrap_or(whole)
     };
     let value = read("value");
-    json!([message["topic"], read("key"), value["op"], value["after"], value["source"]["snapshot"]])
+    // Outside of snapshots, the marker is null, or its default "false" with `replace.null.with.default=true`.
+    let marker = Some(&value["source"]["snapshot"]).filter(|marker| *marker != "false");
+    json!([message["topic"], read("key"), value["op"], value["after"], marker])
 }
 
 /// Checks that the events that other tests replay are those that this Debezium sends.
