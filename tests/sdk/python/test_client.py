@@ -324,3 +324,9 @@ def test_a_client_that_was_used_before_gunicorn_forked_answers_rightly(client: C
             finally:
                 gunicorn.terminate()
     assert [answer for answer, _ in answers] == [b"True", b"False"] * 20 and len({pid for _, pid in answers}) >= 3
+
+
+def test_a_star_import_replaces_no_name_that_a_program_of_an_earlier_release_may_have() -> None:
+    program = "Explanation = Proof = Step = Verdict = None; from quorate_client import *; Client.from_env; "
+    program += "assert Explanation is Proof is Step is Verdict is None"
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -25,12 +25,14 @@ from ._errors import (
     Unavailable,
     ZookieRefused,
 )
-from ._explanations import Explanation, Proof, Step, Verdict
+from ._explanations import Explanation as Explanation
+from ._explanations import Proof as Proof
+from ._explanations import Step as Step
+from ._explanations import Verdict as Verdict
 from ._models import FilterOptions
 from ._references import Id, Name, Reference, Value, everyone, members, value
 from ._relationships import (
     Context,
-    ContextualRelationships,
     Match,
     Precondition,
     Relationship,
@@ -42,10 +44,12 @@ from ._relationships import (
     must_not_exist,
     touch,
 )
+from ._relationships import ContextualRelationships as ContextualRelationships
 from ._results import Change, Decision, Deleted, DeletedObject, Everyone, Filter, Resumed, Suspended, WriteResult, Written
 from ._steps import Metadata
 from ._sync import Client, Items
 
+# Newer names are exported by `import X as X` instead. In this list, they would replace a program's own names after `import *`.
 __all__ = [
     "AlreadyExists",
     "AsyncClient",
@@ -55,14 +59,12 @@ __all__ = [
     "Column",
     "ColumnType",
     "Context",
-    "ContextualRelationships",
     "Decision",
     "Deleted",
     "DeletedObject",
     "Denied",
     "Effect",
     "Everyone",
-    "Explanation",
     "File",
     "Filter",
     "FilterOptions",
@@ -77,18 +79,15 @@ __all__ = [
     "NotFound",
     "Precondition",
     "PreconditionFailed",
-    "Proof",
     "QuorateError",
     "Reference",
     "Relationship",
     "Resource",
     "Resumed",
-    "Step",
     "Suspended",
     "Unavailable",
     "Update",
     "Value",
-    "Verdict",
     "WriteResult",
     "Written",
     "ZookieRefused",
