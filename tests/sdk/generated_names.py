@@ -65,7 +65,7 @@ definition org {{ relation team_member: user }}
 definition org_team {{ relation member: user }}
 definition {"long" * 16}/{"name" * 15} {{ relation {"long" * 16}: user }}
 """
-RESERVED = "none true final object promise exports match self super crate type gen str std func main init names"
+RESERVED = "none true final object promise exports match self super crate type gen str std func main init names rustfmt"
 SCHEMA += "".join(f"definition {name} {{}}\n" for name in RESERVED.split())
 
 PYTHON = """

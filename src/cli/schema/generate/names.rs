@@ -19,9 +19,10 @@ const SEPARATORS: [char; 4] = ['_', '-', '.', '/'];
 const PYTHON_RESERVED: &str = "False Final None True";
 /// The compiler's own code for CommonJS uses this name.
 const TYPESCRIPT_RESERVED: &str = "Object";
-const RUST_KEYWORDS: &str = "abstract as async await become box break const continue crate do dyn else enum extern false \
+/// The keywords, and the name that an attribute of the generated file uses.
+const RUST_RESERVED: &str = "abstract as async await become box break const continue crate do dyn else enum extern false \
     final fn for gen if impl in let loop macro match mod move mut override priv pub ref return self static struct super \
-    trait true try type typeof unsafe unsized use virtual where while yield";
+    trait true try type typeof unsafe unsized use virtual where while yield rustfmt";
 const GO_KEYWORDS: &str = "break case chan const continue default defer else fallthrough for func go goto if import \
     interface map package range return select struct switch type var";
 
@@ -125,7 +126,7 @@ fn type_identifier(words: &[String], language: TargetLanguage) -> String {
     match language {
         TargetLanguage::Python => unreserved(capitalized(), PYTHON_RESERVED),
         TargetLanguage::Typescript => unreserved(capitalized(), TYPESCRIPT_RESERVED),
-        TargetLanguage::Rust => unreserved(words.join("_"), RUST_KEYWORDS),
+        TargetLanguage::Rust => unreserved(words.join("_"), RUST_RESERVED),
         // This has no `_`, so `Type_MEMBER` differs for any two types.
         TargetLanguage::Go => capitalized(),
     }
