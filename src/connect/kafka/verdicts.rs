@@ -160,16 +160,17 @@ mod tests {
         let text = |fate| match fate {
             Fate::Remove => "removed",
             Fate::AfterQuiet => "removed after 10 seconds",
-            Fate::IfFew => "removed if few",
+            Fate::IfFew => "removed if at most 5%",
             Fate::Keep => "**kept**",
         };
         for (absence, cause) in [
-            (Absence::Removed, "after a TRUNCATE"),
+            (Absence::Removed, "was truncated"),
+            (Absence::Removed, "one partition"),
             (Absence::RemovedUnlessLate, "several partitions"),
-            (Absence::TableNotInSnapshot, "no row of its table"),
-            (Absence::Unexplained, "only compacted"),
+            (Absence::TableNotInSnapshot, "while following"),
+            (Absence::Unexplained, "the topic is intact"),
             (Absence::MaybeLost, "was created again"),
-            (Absence::MaybeLost, "in a reload"),
+            (Absence::MaybeLost, "while reloading"),
         ] {
             let cells = format!("| {} | {} |", text(fate(absence, false)), text(fate(absence, true)));
             assert!(PAGE.lines().any(|line| line.contains(cause) && line.ends_with(&cells)), "{absence:?}: {cells}");
