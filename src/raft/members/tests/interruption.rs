@@ -219,7 +219,9 @@ async fn a_promotion_waits_for_a_learner_that_falls_silent_while_it_catches_up()
     let joining = JoinRequest { node_id, address: address(2), voter: false, levels: SupportedLevels::OURS };
     leader.members.promote_here(joining).await.unwrap();
     *net.loses_entries.lock() = true;
-    leader.members.commit(ChangeMembers::AddNodes([(NodeId(3), address(3))].into())).await.unwrap();
+    let lost = leader.members.commit(ChangeMembers::AddNodes([(NodeId(3), address(3))].into())).await.unwrap();
+    // openraft's metrics show a commit a moment later. Before that, the learner seems to lack nothing.
+    until("the leader reports the commit", || leader.members.membership().recent_commit >= lost).await;
     until("the learner answers", || leader.members.membership().members[&node_id].answers).await;
 
     let server = net.servers.lock().remove(&address(2).peer).unwrap();
