@@ -99,7 +99,7 @@ pub(super) enum Fate {
     Keep,
 }
 
-/// The table under "Missing bans" in `docs/integrate/kafka.md`. `restricts` says that removing the row can give access.
+/// The table under "Missing rows" in `docs/internals/kafka-reloads.md`. `restricts` says that removing the row can give access.
 pub(super) fn fate(absence: Absence, restricts: bool) -> Fate {
     let (of_grant, of_restriction) = match absence {
         Absence::Removed => (Fate::Remove, Fate::Remove),
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn fates_are_those_of_the_manual() {
-        const PAGE: &str = include_str!("../../../docs/integrate/kafka.md");
+        const PAGE: &str = include_str!("../../../docs/internals/kafka-reloads.md");
         let text = |fate| match fate {
             Fate::Remove => "removed",
             Fate::AfterQuiet => "removed after 10 seconds",
