@@ -109,8 +109,8 @@ impl RowId {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct OpenReconcile {
-    /// Rows of earlier generations are unseen. `None` if a restart must reload: the reload has not ended, or some unseen rows
-    /// have the versions of another kind of connector.
+    /// Rows of earlier generations are unseen. `None` if a restart must reload: the reload has not ended, some unseen rows
+    /// have the versions of another kind of connector, or grants may join only some of a table's unseen rows.
     pub(super) unseen_below: Option<u64>,
     /// By table: rows of earlier generations are held.
     pub(super) held_below: BTreeMap<String, u64>,
@@ -122,11 +122,6 @@ pub(super) struct OpenReconcile {
 }
 
 impl OpenReconcile {
-    /// Reverses [`Topics::stored_reconcile`].
-    pub(super) fn restore(&mut self) {
-        self.unseen_below = self.true_unseen_below.take().or(self.unseen_below);
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -183,6 +178,10 @@ impl HeldRows {
         self.tables().next().is_some()
     }
 
+    fn has_others_in(&self, table: &str) -> bool {
+        self.others.range(RowId::new(table, "")..).next().is_some_and(|row| row.table == table)
+    }
+
     fn count(&self) -> u64 {
         (self.restrictions.len() + self.mixed.len() + self.others.len()) as u64
     }
@@ -228,19 +227,36 @@ impl Topics {
         self.losses.get_key_value(self.topic_names.get(table)?)
     }
 
+    /// The tables with held rows that only grants join.
+    fn held_tables_joined_by_grants(&self) -> impl Iterator<Item = &String> {
+        let tables = self.reconcile.held_below.keys();
+        tables.filter(|table| self.effects.is_looked_up(table) && !self.effects.is_looked_up_by_restriction(table))
+    }
+
     /// The open reconcile, in a form that a connector of 1.5 can take over. That version leaves an unseen user whom only grants
     /// join to the sweep, which would not remove those grants. So 1.5 reads that no row is unseen, and then holds the user too.
     /// If some rows do wait for the sweep, 1.5 reads that it must reload.
+    ///
+    /// Versions do not tell a held user from a deleted one that waits for the sweep, and that no grant may join. While a table
+    /// has both, every version reads that it must reload.
     pub(super) fn stored_reconcile(&self) -> OpenReconcile {
         let mut stored = self.reconcile.clone();
-        let is_joined_only_by_grants =
-            |table: &String| self.effects.is_looked_up(table) && !self.effects.is_looked_up_by_restriction(table);
-        if stored.unseen_below.is_some() && stored.held_below.keys().any(is_joined_only_by_grants) {
-            let holds_all_unseen = self.held.as_ref().is_some_and(|held| held.others.is_empty());
-            stored.true_unseen_below = stored.unseen_below;
-            stored.unseen_below = holds_all_unseen.then_some(0);
+        if stored.unseen_below.is_some() && self.held_tables_joined_by_grants().next().is_some() {
+            let held = self.held.as_ref();
+            let has_both = self
+                .held_tables_joined_by_grants()
+                .any(|table| self.keeps_joins(table) && held.is_some_and(|held| held.has_others_in(table)));
+            stored.true_unseen_below = stored.unseen_below.filter(|_| !has_both);
+            stored.unseen_below = held.is_some_and(|held| held.others.is_empty()).then_some(0);
         }
         stored
+    }
+
+    /// Reverses [`Self::stored_reconcile`]. A hold that 1.5 has begun does not say whether a table has both kinds of users.
+    pub(super) fn restore_reconcile(&mut self) {
+        let may_have_both = self.held_tables_joined_by_grants().any(|table| self.keeps_joins(table));
+        let OpenReconcile { unseen_below, true_unseen_below, .. } = &mut self.reconcile;
+        *unseen_below = true_unseen_below.take().or(unseen_below.filter(|below| *below == 0 || !may_have_both));
     }
 
     /// The status of a source that holds rows.

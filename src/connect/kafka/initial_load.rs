@@ -28,7 +28,7 @@ use super::reload::{Reload, StoredRow};
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
 use super::verdicts::{Evidence, Verdict, judge};
-use crate::change::{Change, RowUpdate, RowVersion};
+use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -36,7 +36,7 @@ use crate::ingest::Source;
 use crate::mapping::TableName;
 use crate::row::RowKey;
 use crate::row_lookups::RowLookups;
-use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, row_change};
+use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, kept, row_change};
 
 /// Older deletions are stored only if they are unread and the cluster has their row. After a crash,
 /// Debezium repeats only minutes.
@@ -260,7 +260,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
         let texts: Vec<String> = keys.iter().flatten().map(|key| key.as_str().to_owned()).collect();
         let stored = self.ingester.stored_rows(&self.table.to_string(), &texts).await?;
         for (newest, key) in messages.into_iter().zip(keys) {
-            self.read(newest, key.and_then(|key| stored.get(key.as_str()))).await?;
+            self.read(newest, key.and_then(|key| stored.get(key.as_str())))?;
             if self.builder.is_full() {
                 self.store(rows).await?;
             }
@@ -275,10 +275,10 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     }
 
     /// Handles the newest message of a row. `stored` is the cluster's copy of that row.
-    async fn read(&mut self, newest: DecodedNewest, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
+    fn read(&mut self, newest: DecodedNewest, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
         let DecodedNewest { ref message, decoded, later } = newest;
         let is_consumed = Some(message.offset) < self.ingester.position.next(self.topic, message.partition);
-        let is_outdated = is_consumed && later.is_none() && self.is_outdated(message, &decoded, stored).await?;
+        let is_outdated = is_consumed && later.is_none() && self.is_outdated(message, &decoded, stored);
         let verdict = judge(Evidence {
             is_deletion: is_deletion(&decoded),
             is_old: message.time < self.replays_since,
@@ -289,7 +289,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
             later,
         });
         if let Some(row) = stored {
-            self.note_stored(row, verdict, is_consumed);
+            self.note_stored(row, &decoded, verdict, is_consumed);
         }
         match verdict {
             Verdict::Current => return self.builder.read_decoded(message, decoded).map_err(ConnectorError::Setup),
@@ -306,7 +306,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     }
 
     /// Tells the reload what a verdict means for the cluster's copy of the row.
-    fn note_stored(&mut self, row: &wire::SourceRow, verdict: Verdict, is_consumed: bool) {
+    fn note_stored(&mut self, row: &wire::SourceRow, decoded: &Decoded, verdict: Verdict, is_consumed: bool) {
         if matches!(verdict, Verdict::Current | Verdict::Deleted | Verdict::Unreached) {
             self.reload.stored.insert(row.key.clone(), StoredRow { row: row.clone(), is_consumed });
         }
@@ -314,14 +314,16 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
             self.reload.removed.insert(row_digest(&row.table, &row.key));
         }
         if matches!(verdict, Verdict::Unreached | Verdict::Doubtful) {
-            let (digest, source) = (row_digest(&row.table, &row.key), &self.ingester.source);
+            let digest = row_digest(&row.table, &row.key);
             self.reload.doubtful.insert(digest);
-            // An unread message may have changed the stored values, so no grant may rely on those.
-            let stays_in_joins = is_consumed && source.keeps_joins(&row.table);
+            // No grant may rely on values that the message has changed. An earlier reload may have consumed that message
+            // without applying it.
+            let stays_in_joins =
+                self.ingester.source.keeps_joins(&row.table) && self.differs(decoded, row) == Some(false);
             if stays_in_joins {
                 self.reload.joined.insert(digest);
             }
-            if stays_in_joins || source.effects.is_looked_up_by_restriction(&row.table) {
+            if stays_in_joins || self.ingester.source.effects.is_looked_up_by_restriction(&row.table) {
                 self.ingester.offer_to_joins(row);
             }
         }
@@ -337,26 +339,25 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
 
     /// Whether a message that was consumed before was followed by a message that the topic has lost: the cluster no longer has
     /// the row, or after a truncation has another state of the row.
-    async fn is_outdated(
-        &mut self,
-        message: &Message,
-        decoded: &Decoded,
-        stored: Option<&wire::SourceRow>,
-    ) -> Result<bool, ConnectorError> {
+    fn is_outdated(&mut self, message: &Message, decoded: &Decoded, stored: Option<&wire::SourceRow>) -> bool {
         let Some(row) = stored else {
             let is_row = matches!(decoded, Ok(Some(DecodedMessage { row_event: RowEvent::Row(_), .. })));
-            return Ok(is_row && self.builder.row_key(message).is_some());
+            return is_row && self.builder.row_key(message).is_some();
         };
-        if self.ingester.source.losses.get(self.topic) != Some(&Loss::Truncated) {
-            return Ok(false);
+        let is_truncated = self.ingester.source.losses.get(self.topic) == Some(&Loss::Truncated);
+        is_truncated && self.differs(decoded, row) == Some(true)
+    }
+
+    /// Whether a message has other values than the stored `row`. `None` if the message is unreadable, or does not fit the mapping.
+    fn differs(&mut self, decoded: &Decoded, row: &wire::SourceRow) -> Option<bool> {
+        let mut state = self.builder.row_state(self.topic, decoded)?;
+        if let State::Present { table, values } = &mut state {
+            let kept = kept(&row.content);
+            table.fill(values, |column| kept.get(column));
         }
-        let Some(state) = self.builder.row_state(self.topic, decoded) else { return Ok(false) };
         let change = Change { version: RowVersion::default(), state };
-        let mut changes = [RowUpdate { table: self.table.clone(), key: RowKey::stored(&row.key), change }];
-        self.ingester.complete(&mut changes).await?;
-        let [RowUpdate { table, key, change }] = changes;
-        let wanted = row_change(&table, &key, &change, &RowLookups::default());
-        Ok(has_other_values(&wanted, row, self.ingester.source.is_linked(&table)))
+        let wanted = row_change(&self.table, &RowKey::stored(&row.key), &change, &RowLookups::default());
+        Some(has_other_values(&wanted, row, self.ingester.source.is_linked(&self.table)))
     }
 }
 

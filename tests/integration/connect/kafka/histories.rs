@@ -19,7 +19,7 @@ use self::Step::{
 use self::database::Change::{self, Clear, Delete, Put, Rekey, Rename, Truncate};
 use self::database::Snapshot::{self, Blocking, Initial, Interrupted, Unfinished, Without};
 use self::database::Table::{self, Bans, Members, Shares, TeamBans, Viewers};
-use super::reloads::end_holds_of_joined_users;
+use super::reloads::{GoneLogin, end_holds_of_joined_users};
 use crate::harness::{say, seed};
 
 const HISTORIES: u64 = 12;
@@ -285,4 +285,18 @@ async fn an_earlier_release_takes_a_hold_over_and_hands_it_back() {
     // No history deletes a row that others join.
     let released = std::env::var("TEST_RELEASED").expect("an earlier binary");
     end_holds_of_joined_users(Some(&released)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the binary of 1.4.0 or later in TEST_RELEASED"]
+async fn neither_an_upgrade_nor_a_rollback_during_a_hold_joins_a_login_that_is_gone() {
+    let released = std::env::var("TEST_RELEASED").expect("an earlier binary");
+    let (upgrade, rollback) = ([Some(released.as_str()), None], [None, Some(released.as_str())]);
+    for case in [
+        GoneLogin { has_ban: true, released: upgrade, ..GoneLogin::default() },
+        GoneLogin { is_renamed: true, reloads_again: true, released: upgrade, ..GoneLogin::default() },
+        GoneLogin { released: rollback, ..GoneLogin::default() },
+    ] {
+        case.assert_is_never_joined().await;
+    }
 }

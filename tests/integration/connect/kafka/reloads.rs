@@ -8,6 +8,7 @@ use krafka::Record;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Child;
 use tokio::task::JoinSet;
 
 use super::super::stop;
@@ -54,6 +55,57 @@ async fn a_reload_ends_although_its_last_call_outlasts_the_time_limit() {
     assert_eq!((ran.code, bench.relationships().await.len()), (Some(0), ROWS), "{ran:?}");
 }
 
+/// Without a permission, a relation does not count as a grant.
+const GRANTS: &str = "
+    definition user {}
+    definition folder {}
+    definition team {
+        relation member: user
+        relation banned: user
+        permission enter = member - banned
+    }
+    definition pass {
+        relation holder: user
+        permission enter = holder
+    }";
+
+/// Only grants join the users.
+const MAPPING: &str = r#"
+    source = "crm"
+    tables.guests.relationships = ["team:guests#member@user:{login}"]
+    tables.passes.relationships = ["pass:{id}#holder@user:{id -> users.login}"]"#;
+
+fn event(table: &str, id: i64, marker: &str, position: i64) -> Record {
+    event_with_login(table, id, &format!("u{id}"), marker, position)
+}
+
+fn event_with_login(table: &str, id: i64, login: &str, marker: &str, position: i64) -> Record {
+    let op = if marker == "false" { 'c' } else { 'r' };
+    let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[\"8\",\"{position}\"]"}}"#);
+    let value = format!(r#"{{"op":"{op}","after":{{"id":{id},"login":"{login}"}},"source":{source}}}"#);
+    let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"id":{id}}}"#));
+    record.timestamp(1_700_000_000_000 + position * 100 + id)
+}
+
+impl Bench {
+    /// Starts a connector, with the binary `released` if there is one, and waits until that connector follows the topics.
+    async fn follow(&self, flags: &[&str], released: Option<&str>) -> Child {
+        let (mut command, log_start) = (self.command(&[&["run"], flags].concat(), "crm"), self.log().len());
+        if let Some(released) = released {
+            let today = std::mem::replace(&mut command, Command::new(released));
+            command.args(today.get_args());
+        }
+        let connector = self.spawn(command);
+        logged("following changes", || self.log().split_off(log_start)).await;
+        connector
+    }
+
+    async fn holders(&self) -> Vec<String> {
+        let all = self.relationships().await;
+        all.iter().filter_map(|it| Some(it.split_once("#holder@user:")?.1.to_owned())).collect()
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_its_missing_users() {
     end_holds_of_joined_users(None).await;
@@ -61,29 +113,6 @@ async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_it
 
 /// Holds users whom only grants join, and ends that hold after a restart, with the binary `released` if there is one.
 pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
-    // Without a permission, a relation does not count as a grant.
-    const GRANTS: &str = "
-        definition user {}
-        definition folder {}
-        definition team {
-            relation member: user
-            permission enter = member
-        }
-        definition pass {
-            relation holder: user
-            permission enter = holder
-        }";
-    const MAPPING: &str = r#"
-        source = "crm"
-        tables.guests.relationships = ["team:guests#member@user:{login}"]
-        tables.passes.relationships = ["pass:{id}#holder@user:{id -> users.login}"]"#;
-    let event = |table: &str, id: i64, marker: &str, position: i64| {
-        let op = if marker == "false" { 'c' } else { 'r' };
-        let source = format!(r#"{{"snapshot":"{marker}","lsn":{position},"sequence":"[\"8\",\"{position}\"]"}}"#);
-        let value = format!(r#"{{"op":"{op}","after":{{"id":{id},"login":"u{id}"}},"source":{source}}}"#);
-        let record = Record::new(format!("crm.public.{table}"), value).key(format!(r#"{{"id":{id}}}"#));
-        record.timestamp(1_700_000_000_000 + position * 100 + id)
-    };
     let is_version_1_4 = released.is_some_and(|released| {
         let version = Command::new(released).arg("--version").output().expect("the binary starts");
         String::from_utf8_lossy(&version.stdout).contains(" 1.4.")
@@ -110,14 +139,9 @@ pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
         stop(&mut connector).await;
         assert_eq!((count("#holder").await, count("#member").await), (10, 2));
 
-        let (mut command, log_start) = (bench.command(&["run"], "crm"), bench.log().len());
-        if let Some(released) = released {
-            let today = std::mem::replace(&mut command, Command::new(released));
-            command.args(today.get_args());
-        }
-        connector = bench.spawn(command);
+        let log_start = bench.log().len();
+        connector = bench.follow(&[], released).await;
         let log = || bench.log().split_off(log_start);
-        logged("following changes", log).await;
         if is_confirmed {
             let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
             assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -135,6 +159,83 @@ pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
         assert!(may_reload || !log().contains("reading all rows"), "{}", bench.log());
         stop(&mut connector).await;
     }
+}
+
+/// A reload during an unfinished snapshot of the users finds that the login `u8` is gone. Then another connector starts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct GoneLogin<'a> {
+    /// The user has another login. Otherwise the user was deleted, and compaction has left no message.
+    pub(super) is_renamed: bool,
+    /// The row of another user gives a ban.
+    pub(super) has_ban: bool,
+    /// The second connector is told to reload.
+    pub(super) reloads_again: bool,
+    /// Earlier binaries for the first connector, and for the second.
+    pub(super) released: [Option<&'a str>; 2],
+}
+
+impl GoneLogin<'_> {
+    pub(super) async fn assert_is_never_joined(self) {
+        const BAN: &str = r#"
+            tables.users.relationships = [{ relationship = "team:guests#banned@user:{login}", when = "login == 'u9'" }]"#;
+        let bench = Bench::with(GRANTS, &[MAPPING, if self.has_ban { BAN } else { "" }].concat(), 1, &[]).await;
+        for (table, rows) in [("users", 10), ("passes", 10), ("guests", 0)] {
+            assert!(bench.broker.create_topic(&format!("crm.public.{table}"), 1));
+            for id in 0..rows {
+                bench.send(event(table, id, "false", 100 + id)).await;
+            }
+        }
+        assert_eq!(bench.run(&["run", "--once"], "crm").await.code, Some(0));
+        assert_eq!(bench.holders().await.len(), 10);
+        if self.is_renamed {
+            bench.send(event_with_login("users", 8, "renamed", "false", 400)).await;
+        } else {
+            bench.broker.with_state(|state| {
+                state.topics.get_mut("crm.public.users").expect("it is there").partitions[0].log.remove(8);
+            });
+        }
+        bench.send(event("users", 0, "first", 500)).await;
+        if self.is_renamed {
+            // The snapshot has gone on to another table, so a reload does not apply the new login.
+            bench.send(event("guests", 1, "true", 500)).await;
+        }
+        let gone = "u8".to_owned();
+        let mut connector = bench.follow(&["--reconcile"], self.released[0]).await;
+        stop(&mut connector).await;
+        assert!(!bench.holders().await.contains(&gone), "{self:?}: the first reload joins u8: {}", bench.log());
+
+        let flags: &[&str] = if self.reloads_again { &["--reconcile"] } else { &[] };
+        connector = bench.follow(flags, self.released[1]).await;
+        for (table, id, position) in [("passes", 7, 600), ("passes", 8, 700), ("guests", 2, 800)] {
+            bench.send(event(table, id, "false", position)).await;
+        }
+        eventually("the last change has arrived", 2 * SETTLE_LIMIT, async || {
+            if bench.relationships().await.contains("team:guests#member@user:u2") { Ok(()) } else { Err(bench.log()) }
+        })
+        .await;
+        let holders = bench.holders().await;
+        assert!(!holders.contains(&gone), "{self:?}: u8 has a pass again: {}", bench.log());
+        // Earlier releases also end the passes of the users that the snapshot has not reached.
+        assert!(holders.len() == 9 || self.released[1].is_some(), "{self:?}: only {holders:?}: {}", bench.log());
+
+        let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        bench.await_stored().await;
+        assert_eq!(bench.holders().await, ["u0"], "{self:?}: {}", bench.log());
+        stop(&mut connector).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_during_a_hold_joins_no_deleted_user_and_no_former_login() {
+    for is_renamed in [false, true] {
+        GoneLogin { is_renamed, ..GoneLogin::default() }.assert_is_never_joined().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_reload_during_a_hold_joins_no_former_login() {
+    GoneLogin { is_renamed: true, reloads_again: true, ..GoneLogin::default() }.assert_is_never_joined().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
