@@ -43,6 +43,11 @@ def unions_of_exclusions(levels: int) -> str:
     return wrap("banned + ((", "viewer + parent->view", ") - banned)", (levels - 2) // 2)
 
 
+def unions_of_intersections(inner: str, pairs: int) -> str:
+    """The deeper operand of each intersection comes first, also in the plan, so an explanation shows it before it is cut."""
+    return wrap("banned + ((", inner, ") & (member + banned))", pairs)
+
+
 # Each way in which a caveat can nest: its parameters, and its expression of so many levels. At the limit, CONTEXT makes it true.
 EXPRESSIONS: dict[str, tuple[str, Callable[[int], str]]] = {
     "parentheses": ("flag bool", lambda levels: wrap("(", "flag", ")", levels - 1)),
@@ -175,6 +180,49 @@ DETOUR = definition(
     "relation banned: user",
     "permission view = (middle->view - holder) + (top->view - banned)",
 )
+# The same detour, over the operators whose explanation takes the most stack, ends at a `bottom`. A check needs only to know
+# whether Ann may be a viewer of its folder. The explanation asks whether she certainly is, and so begins the deepest check
+# at its own limit.
+STACKED_VIEW = unions_of_intersections("viewer + parent->view", (PERMISSION_LEVELS - 2) // 2)
+STACKED_LINKS = EXPLAIN_LEVELS - 2
+STACKED_SCHEMA = (
+    hierarchy("stacked", STACKED_VIEW).replace("parent: stacked", "parent: stacked | bottom")
+    + definition(
+        "bottom", "relation holder: user", "relation folder: arrows", "permission view = holder - (folder->view - holder)"
+    )
+    + definition(
+        "summit",
+        "relation holder: user",
+        "relation banned: user",
+        "relation folder: arrows",
+        "relation middle: stacked",
+        "relation top: stacked",
+        "permission view = (holder - folder->view) + (middle->view - holder) + (top->view - banned)",
+    )
+)
+STACKED_RELATIONSHIPS = [
+    *(f"{name}:one#holder@user:ann" for name in ("summit", "bottom")),
+    *(f"{name}:one#folder@{ARROWS.at(ARROWS.deepest() - 3)}" for name in ("summit", "bottom")),
+    f"summit:one#middle@stacked:{STACKED_LINKS // 2}",
+    f"summit:one#top@stacked:{STACKED_LINKS - 1}",
+    *(f"stacked:{number}#member@user:ann" for number in range(STACKED_LINKS)),
+    *(f"stacked:{number + 1}#parent@stacked:{number}" for number in range(STACKED_LINKS - 1)),
+    "stacked:0#parent@bottom:one",
+]
+# The check of a `ladder` decides one step after the other, and so stays on a network thread. Its explanation descends them all.
+LADDER = definition(
+    "ladder",
+    "relation member: user",
+    "relation banned: user",
+    "permission step0 = member",
+    *(
+        f"permission step{number + 1} = {unions_of_intersections(f'step{number}', (INLINE_LEVELS - 5) // 2)}"
+        for number in range(EXPLAIN_LEVELS)
+    ),
+    "permission view = "
+    + "".join(f"(step{number} - member) + " for number in range(EXPLAIN_LEVELS))
+    + f"(step{EXPLAIN_LEVELS} - banned)",
+)
 # Permissions that each name the one before, at two levels each.
 NAMES = CHECK_LEVELS // 2
 
@@ -188,6 +236,8 @@ SCHEMA = "".join(
         ALL_CAVEATS,
         *(each.schema for each in [*CHAINS, UNIONS, *EXPLAINED]),
         DETOUR,
+        STACKED_SCHEMA,
+        LADDER,
         # A lookup finds a document by its holder, and must then check the whole chain at once.
         definition("document", "relation holder: user", "relation folder: arrows", "permission view = holder & folder->view"),
         definition(
@@ -213,6 +263,8 @@ RELATIONSHIPS = [
     *(f"detour:{each.name}#middle@{each.at(EXPLAIN_LEVELS // 2)}" for each in EXPLAINED),
     *(f"detour:{each.name}#top@{each.at(EXPLAIN_LEVELS)}" for each in EXPLAINED),
     *(f"detour:{each.name}#holder@user:ann" for each in EXPLAINED),
+    *STACKED_RELATIONSHIPS,
+    "ladder:one#member@user:ann",
     "arrows:0#viewer@user:bob",
     "document:within#holder@user:ann",
     f"document:within#folder@{ARROWS.at(ARROWS.deepest() - 2)}",

@@ -20,7 +20,8 @@ def main() -> int:
     parser.add_argument("binary")
     parser.add_argument("word", nargs="?", default="", help="run only the cases with this word in their name")
     options = parser.parse_args()
-    cases = {name: case for name, case in (queries.CASES | schemas.CASES).items() if options.word in name}
+    all_cases = queries.CASES | schemas.CASES | queries.LAST_CASES
+    cases = {name: case for name, case in all_cases.items() if options.word in name}
     if not cases:
         parser.error(f"no case has {options.word!r} in its name")
     end_on_signals()
@@ -35,6 +36,7 @@ def main() -> int:
                 failed, result = failed + 1, "FAILED"
                 traceback.print_exc(file=sys.stdout)
             if ended := servers.ended():
+                print(servers.stacks.table())
                 sys.exit(f"{name}: FAILED, {', '.join(ended)}")
             servers.sample_stacks()
             print(f"{name}: {result} ({time.monotonic() - began:.1f} s)")

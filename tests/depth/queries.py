@@ -72,7 +72,7 @@ def check_in_bulk(servers: Servers, server: str, resource: str, user: str) -> No
     file = servers.file("checks.txt", f"{resource}#view@user:{user}\n" * BULK_CHECKS)
     with ThreadPoolExecutor(1) as threads:
         answer = threads.submit(servers.ask, server, "permission", "bulk", file, f"--context={json.dumps(REPEATED_CONTEXT)}")
-        while server == EDGE and not answer.done():
+        while server == EDGE and not answer.done() and not servers.ended():
             servers.sample_stacks(EDGE)
     answer.result().expect(0, f"{BULK_CHECKS} allowed, 0 denied")
 
@@ -102,11 +102,13 @@ def explanations(chain: Chain, servers: Servers) -> None:
     http_check(servers, chain.at(chain.deepest() + 1), "ann", withTracing=True).expect(400, TOO_DEEP)
 
 
-def deepest_explanation(chain: Chain, servers: Servers) -> None:
-    detour = f"detour:{chain.name}"
-    assert (levels := trace_levels(servers, detour)) == EXPLAIN_LEVELS, f"the trace has {levels} levels"
+def deepest_explanation(resource: str, servers: Servers) -> None:
+    levels = trace_levels(servers, resource)
+    assert levels == EXPLAIN_LEVELS, f"the trace has {levels} levels"
+    servers.sample_stacks(NODE)
     with without_forwarding(servers):
-        check_in_bulk(servers, EDGE, detour, "ann")
+        servers.check(EDGE, resource, "ann").expect(0, "allowed")
+        check_in_bulk(servers, EDGE, resource, "ann")
 
 
 def filtered(servers: Servers, query: list[str], rows: list[tuple[str, bool]]) -> set[str]:
@@ -279,7 +281,7 @@ CASES: dict[str, Callable[[Servers], None]] = {
     **{f"checks of {each.name}": partial(checks, each) for each in CHAINS},
     "caveats at the end of the deepest chains": partial(caveats_at_the_end, CHECK_LEVELS),
     **{f"explanations of {each.name}": partial(explanations, each) for each in CHAINS},
-    **{f"the deepest {each.name}": partial(deepest_explanation, each) for each in EXPLAINED},
+    **{f"the deepest {each.name}": partial(deepest_explanation, f"detour:{each.name}") for each in EXPLAINED},
     **{f"lists and filters of {each.name}": partial(lists_and_filters, each, each.deepest() + 1) for each in CHAINS},
     "checks within lookups": checks_within_lookups,
     "plain unions": plain_unions,
@@ -291,4 +293,9 @@ CASES: dict[str, Callable[[Servers], None]] = {
     "caveats in a filter": caveats_in_a_filter,
     "a review": review,
     "a shadow": shadow,
+}
+# These need the most stack, so they come last: a process that dies ends the test.
+LAST_CASES: dict[str, Callable[[Servers], None]] = {
+    "the deepest check below the deepest explanation": partial(deepest_explanation, "summit:one"),
+    "the deepest explanation on a network thread": partial(deepest_explanation, "ladder:one"),
 }

@@ -44,10 +44,11 @@ class Servers(Cluster):
         self.form()
         self.http("/v1/schema/write", {"schema": SCHEMA}).expect(200)
         self.ask(NODE, "relationship", "import", self.file("relationships.txt", "\n".join(RELATIONSHIPS))).expect(0)
-        flags = [f"--permission={name}#view" for name in ["document", "detour", *(each.name for each in [*CHAINS, UNIONS])]]
+        types = ["document", "detour", "summit", "ladder", *(each.name for each in [*CHAINS, UNIONS])]
+        flags = [f"--permission={name}#view" for name in types]
         # With rules, an edge serves AuthZEN. For its audit log, it explains the checks of these types.
         flags += [f"--rules={self.file('rules.toml', '')}", f"--audit-file={self.folder / 'audit.log'}"]
-        flags += [f"--audit-types={name}" for name in ("detour", ALTERNATING.name, SUBTRACTING.name)]
+        flags += [f"--audit-types={name}" for name in ("detour", "summit", "ladder", ALTERNATING.name, SUBTRACTING.name)]
         self.spawn(EDGE, [self.binary, "edge", "run", f"--listen=127.0.0.1:{self.edge_port}", *flags, *self.connection_flags()])
         self.await_output(EDGE, "ready ")
         self.sample_stacks()
@@ -65,7 +66,7 @@ class Servers(Cluster):
     def ask(self, server: str, *words: str) -> Answer:
         """A command that calls the node or the edge, by gRPC."""
         port = self.edge_port if server == EDGE else self.clients[0]
-        return self.run(*words, f"--endpoint=127.0.0.1:{port}", f"--key={KEY}", f"--timeout={TIMEOUT_SECONDS}s")
+        return self.run(*words, f"--endpoint=127.0.0.1:{port}", f"--key={KEY}", f"--timeout={TIMEOUT_SECONDS // 2}s")
 
     def check(self, server: str, resource: str, user: str, *flags: str) -> Answer:
         return self.ask(server, "permission", "check", resource, "view", f"user:{user}", WITH_CONTEXT, *flags)
