@@ -16,8 +16,8 @@ pub(crate) struct AbandonedCalls {
 }
 
 impl AbandonedCalls {
-    pub(crate) fn note_answer(&mut self) {
-        self.waited = Duration::ZERO;
+    pub(crate) fn note_answer(&mut self, now: Instant) {
+        *self = Self { waited: Duration::ZERO, last_end: Some(now) };
     }
 
     /// Counts a call that was given up at `now`. Returns whether its node should be left.
@@ -43,10 +43,12 @@ mod tests {
         let mut calls = AbandonedCalls::default();
         assert!((0..100).all(|_| !calls.add(at(0), at(5))), "a hundred calls that were dropped together");
         assert!((1..100).all(|second| !calls.add(at(second * 1000), at(second * 1000 + 1))), "dropped at once");
-        calls.note_answer();
+        calls.note_answer(at(100_000));
         assert!(!calls.add(at(200_000), at(200_150)));
         assert!(calls.add(at(300_000), at(300_050)), "two callers with little patience");
         assert!(!calls.add(at(400_000), at(400_150)), "the next node begins anew");
         assert!(calls.add(at(500_000), at(502_000)));
+        calls.note_answer(at(601_990));
+        assert!(!calls.add(at(600_000), at(602_000)), "a slow list at a node that answers other calls");
     }
 }

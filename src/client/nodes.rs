@@ -42,16 +42,18 @@ struct OpenCall<'a> {
     first: usize,
     begun: Instant,
     timeout: Duration,
+    /// Only a read shows that its node is silent. A write can wait for another node, and that node may be the next one.
+    is_read: bool,
     has_ended: bool,
 }
 
 impl OpenCall<'_> {
     fn end(mut self, error: Option<&CallError>) {
         self.has_ended = true;
-        self.nodes.abandoned.lock().note_answer();
+        self.nodes.abandoned.lock().note_answer(Instant::now());
         let is_unserved = error.is_some_and(CallError::is_transient);
         // The hedge has failed too, as it does if two nodes are cut off together.
-        if is_unserved && self.begun.elapsed() >= self.timeout / 2 {
+        if self.is_read && is_unserved && self.begun.elapsed() >= self.timeout / 2 {
             self.failover.pass_over(self.first, "a call that began there was not served in time");
         }
         if is_unserved || self.failover.preferred() != self.first {
@@ -62,7 +64,7 @@ impl OpenCall<'_> {
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        let is_abandoned = !self.has_ended && self.failover.preferred() == self.first;
+        let is_abandoned = self.is_read && !self.has_ended && self.failover.preferred() == self.first;
         if is_abandoned && self.nodes.abandoned.lock().add(self.begun, Instant::now()) {
             self.failover.pass_over(self.first, "callers have given up waiting for it");
             self.nodes.needs_lookup.store(true, Ordering::Relaxed);
@@ -148,9 +150,9 @@ impl Nodes {
         }
         let failover = Arc::clone(&self.current.lock().failover);
         let first = failover.preferred();
-        let call =
-            OpenCall { nodes: self, failover: &failover, first, begun: Instant::now(), timeout, has_ended: false };
-        let mut retries = if kind == CallKind::Read { PROXY_RETRIES } else { 0 };
+        let (begun, is_read) = (Instant::now(), kind == CallKind::Read);
+        let call = OpenCall { nodes: self, failover: &failover, first, begun, timeout, is_read, has_ended: false };
+        let mut retries = if is_read { PROXY_RETRIES } else { 0 };
         let answer = loop {
             let answer = failover.call_hedged(kind, timeout, deadline, &send).await;
             // A retry in the second half of the time would be hedged at once.

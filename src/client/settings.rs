@@ -113,6 +113,10 @@ pub struct ClientBuilder {
     resolver: Resolver,
 }
 
+// Programs may build a client inside `catch_unwind`. The resolver changes its state in single steps, so no panic leaves half of one.
+impl std::panic::UnwindSafe for ClientBuilder {}
+impl std::panic::RefUnwindSafe for ClientBuilder {}
+
 impl ClientBuilder {
     /// The bearer key or token that every call carries.
     #[must_use]

@@ -390,6 +390,33 @@ async fn calls_that_their_callers_give_up_leave_a_silent_node() {
     tokio::time::timeout(LONG, calls).await.expect("a later call begins at the other node");
 }
 
+/// An awaited write waits for a node that is cut off. If the client moved to that node, it would be told what it has just revoked.
+#[tokio::test]
+async fn a_write_that_fails_or_is_dropped_leaves_the_client_at_its_node() {
+    for (timeout, patience) in [(SHORT, LONG), (LONG, Duration::from_millis(400))] {
+        let healthy = MockNode::start([Reply::Succeed, Reply::Hang]).await;
+        let cut_off = MockNode::start([Reply::Hang]).await;
+        let client = client([&healthy.endpoint, &cut_off.endpoint], LONG);
+        assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+        let written =
+            tokio::time::timeout(patience, client.with_timeout(timeout).write(&write().await_enforced())).await;
+        assert!(!written.is_ok_and(|written| written.is_ok()));
+        for node in [&healthy, &cut_off] {
+            *node.replies.lock() = [Reply::Succeed].into();
+        }
+        assert_eq!(client.check(&check()).await.unwrap(), Decision::Allowed);
+        let is_write = |headers: &HeaderMap| headers.contains_key("quorate-idempotency-key");
+        assert!(cut_off.requests.lock().iter().all(is_write), "with a timeout of {timeout:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_builder_can_be_used_inside_catch_unwind() {
+    let builder = Client::builder(["127.0.0.1:1"]);
+    assert!(std::panic::catch_unwind(|| builder.clone().build().is_ok()).unwrap());
+    assert!(std::panic::catch_unwind(move || builder.build().is_ok()).unwrap());
+}
+
 #[tokio::test]
 async fn a_call_that_is_dropped_at_once_moves_nothing() {
     let (near, far) = (MockNode::start([Reply::Succeed]).await, MockNode::start([Reply::Succeed]).await);
