@@ -132,6 +132,13 @@ class SpecificOnRequest(models.QuerySet):  # type: ignore[type-arg]
         return self
 
 
+class SpecificManager(models.Manager):  # type: ignore[type-arg]
+    def specific(self) -> Any:
+        queryset: Any = self.get_queryset()
+        queryset._iterable_class = AsContracts
+        return queryset
+
+
 class SpecificInLoops(models.QuerySet):  # type: ignore[type-arg]
     def __iter__(self) -> Any:
         return (getattr(it, "contract", it) for it in super().__iter__())
@@ -239,7 +246,7 @@ def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> N
         Comment.objects.filter(permitted(client, Note, "view", "user:ann"))
 
 
-@pytest.mark.parametrize("manager", [AlwaysSpecific(), SpecificOnRequest.as_manager(), SpecificInLoops.as_manager()])
+@pytest.mark.parametrize("manager", [AlwaysSpecific(), SpecificManager(), SpecificOnRequest.as_manager(), SpecificInLoops.as_manager()])
 def test_a_manager_that_returns_subclasses_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch, manager: Any) -> None:
     manager.model, innocent = Paper, NeedsTenant()
     monkeypatch.setattr(Paper._meta, "managers", (*Paper._meta.managers, innocent))

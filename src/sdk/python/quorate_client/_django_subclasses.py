@@ -17,7 +17,7 @@ _CONSTRUCTORS = ("from_db", "__new__", "__init__")
 def returned_subclasses(model: Any, matters: Callable[[Any], bool]) -> list[Any]:
     """Of the subclasses that matter, those whose instances a manager of `model` may return."""
     subclasses = [it for it in _subclasses(model) if not it._meta.abstract and matters(it)]
-    if not subclasses or any(_builds_own_objects(_queryset(it)) for it in model._meta.managers):
+    if not subclasses or any(_builds_own_objects(it) for it in model._meta.managers):
         return subclasses
     if not any(name in _CONSTRUCTORS for name, _ in _added_attributes(model)):
         return []
@@ -39,11 +39,13 @@ def _queryset(manager: Any) -> Any:
         return manager._queryset_class(manager.model)
 
 
-def _builds_own_objects(queryset: Any) -> bool:
-    """Also if only one of its methods makes it do so, as `specific()` of Wagtail does."""
+def _builds_own_objects(manager: Any) -> bool:
+    """Also if only one method of the manager or of its queryset makes it do so, as `specific()` of Wagtail does."""
+    queryset = _queryset(manager)
     return queryset._iterable_class is not ModelIterable or any(
         name in _FETCHING_METHODS or "_iterable_class" in getattr(getattr(method, "__code__", None), "co_names", ())
-        for name, method in _added_attributes(type(queryset))
+        for kind in (type(manager), type(queryset))
+        for name, method in _added_attributes(kind)
     )
 
 
