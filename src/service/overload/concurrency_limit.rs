@@ -18,6 +18,9 @@ use quorate_core::mutant::Mutant;
 /// So many complete lists raise the limit by one. With 3, the oldest lists of a job that needs half of its timeout would still reach
 /// their deadlines long after an overload.
 const COMPLETIONS_PER_PERMIT: u32 = 2;
+/// A waiting list keeps one of its connection's 1,024 streams, and a revocation on that connection needs one too. With 256,
+/// a job of 400 workers that retry at once would never recover from an overload.
+const MAX_WAITING_LISTS: usize = 512;
 
 /// One call that lists results: a whole list, or a page.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +72,11 @@ impl<T> ConcurrencyLimit<T> {
     #[cfg(test)]
     pub(super) fn waiting_lists(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Whether `list` may enter. A full queue refuses the new list, and not the oldest: only an old list is a cheap probe.
+    pub(super) fn has_room_for(&self, list: List) -> bool {
+        !list.is_first_page || self.waiting.len() < MAX_WAITING_LISTS
     }
 
     pub(super) fn enter(&mut self, list: List, waiter: T) -> Vec<T> {

@@ -2,7 +2,7 @@
 //!
 //! A client has one limit for each kind of list ([`Work`]), so that too many long lists delay no short one.
 //!
-//! Invariant: a limit exists only while one of its lists runs. The limits of open requests bound the lists that wait.
+//! Invariant: a limit exists only while one of its lists runs.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -55,7 +55,8 @@ impl ListPermits {
         List { number: self.next_number.fetch_add(1, Ordering::Relaxed), began: monotonic(), is_first_page }
     }
 
-    /// Waits until `list`, a list of this task's client, may run its batches as `work`. Fails only at the `deadline`.
+    /// Waits until `list`, a list of this task's client, may run its batches as `work`. Fails at the `deadline`, or at
+    /// once if too many lists wait.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         list: List,
@@ -65,9 +66,9 @@ impl ListPermits {
         let (permits, name) = (Arc::clone(self), (Client::current(), work));
         let mut permit = ListPermit { permits, name, list, deadline, is_waiting: true, ending: Ending::Cancelled };
         let (waiter, granted) = oneshot::channel();
-        permit.update(|limit| limit.enter(list, waiter));
+        permit.update(|limit| if limit.has_room_for(list) { limit.enter(list, waiter) } else { Vec::new() });
         let is_granted = match deadline {
-            Some(deadline) => timeout_at(deadline.into(), granted).await.is_ok(),
+            Some(deadline) => timeout_at(deadline.into(), granted).await.is_ok_and(|granted| granted.is_ok()),
             None => granted.await.is_ok(),
         };
         permit.is_waiting = false;
@@ -167,6 +168,23 @@ mod tests {
         let [lost, running] = [(); 2].map(|()| try_acquire(&permits).expect("no limit yet"));
         lost.end(&late());
         (permits, running)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_refuses_a_new_list_at_once_but_no_later_page() {
+        let (permits, running) = after_a_loss();
+        let acquire = |is_first_page, deadline| {
+            Box::pin(permits.acquire(permits.new_list(is_first_page), Work::LongList, deadline))
+        };
+        let mut waiting = Vec::from_iter((0..512).map(|_| acquire(true, None)));
+        assert!(waiting.iter_mut().all(|list| list.now_or_never().is_none()));
+        for deadline in [None, Some(monotonic() + MAX_WAIT * 60)] {
+            let refused = acquire(true, deadline).now_or_never().expect("no wait");
+            assert_eq!(refused.err().map(|error| error.code), Some(ErrorCode::ResourceExhausted));
+        }
+        assert!(acquire(false, None).now_or_never().is_some_and(|page| page.is_ok()));
+        drop((waiting, running));
+        assert!(permits.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

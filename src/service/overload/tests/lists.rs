@@ -91,6 +91,33 @@ fn the_rules_of_lists_hold() {
     assert_eq!(first_violation(), None);
 }
 
+/// Without a bound on waiting lists, this flood keeps about 2,000 lists open.
+#[test]
+fn a_lasting_flood_leaves_streams_for_revocations() -> Result<(), Violation> {
+    const STREAMS_OF_A_CONNECTION: usize = 1_024;
+    let random = &mut StdRng::seed_from_u64(1);
+    let flow = lists(ListShape { batches: 30, ..LIST }, 5.0, SECOND * 40, SECOND * 400);
+    let outcomes = run(&[flow], random)?.remove(0);
+    for at in (200..400).step_by(20).map(|second| SECOND * second) {
+        let open = outcomes.iter().filter(|list| (list.sent..list.ended).contains(&at)).count();
+        assert!(open < STREAMS_OF_A_CONNECTION * 3 / 4, "{open} lists are open after {at:?}");
+    }
+    let second_half = flow.duration / 2..flow.duration;
+    let complete = outcomes.iter().filter(|list| list.is_answered && second_half.contains(&list.ended)).count();
+    let share = flow.kind.work().div_duration_f64(flow.duration / 2) * complete as f64;
+    assert!(share >= 0.6, "five times the capacity gets {share} of the capacity");
+    Ok(())
+}
+
+/// The client nearest to the bound on waiting lists.
+#[test]
+fn a_job_with_hundreds_of_workers_recovers_from_a_flood() -> Result<(), Violation> {
+    let (job, random) = (job(400, 10), &mut StdRng::seed_from_u64(1));
+    let timeout = job.duration / 10;
+    let flood = Flow { start: timeout, ..lists(LIST, 2.0, timeout, timeout * 2) };
+    ensure(are_answered_from(&run(&[job, flood], random)?[0], timeout * 7), "a job recovers within four timeouts")
+}
+
 #[test]
 fn each_mutant_breaks_a_rule_of_lists() {
     for mutant in Mutant::LIST_LIMIT {

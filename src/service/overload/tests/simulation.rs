@@ -231,6 +231,11 @@ impl Node<'_> {
         self.flows[self.calls[call].request.flow]
     }
 
+    fn list(&self, call: CallNumber) -> List {
+        let Call { request, began, .. } = self.calls[call];
+        List { number: call as u64, began, is_first_page: request.page == 0 }
+    }
+
     fn handle(&mut self, at: Instant, event: Event) -> Result<(), Violation> {
         match event {
             Event::Send(request) => self.accept(request, at),
@@ -333,6 +338,10 @@ impl Node<'_> {
     }
 
     fn enter_limit(&mut self, call: CallNumber, work: Work) -> Result<(), Violation> {
+        let limit = self.limits.get(&(self.flow(call).store, work));
+        if limit.is_some_and(|limit| !limit.has_room_for(self.list(call))) {
+            return self.refuse(call);
+        }
         self.calls[call].limit = Some(work);
         let waits = !self.update_limit(call, |limit, list| limit.enter(list, call)).contains(&call);
         ensure(!waits || self.stores_with_losses.contains(self.flow(call).store), "until a loss, no list waits")?;
@@ -351,10 +360,10 @@ impl Node<'_> {
         call: CallNumber,
         change: impl FnOnce(&mut ConcurrencyLimit<CallNumber>, List) -> Vec<CallNumber>,
     ) -> Vec<CallNumber> {
-        let Call { request, began, limit: Some(work), .. } = self.calls[call] else { return Vec::new() };
-        let name = (self.flow(call).store, work);
+        let Some(work) = self.calls[call].limit else { return Vec::new() };
+        let (name, list) = ((self.flow(call).store, work), self.list(call));
         let limit = self.limits.entry(name).or_insert_with(|| ConcurrencyLimit::new(THREADS, SECOND));
-        let granted = change(limit, List { number: call as u64, began, is_first_page: request.page == 0 });
+        let granted = change(limit, list);
         if limit.is_idle() {
             self.limits.remove(&name);
         }
