@@ -31,8 +31,8 @@ pub struct RowLookups {
 #[derive(Debug)]
 struct Linked {
     name: TableName,
-    /// The values that can be looked up, by key.
-    found: HashMap<Box<str>, Packed>,
+    /// The values that can be looked up, by key. `None` for a hidden row.
+    found: HashMap<Box<str>, Option<Packed>>,
     /// The rows with lookups, by key.
     rows: HashMap<Arc<str>, u32>,
     /// The rows that look up a row, by its key, whether or not that row exists.
@@ -184,8 +184,14 @@ impl RowLookups {
     pub(crate) fn offer(&mut self, name: &TableName, key: &RowKey, change: &Change) {
         if let State::Present { table, values } = &change.state {
             let (at, found) = (self.table(name), Packed::new(self.bound(table), table, values));
-            self.tables[at].found.insert(key.as_str().into(), found);
+            self.tables[at].found.insert(key.as_str().into(), Some(found));
         }
+    }
+
+    /// Lets no lookup find a row until it changes. Its change or deletion still derives the rows again that look it up.
+    pub(crate) fn hide(&mut self, name: &TableName, key: &RowKey) {
+        let at = self.table(name);
+        self.tables[at].found.insert(key.as_str().into(), None);
     }
 
     /// If the source repeats changes, drops states that are older than the known state of their row.
@@ -286,7 +292,7 @@ impl RowLookups {
                 continue;
             };
             let other = self.tables.iter().find(|other| other.name == lookup.table);
-            let found = other.and_then(|other| other.found.get(RowKey::new([key]).as_str()));
+            let found = other.and_then(|other| other.found.get(RowKey::new([key]).as_str())?.as_ref());
             let Some(found) = found else {
                 missing.get_or_insert_with(|| format!("{} has no row {key} yet", lookup.table));
                 all.push(unknown.clone());

@@ -97,16 +97,14 @@ impl Connector for Attempts {
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
         let mut position = stored.clone().unwrap_or_default();
+        position.reconcile.restore();
         if phase == wire::ReconcilePhase::None {
             position.reconcile = OpenReconcile::default();
         }
-        let effects = RelationEffects::new(&job.mapping, &opened.effects);
-        let mut topics = Topics::new(job.mapping.source(), &tables, health.clone(), effects, &position);
-        topics.restore_reconcile();
         if Mutant::HoldsForceReloads.is_on() {
-            topics.reconcile.unseen_below = None;
+            position.reconcile.unseen_below = None;
         }
-        let resumes = topics.reconcile.unseen_below.is_some() && phase != wire::ReconcilePhase::Due;
+        let resumes = position.reconcile.unseen_below.is_some() && phase != wire::ReconcilePhase::Due;
         let truncations = found.compare_ends(&position).await?;
         let reason = match (stored, phase) {
             (_, wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending) if !resumes => {
@@ -118,6 +116,8 @@ impl Connector for Attempts {
                 .or_else(|| found.reason_to_reload(&position, &truncations))
                 .or_else(|| found.missed_deletions(&position)),
         };
+        let effects = RelationEffects::new(&job.mapping, &opened.effects);
+        let topics = Topics::new(job.mapping.source(), &tables, health.clone(), effects, &position);
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         tables.learn(&stored_columns(cluster, job.mapping.source()).await?);
         ingester.source.bound.extend(tables.bound());

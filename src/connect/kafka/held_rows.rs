@@ -102,6 +102,15 @@ impl RowId {
     }
 }
 
+/// Which unseen rows of a table a reload has left in the joins of grants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Joined {
+    All,
+    /// Not the rows that are gone, or have outdated values. Versions do not tell those from the others.
+    Part,
+}
+
 /// What a restarted connector needs to continue a reconcile without a reload, which Kafka's retention may have made impossible.
 /// Stored with the position. The numbers are *generations*, the leading parts of row versions (see `version_order`).
 ///
@@ -109,11 +118,14 @@ impl RowId {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct OpenReconcile {
-    /// Rows of earlier generations are unseen. `None` if a restart must reload: the reload has not ended, some unseen rows
-    /// have the versions of another kind of connector, or grants may join only some of a table's unseen rows.
+    /// Rows of earlier generations are unseen. `None` if a restart must reload: the reload has not ended, or some unseen rows
+    /// have the versions of another kind of connector.
     pub(super) unseen_below: Option<u64>,
     /// By table: rows of earlier generations are held.
     pub(super) held_below: BTreeMap<String, u64>,
+    /// The tables whose rows are held because grants join them. 1.5 holds no rows for that reason, and drops this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    joined: BTreeMap<String, Joined>,
     /// Whether the reconcile began without a reload, so that the rows which stay have not been sent again yet.
     pub(super) must_resend: bool,
     /// Only in a stored position: the true `unseen_below`, if that field has a value for 1.5. See [`Topics::stored_reconcile`].
@@ -122,6 +134,16 @@ pub(super) struct OpenReconcile {
 }
 
 impl OpenReconcile {
+    /// Reverses [`Topics::stored_reconcile`].
+    pub(super) fn restore(&mut self) {
+        self.unseen_below = self.true_unseen_below.take().or(self.unseen_below);
+    }
+
+    fn end_hold(&mut self) {
+        self.held_below.clear();
+        self.joined.clear();
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -227,36 +249,28 @@ impl Topics {
         self.losses.get_key_value(self.topic_names.get(table)?)
     }
 
-    /// The tables with held rows that only grants join.
-    fn held_tables_joined_by_grants(&self) -> impl Iterator<Item = &String> {
+    /// Records the rows that the reload of the generation `since` holds, so that a restarted connector finds them again.
+    pub(super) fn record_hold(&mut self, held: &HeldRows, since: u64) {
+        self.reconcile.held_below = held.tables().map(|table| (table.clone(), since)).collect();
         let tables = self.reconcile.held_below.keys();
-        tables.filter(|table| self.effects.is_looked_up(table) && !self.effects.is_looked_up_by_restriction(table))
+        self.reconcile.joined = tables
+            .filter(|table| self.keeps_joins(table) && !self.effects.is_looked_up_by_restriction(table))
+            .map(|table| (table.clone(), if held.has_others_in(table) { Joined::Part } else { Joined::All }))
+            .collect();
     }
 
     /// The open reconcile, in a form that a connector of 1.5 can take over. That version leaves an unseen user whom only grants
     /// join to the sweep, which would not remove those grants. So 1.5 reads that no row is unseen, and then holds the user too.
-    /// If some rows do wait for the sweep, 1.5 reads that it must reload.
-    ///
-    /// Versions do not tell a held user from a deleted one that waits for the sweep, and that no grant may join. While a table
-    /// has both, every version reads that it must reload.
+    /// If some rows do wait for the sweep, or must stay out of the joins, 1.5 reads that it must reload.
     pub(super) fn stored_reconcile(&self) -> OpenReconcile {
         let mut stored = self.reconcile.clone();
-        if stored.unseen_below.is_some() && self.held_tables_joined_by_grants().next().is_some() {
-            let held = self.held.as_ref();
-            let has_both = self
-                .held_tables_joined_by_grants()
-                .any(|table| self.keeps_joins(table) && held.is_some_and(|held| held.has_others_in(table)));
-            stored.true_unseen_below = stored.unseen_below.filter(|_| !has_both);
-            stored.unseen_below = held.is_some_and(|held| held.others.is_empty()).then_some(0);
+        if stored.unseen_below.is_some() && !stored.joined.is_empty() {
+            let holds_all_unseen = self.held.as_ref().is_some_and(|held| held.others.is_empty());
+            let joins_all = stored.joined.values().all(|joined| *joined == Joined::All);
+            stored.true_unseen_below = stored.unseen_below;
+            stored.unseen_below = (holds_all_unseen && joins_all).then_some(0);
         }
         stored
-    }
-
-    /// Reverses [`Self::stored_reconcile`]. A hold that 1.5 has begun does not say whether a table has both kinds of users.
-    pub(super) fn restore_reconcile(&mut self) {
-        let may_have_both = self.held_tables_joined_by_grants().any(|table| self.keeps_joins(table));
-        let OpenReconcile { unseen_below, true_unseen_below, .. } = &mut self.reconcile;
-        *unseen_below = true_unseen_below.take().or(unseen_below.filter(|below| *below == 0 || !may_have_both));
     }
 
     /// The status of a source that holds rows.
@@ -327,7 +341,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.lease.findings.unconfirmed = held.count();
             self.source.held = Some(held);
         } else {
-            self.source.reconcile.held_below.clear();
+            self.source.reconcile.end_hold();
         }
         if let Some(trouble) = self.source.hold_trouble(&position) {
             (self.listener)(ConnectorEvent::Note(trouble));
@@ -372,18 +386,26 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let (mut held, mut cursor) = (HeldRows::default(), Vec::new());
         loop {
             let page = self.page("", cursor).await?;
-            let mut joined = Vec::new();
+            let (mut joined, mut hidden) = (Vec::new(), Vec::new());
             for row in page.rows.into_iter().filter(|row| row.table != COLUMNS) {
+                let was_joined = self.source.reconcile.joined.get(&row.table).copied();
                 // A table can have both bans and grants. Unseen grants are left to the sweep, unless rows join them.
-                let is_for_sweep = self.source.reconcile.is_unseen(&row) && {
+                let is_for_sweep = was_joined.is_none() && self.source.reconcile.is_unseen(&row) && {
                     let effect = self.source.effects.of_row(&row);
-                    effect.grants && !effect.restricts && !self.source.keeps_joins(&row.table)
+                    effect.grants && !effect.restricts
                 };
                 if self.source.reconcile.holds(&row) && !is_for_sweep {
-                    self.offer_to_joins(&row);
-                    joined.extend(self.source.joined_values(&row));
-                    let grants = self.source.effects.of_row(&row).grants;
-                    held.add(RowId::of(&row), grants);
+                    let effect = self.source.effects.of_row(&row);
+                    // This may be a deleted user, who must get no further grant. Bans always follow their joins.
+                    let is_hidden = was_joined == Some(Joined::Part)
+                        && !self.source.effects.is_looked_up_by_restriction(&row.table);
+                    if is_hidden {
+                        hidden.extend(self.source.stored(&row));
+                    } else {
+                        self.offer_to_joins(&row);
+                    }
+                    joined.extend(self.source.joined_values(&row).filter(|_| effect.restricts || !is_hidden));
+                    held.add(RowId::of(&row), effect.grants);
                 } else if self.source.reconcile.is_unseen(&row) {
                     held.others.insert(RowId::of(&row));
                 } else {
@@ -391,6 +413,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 }
             }
             self.lookups.apply(joined);
+            hidden.iter().for_each(|row| self.lookups.hide(&row.table, &row.key));
             if page.cursor.is_empty() {
                 break;
             }
@@ -438,7 +461,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             }
         }
         self.source.held = None;
-        self.source.reconcile.held_below.clear();
+        self.source.reconcile.end_hold();
         self.lease.findings.unconfirmed = 0;
         self.store(Vec::new(), self.position.clone()).await
     }

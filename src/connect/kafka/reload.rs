@@ -408,7 +408,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             ..SourceFindings::default()
         };
         self.source.reconcile.unseen_below = can_resume.then_some(position.since);
-        self.source.reconcile.held_below = reload.held.tables().map(|table| (table.clone(), position.since)).collect();
+        self.source.record_hold(&reload.held, position.since);
         self.hold(reload.held, position).await
     }
 

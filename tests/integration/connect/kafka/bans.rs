@@ -87,13 +87,13 @@ impl Bench {
         assert!(is_banned || since.elapsed() > Duration::from_secs(8), "the ban of {who} was lifted at once");
     }
 
-    async fn confirm(&self) {
+    pub(super) async fn confirm(&self) {
         let ran = run_at(&self.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
     }
 
     /// Drops all messages of a topic, as retention does.
-    fn expire(&self, topic: &str) {
+    pub(super) fn expire(&self, topic: &str) {
         self.broker.with_state(|state| {
             for partition in &mut state.topics.get_mut(topic).expect("it is there").partitions {
                 partition.log.clear();

@@ -37,7 +37,7 @@ impl Bench {
         .await;
     }
 
-    async fn await_holders(&self, holders: &[&str]) {
+    pub(super) async fn await_holders(&self, holders: &[&str]) {
         eventually("the holders of passes", 2 * SETTLE_LIMIT, async || {
             let found = self.relationships().await;
             let found: Vec<&str> = found.iter().filter_map(|it| it.rsplit(':').next()).collect();

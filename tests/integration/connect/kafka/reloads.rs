@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::super::stop;
 use super::Bench;
 use crate::harness::wire::cluster::ReadSourceRowsRequest;
-use crate::harness::{KEY, SETTLE_LIMIT, binary, eventually, logged, run_at, run_command};
+use crate::harness::{KEY, SETTLE_LIMIT, binary, eventually, logged, run_command};
 
 /// Passes connections on to `target`, with at most 100 KB a second in that direction.
 async fn serve_slowly(listener: TcpListener, target: String) {
@@ -106,6 +106,13 @@ impl Bench {
     }
 }
 
+fn is_version_1_4(released: Option<&str>) -> bool {
+    released.is_some_and(|released| {
+        let version = Command::new(released).arg("--version").output().expect("the binary starts");
+        String::from_utf8_lossy(&version.stdout).contains(" 1.4.")
+    })
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_its_missing_users() {
     end_holds_of_joined_users(None).await;
@@ -113,10 +120,6 @@ async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_it
 
 /// Holds users whom only grants join, and ends that hold after a restart, with the binary `released` if there is one.
 pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
-    let is_version_1_4 = released.is_some_and(|released| {
-        let version = Command::new(released).arg("--version").output().expect("the binary starts");
-        String::from_utf8_lossy(&version.stdout).contains(" 1.4.")
-    });
     // An unseen guest is not held, but waits for the sweep.
     for (is_confirmed, has_unseen_guest) in [(true, false), (false, false), (true, true)] {
         let bench = Bench::with(GRANTS, MAPPING, 1, &[]).await;
@@ -143,8 +146,7 @@ pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
         connector = bench.follow(&[], released).await;
         let log = || bench.log().split_off(log_start);
         if is_confirmed {
-            let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
-            assert_eq!(ran.code, Some(0), "{ran:?}");
+            bench.confirm().await;
         } else {
             bench.send(event("users", 1, "last", 500)).await;
         }
@@ -155,7 +157,7 @@ pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
         })
         .await;
         bench.await_stored().await;
-        let may_reload = is_version_1_4 || (released.is_some() && has_unseen_guest);
+        let may_reload = is_version_1_4(released) || (released.is_some() && has_unseen_guest);
         assert!(may_reload || !log().contains("reading all rows"), "{}", bench.log());
         stop(&mut connector).await;
     }
@@ -175,10 +177,12 @@ pub(super) struct GoneLogin<'a> {
 }
 
 impl GoneLogin<'_> {
-    pub(super) async fn assert_is_never_joined(self) {
+    /// Returns the first connector, after its reload. `more_tables` is added to the mapping.
+    async fn begin_hold(self, more_tables: &str) -> (Bench, Child) {
         const BAN: &str = r#"
             tables.users.relationships = [{ relationship = "team:guests#banned@user:{login}", when = "login == 'u9'" }]"#;
-        let bench = Bench::with(GRANTS, &[MAPPING, if self.has_ban { BAN } else { "" }].concat(), 1, &[]).await;
+        let mapping = [MAPPING, if self.has_ban { BAN } else { "" }, more_tables].concat();
+        let bench = Bench::with(GRANTS, &mapping, 1, &[]).await;
         for (table, rows) in [("users", 10), ("passes", 10), ("guests", 0)] {
             assert!(bench.broker.create_topic(&format!("crm.public.{table}"), 1));
             for id in 0..rows {
@@ -199,11 +203,22 @@ impl GoneLogin<'_> {
             // The snapshot has gone on to another table, so a reload does not apply the new login.
             bench.send(event("guests", 1, "true", 500)).await;
         }
-        let gone = "u8".to_owned();
-        let mut connector = bench.follow(&["--reconcile"], self.released[0]).await;
-        stop(&mut connector).await;
-        assert!(!bench.holders().await.contains(&gone), "{self:?}: the first reload joins u8: {}", bench.log());
+        let connector = bench.follow(&["--reconcile"], self.released[0]).await;
+        (bench, connector)
+    }
 
+    pub(super) async fn assert_is_never_joined(self) {
+        let (bench, mut connector) = self.begin_hold("").await;
+        stop(&mut connector).await;
+        let (gone, mut kept) = ("u8".to_owned(), bench.holders().await);
+        assert!(!kept.contains(&gone), "{self:?}: the first reload joins u8: {}", bench.log());
+
+        let is_rollback = self.released[1].is_some();
+        let reloads = self.reloads_again || is_rollback || is_version_1_4(self.released[0]);
+        if !reloads {
+            // A reload would now stop the connector.
+            bench.expire("crm.public.passes");
+        }
         let flags: &[&str] = if self.reloads_again { &["--reconcile"] } else { &[] };
         connector = bench.follow(flags, self.released[1]).await;
         for (table, id, position) in [("passes", 7, 600), ("passes", 8, 700), ("guests", 2, 800)] {
@@ -215,11 +230,16 @@ impl GoneLogin<'_> {
         .await;
         let holders = bench.holders().await;
         assert!(!holders.contains(&gone), "{self:?}: u8 has a pass again: {}", bench.log());
-        // Earlier releases also end the passes of the users that the snapshot has not reached.
-        assert!(holders.len() == 9 || self.released[1].is_some(), "{self:?}: only {holders:?}: {}", bench.log());
+        if reloads {
+            // Earlier releases also end the passes of the users that the snapshot has not reached.
+            assert!(holders.len() == 9 || is_rollback, "{self:?}: only {holders:?}: {}", bench.log());
+        } else {
+            // A restarted connector cannot tell u7 from u8, so the changed pass of u7 waits too.
+            kept.retain(|holder| holder != "u7");
+            assert_eq!(holders, kept, "{self:?}: {}", bench.log());
+        }
 
-        let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
-        assert_eq!(ran.code, Some(0), "{ran:?}");
+        bench.confirm().await;
         bench.await_stored().await;
         assert_eq!(bench.holders().await, ["u0"], "{self:?}: {}", bench.log());
         stop(&mut connector).await;
@@ -236,6 +256,48 @@ async fn a_restart_during_a_hold_joins_no_deleted_user_and_no_former_login() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_reload_during_a_hold_joins_no_former_login() {
     GoneLogin { is_renamed: true, reloads_again: true, ..GoneLogin::default() }.assert_is_never_joined().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revocations_arrive_after_a_reconnect_and_restarts_during_a_hold_although_messages_have_expired() {
+    const VISITORS: &str = r#"
+        tables.visitors.relationships = ["team:visitors#member@user:{login}"]"#;
+    let (bench, mut connector) = GoneLogin::default().begin_hold(VISITORS).await;
+    bench.expire("crm.public.passes");
+    // A new topic makes the connector connect again.
+    assert!(bench.broker.create_topic("crm.public.visitors", 1));
+    logged("topic crm.public.visitors was created", || bench.log()).await;
+    bench.send(event_with_login("users", 1, "ann", "false", 600)).await;
+    bench.await_holders(&["u0", "ann", "u2", "u3", "u4", "u5", "u6", "u7", "u9"]).await;
+
+    stop(&mut connector).await;
+    connector = bench.follow(&[], None).await;
+    // The position of a restarted connector keeps u8 out of the joins, too.
+    bench.send(event("passes", 8, "false", 700)).await;
+    bench.send(event_with_login("users", 2, "bob", "false", 800)).await;
+    bench.send(event("passes", 3, "false", 900)).await;
+    bench.await_holders(&["u0", "ann", "bob", "u4", "u5", "u6", "u7", "u9"]).await;
+    // A changed pass waits only until its user arrives.
+    bench.send(event("users", 3, "false", 1_000)).await;
+    bench.await_holders(&["u0", "ann", "bob", "u3", "u4", "u5", "u6", "u7", "u9"]).await;
+    stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_confirmation_or_the_end_of_a_snapshot_counts_while_the_connector_of_a_hold_is_stopped() {
+    for is_confirmed in [true, false] {
+        let (bench, mut connector) = GoneLogin::default().begin_hold("").await;
+        stop(&mut connector).await;
+        if is_confirmed {
+            bench.confirm().await;
+        } else {
+            bench.send(event("users", 1, "last", 500)).await;
+        }
+        connector = bench.follow(&[], None).await;
+        bench.await_holders(if is_confirmed { &["u0"] } else { &["u0", "u1"] }).await;
+        bench.await_stored().await;
+        stop(&mut connector).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
