@@ -12,9 +12,9 @@ use quorate_cli::cli::Invocation;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MIN_THREADS: usize = 4;
-/// Of their stacks. Checks that nest deeply are evaluated on threads of their own; what is tried on these is bounded to a small
-/// part of this. Untouched stack costs no memory.
-const STACK_BYTES: usize = 4 << 20;
+/// Of their stacks. Checks that nest deeply are evaluated on threads of their own. The deepest work on these is an edge's explanation
+/// for its audit log, which takes about 6 MiB. Untouched stack costs no memory.
+const STACK_BYTES: usize = 8 << 20;
 /// For what still runs when the command is done.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -13,8 +13,8 @@ use crate::answer::NoAnswer;
 
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_edge::queries";
-/// The stack for the deepest query.
-const STACK_BYTES: usize = 16 << 20;
+/// The stack for the deepest check below the deepest explanation, as at a node. Untouched stack costs no memory.
+const STACK_BYTES: usize = 24 << 20;
 
 pub(crate) struct ThreadPool {
     permits: Arc<Semaphore>,
