@@ -11,7 +11,7 @@ import django
 import pytest
 from django.apps import AppConfig
 from django.conf import settings
-from django.db import connection, models
+from django.db import connection, models, transaction
 from django.db.models.query import ModelIterable
 from quorate_client import AsyncClient, Client, InvalidRequest, Resource, touch
 from quorate_client.django import assert_filter_matches_checks, permitted
@@ -139,6 +139,10 @@ class SpecificManager(models.Manager):  # type: ignore[type-arg]
         return queryset
 
 
+class DecoratedManager(models.Manager):  # type: ignore[type-arg]
+    specific = transaction.atomic(SpecificManager.specific)
+
+
 class SpecificInLoops(models.QuerySet):  # type: ignore[type-arg]
     def __iter__(self) -> Any:
         return (getattr(it, "contract", it) for it in super().__iter__())
@@ -246,7 +250,9 @@ def test_a_filter_is_refused_for_a_subclass_of_another_type(client: Client) -> N
         Comment.objects.filter(permitted(client, Note, "view", "user:ann"))
 
 
-@pytest.mark.parametrize("manager", [AlwaysSpecific(), SpecificManager(), SpecificOnRequest.as_manager(), SpecificInLoops.as_manager()])
+@pytest.mark.parametrize(
+    "manager", [AlwaysSpecific(), SpecificManager(), DecoratedManager(), SpecificOnRequest.as_manager(), SpecificInLoops.as_manager()]
+)
 def test_a_manager_that_returns_subclasses_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch, manager: Any) -> None:
     manager.model, innocent = Paper, NeedsTenant()
     monkeypatch.setattr(Paper._meta, "managers", (*Paper._meta.managers, innocent))

@@ -5,6 +5,7 @@ of django-polymorphic and django-model-utils build other objects, and the models
 A filter never sees the queryset that it is given to, so every manager counts.
 """
 
+import inspect
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -43,10 +44,16 @@ def _builds_own_objects(manager: Any) -> bool:
     """Also if only one method of the manager or of its queryset makes it do so, as `specific()` of Wagtail does."""
     queryset = _queryset(manager)
     return queryset._iterable_class is not ModelIterable or any(
-        name in _FETCHING_METHODS or "_iterable_class" in getattr(getattr(method, "__code__", None), "co_names", ())
+        name in _FETCHING_METHODS or _sets_iterable_class(method)
         for kind in (type(manager), type(queryset))
         for name, method in _added_attributes(kind)
     )
+
+
+def _sets_iterable_class(method: Any) -> bool:
+    """Also below a decorator."""
+    functions = (method, inspect.unwrap(method)) if inspect.isfunction(method) else (method,)
+    return any("_iterable_class" in getattr(getattr(it, "__code__", None), "co_names", ()) for it in functions)
 
 
 def _added_attributes(kind: type) -> Iterator[tuple[str, Any]]:
