@@ -54,6 +54,9 @@ MINUTES ?= 15
 CRATE ?=
 TEST ?=
 
+# The optimised build that `make build`, benchmarks and long runs use. `dist` is the one that `make dist` ships.
+RELEASE_PROFILE ?= release
+
 # The build that tests use. `quick` shares RocksDB and the third-party crates with `make run`. `dev` optimises both, for tests
 # that put nodes under load. With TEST_PROFILE=dev, all test targets share one build.
 QUICK_TESTS = unit tidy reference test-build test-clockless test-units test-features test-api test-conformance test-clients
@@ -78,7 +81,8 @@ export CLIPPY_ARGS ?= $(if $(CI),-Dwarnings)
 export CLIPPY_CONF_DIR = $(CURDIR)
 # Other builds run without clippy, and take `incremental` from their profiles.
 WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
-RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
+RELEASE = $(WITHOUT_LINTS) cargo build --locked --profile $(RELEASE_PROFILE) --bin quorate
+MEASURED = "$(CARGO_TARGET_DIR)/$(RELEASE_PROFILE)/quorate"
 
 # Runs tests with a timeout for each, and continues after a failure.
 CARGO_TEST = cargo test --locked $(WITH_PROFILE) --no-fail-fast \
@@ -384,8 +388,11 @@ sdk: packages-sdk
 	SDK_CACHE="$(CARGO_TARGET_DIR)/tools/sdk" src/sdk/build dist
 
 ## dist: packages to install without a compiler, in dist/: a .deb, a tarball, debug symbols for both, and those of `make sdk`
-dist: packages-dist build
-	deploy/dist/make "$(CARGO_TARGET_DIR)/release/quorate" dist
+dist: RELEASE_PROFILE = dist
+dist: packages packages-dist
+	$(RELEASE)
+	$(SLOW)
+	deploy/dist/make $(MEASURED) dist
 	$(MAKE) --no-print-directory sdk
 	cd dist && sha256sum quorate_client-*.whl quorate-client-*.tgz >>SHA256SUMS
 
@@ -394,9 +401,12 @@ test-packaging: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/deploy/run $(PROGRAM) --all
 
-## test-dist: the packages of `make dist`, installed, run, upgraded and removed in a bare Debian; as root
+## test-dist: the packages of `make dist`, installed, run, upgraded and removed in a bare Debian, and the limits of depth
+## on their binary; as root
+test-dist: RELEASE_PROFILE = dist
 test-dist: packages-test-dist dist
 	$(LIMITED) tests/deploy/packages dist
+	$(LIMITED) tests/depth/run $(MEASURED)
 
 ## test-peers: the official suites of SpiceDB's clients, `zed`, examples for Go and Java, and gateways in front of an application.
 ## Not in CI: it needs Go 1.26.5, buf, Maven and a JDK 17
@@ -456,7 +466,7 @@ test-kubernetes: packages-test
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
 test-import: packages-test
 	$(RELEASE)
-	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" \
+	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM=$(MEASURED) \
 		$(CARGO_TEST) --test integration -- --nocapture import::
 
 ## differential: compare answers with those of a real SpiceDB, for random schemas, data and queries
@@ -528,19 +538,19 @@ chaos-mutants: packages-chaos
 ## chaos-release: MINUTES of chaos, on the release binary
 chaos-release: packages-chaos
 	$(RELEASE) --bin quorate-jepsen
-	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name release \
+	$(MEASURED)-jepsen run --binary $(MEASURED) --name release \
 		--seconds $$(($(MINUTES) * 60)) --clients 2 --writers 72 --expect release $(CHAOS)
 
 ## chaos-local-reads: the same with distant regions, two of which have local reads; as root
 chaos-local-reads: packages-chaos
 	$(RELEASE) --bin quorate-jepsen
-	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name local-reads \
+	$(MEASURED)-jepsen run --binary $(MEASURED) --name local-reads \
 		--seconds $$(($(MINUTES) * 60)) --regions 0,30,75 --local-reads 2,3 --clients 12 --apart 20 --expect distant $(CHAOS)
 
 ## soak: half an hour of mixed load on the release binary, with few restarts; memory and open files must level off
 soak: packages-chaos
 	$(RELEASE) --bin quorate-jepsen
-	"$(CARGO_TARGET_DIR)/release/quorate-jepsen" run --binary "$(CARGO_TARGET_DIR)/release/quorate" --name soak \
+	$(MEASURED)-jepsen run --binary $(MEASURED) --name soak \
 		--seconds 1800 --clients 2 --faults restart --apart 120 --expect soak $(CHAOS)
 
 ## bench: a benchmark on the release binary; benches/README.md describes them, and says which write the performance page.
@@ -551,7 +561,6 @@ bench: packages-bench
 	$(if $(NAME),$(call benchmark,$(NAME),$(BENCH)),$(call benchmark,etcd) && $(call benchmark,side_by_side,$(BENCH)))
 	benches/run charts docs/reference/performance.md
 
-MEASURED = "$(CARGO_TARGET_DIR)/release/quorate"
 TABLES = --write docs/reference/performance.md
 WITH_TABLES = etcd side_by_side availability failover overload beyond_memory tenants filter
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)

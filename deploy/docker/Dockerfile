@@ -14,8 +14,8 @@ ARG COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/root/.cache/quorate-rocksdb \
     --mount=type=cache,target=/source/target \
-    QUORATE_COMMIT=$COMMIT cargo build --release --locked --bin quorate \
-    && strip --strip-debug -o /quorate target/release/quorate
+    QUORATE_COMMIT=$COMMIT cargo build --profile dist --locked --bin quorate \
+    && strip --strip-debug -o /quorate target/dist/quorate
 
 FROM debian:trixie-slim
 # Buckets, issuers of tokens and webhooks have certificates of public authorities.
