@@ -63,8 +63,9 @@ func filter(gateway, key, user, placeholder string) (SQL, error) {
 
 // The placeholder must be `?`. Add your own conditions before Order: outside the subquery, no Or can bypass the filter.
 func withGorm(db *gorm.DB, sql SQL) (documents []Document, err error) {
-	permitted := db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Where(gorm.Expr(sql.Condition, sql.Parameters...))
-	err = db.Table("(?) AS documents", permitted).Order("created_at DESC").Limit(20).Find(&documents).Error
+	err = db.Table("(?) AS documents",
+		db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Where(gorm.Expr(sql.Condition, sql.Parameters...)),
+	).Order("created_at DESC").Limit(20).Find(&documents).Error
 	return documents, err
 }
 
