@@ -213,7 +213,9 @@ def _parts(rewrite):
 
 def _only_usersets(query, answer):
     """What was asked for, if that were usersets."""
-    if query["ask"] != "list-users" or is_refused(answer) or not query["body"]["user_filters"][0].get("relation"):
+    if query["ask"] != "list-users" or answer is None or is_refused(answer):
+        return answer
+    if not query["body"]["user_filters"][0].get("relation"):
         return answer
     return {"users": [user for user in answer["users"] if "userset" in user]}
 
