@@ -5,7 +5,7 @@ import json
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import partial
 
 from calls import ANN, SCHEMA, Store, next_updates
@@ -129,18 +129,26 @@ def a_rolling_restart_fails_no_call(stores: list[Store]) -> None:
 def a_broken_list_does_not_look_complete(stores: list[Store]) -> None:
     store, cluster, count = stores[0], cluster_of(stores[0]), 10_000
     bans = cluster.folder / "bans.txt"
-    # More bytes than the sockets' buffers hold.
     bans.write_text("".join(f"note:1#banned@user:{number:0400}\n" for number in range(count)))
     store.command("relationship", "import", str(bans))
     request = json.dumps({"consistency": {"fullyConsistent": True}, "relationshipFilter": {"resourceType": "note"}})
-    with closing(http.client.HTTPConnection("127.0.0.1", cluster.proxy.http, timeout=60)) as proxy:
-        proxy.request("POST", "/v1/relationships/read", request, {"authorization": f"Bearer {KEY}", "quorate-store": store.name})
-        response = proxy.getresponse()
-        assert response.status == 200
-        cluster.end()
-        restart(cluster, *cluster.numbers)
-        with suppress(http.client.IncompleteRead, ConnectionError):
-            raise AssertionError(f"no error after {len(response.read().splitlines())} of {count} bans")
+    headers = {"authorization": f"Bearer {KEY}", "quorate-store": store.name}
+
+    def ends_with_an_error() -> bool:
+        with closing(http.client.HTTPConnection("127.0.0.1", cluster.proxy.http, timeout=60)) as proxy:
+            proxy.request("POST", "/v1/relationships/read", request, headers)
+            response = proxy.getresponse()
+            assert response.status == 200
+            cluster.end()
+            restart(cluster, *cluster.numbers)
+            try:
+                received = len(response.read().splitlines())
+            except (http.client.IncompleteRead, ConnectionError):
+                return True
+        assert received == count, f"no error after {received} of {count} bans"
+        return False  # the whole list had reached the sockets' buffers before the crash
+
+    wait_for("a crash in the middle of a list", ends_with_an_error)
 
 
 SCENARIOS = [
