@@ -188,8 +188,13 @@ def an_incomplete_copy_answers_no_audit(deployment: Deployment) -> None:
 def a_long_pause_is_a_problem(deployment: Deployment) -> None:
     store = Store(deployment, "forgotten", "spicedb", 1)
 
+    def is_reported(cluster: Cluster) -> bool:
+        # Earlier tests leave other stores paused.
+        problems = json.loads(cluster.command(0, "cluster", "status", "--json"))["problems"]
+        return any(problem["code"] == "STORE_PAUSED" and store.name in problem["message"] for problem in problems)
+
     def reports() -> list[bool]:
-        return ["STORE_PAUSED" in cluster.command(0, "cluster", "status", "--json") for cluster in [store.one, store.two]]
+        return [is_reported(store.one), is_reported(store.two)]
 
     began = time.monotonic()
     store.run(store.one, store.move("--yes"))
