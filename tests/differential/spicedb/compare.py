@@ -53,6 +53,10 @@ class SpicedbComparison(Comparison):
         is_deletion = query["ask"] == "delete" and not is_refused(expected) and not is_refused(got)
         if is_deletion and self.expired.explain(query, expected, got):
             return "expired relationships counted in a deletion"
+        if query["ask"] == "bulk" and len(query["items"]) == 1:
+            # An item may differ from SpiceDB as its single check may, but only if Quorate answers both alike.
+            check = {"ask": "check", **query["items"][0]}
+            query = check if self.same(ask(self.pair.quorate, check), got) else query
         return excuse(self.case, query, expected, got, self.pair.real)
 
     def gave_up(self, answer):

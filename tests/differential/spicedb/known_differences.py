@@ -83,8 +83,7 @@ def _wildcard_as_its_type(_case, query, expected, got, _spicedb):
 
 def _error_that_decides_nothing(_case, query, expected, got, _spicedb):
     """SpiceDB fails on a caveat that cannot be evaluated wherever it meets it; Quorate where the answer hangs on it."""
-    is_decided = got in (["NO_PERMISSION", []], ["HAS_PERMISSION", []])
-    if query["ask"] not in ("check", "bulk") or not is_refused(expected) or not is_decided:
+    if query["ask"] != "check" or not is_refused(expected) or is_refused(got) or got[1]:
         return False
     return re.search(r"type error for parameters for caveat|evaluation error", expected["message"]) is not None
 
