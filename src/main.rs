@@ -12,8 +12,8 @@ use quorate_cli::cli::Invocation;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MIN_THREADS: usize = 4;
-/// Of their stacks. Checks that nest deeply are evaluated on threads of their own. The deepest work on these is an edge's explanation
-/// for its audit log, which takes about 6 MiB. Untouched stack costs no memory.
+/// The stack size of the runtime's threads. Their deepest work is an edge's explanation for its audit log, which takes about 6 MiB;
+/// deeply nested checks run on other threads. Untouched stack costs no memory.
 const STACK_BYTES: usize = 8 << 20;
 /// For what still runs when the command is done.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
