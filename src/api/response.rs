@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 pub(crate) use quorate_audit::code_name;
 use quorate_service::{ClusterAdmin, NodePosition};
+use quorate_wire::metadata;
 use tonic::Code;
 use tonic::body::Body;
 
@@ -28,9 +29,9 @@ const VERSION: HeaderName = HeaderName::from_static("io.spicedb.debug.version");
 /// does not compare such a version with SpiceDB's releases, and so does not warn.
 const OUR_VERSION: HeaderValue = HeaderValue::from_static(concat!("v1.57.1", "+quorate.", env!("CARGO_PKG_VERSION")));
 /// The id of the node that answers.
-const NODE: HeaderName = HeaderName::from_static("quorate-node");
+const NODE: HeaderName = HeaderName::from_static(metadata::NODE);
 /// The last index that the node had applied when the request arrived.
-const APPLIED: HeaderName = HeaderName::from_static("quorate-applied");
+const APPLIED: HeaderName = HeaderName::from_static(metadata::APPLIED);
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// Adds trailers and headers to the answers of a service, after requests were given their ids.

@@ -11,7 +11,6 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, HeaderName};
-use quorate_convert::STORE_METADATA;
 use quorate_core::model::{
     Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid,
 };
@@ -19,6 +18,7 @@ use quorate_runtime::request_attributes::note_store;
 use quorate_runtime::security::{Keyring, Scope};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::{Call, Services};
+use quorate_wire::metadata;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -28,10 +28,8 @@ use crate::methods::{Method, Property};
 use crate::quotas::StoreRates;
 use crate::to_status;
 
-static STORE_HEADER: HeaderName = HeaderName::from_static(STORE_METADATA);
-/// A version of the schema, as `quorate schema versions` lists it.
-const SCHEMA_VERSION: &str = "quorate-schema-version";
-static SCHEMA_VERSION_HEADER: HeaderName = HeaderName::from_static(SCHEMA_VERSION);
+static STORE_HEADER: HeaderName = HeaderName::from_static(metadata::STORE);
+static SCHEMA_VERSION_HEADER: HeaderName = HeaderName::from_static(metadata::SCHEMA_VERSION);
 
 /// Finds the schema language of the store of a request with these headers, and the id of this store.
 pub(crate) type LanguageLookup =
@@ -105,7 +103,7 @@ impl StoreSelector {
             bound: called.and_then(|called| called.bound.clone()),
             read_store: called
                 .and_then(|called| called.read_store.clone())
-                .filter(|_| !metadata.contains_key(STORE_METADATA)),
+                .filter(|_| !metadata.contains_key(metadata::STORE)),
             rates: called.and_then(|called| called.rates.clone()),
             version: if called.and_then(|called| called.method).is_none_or(|method| method.has(Property::Version)) {
                 version(metadata)
@@ -224,7 +222,7 @@ fn version(metadata: &MetadataMap) -> Result<Option<SchemaVersionId>, Error> {
     let mut values = headers.get_all(&SCHEMA_VERSION_HEADER).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        let message = format!("{SCHEMA_VERSION} is given twice; name one version");
+        let message = format!("{SCHEMA_VERSION_HEADER} is given twice; name one version");
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
     String::from_utf8_lossy(value.as_bytes()).parse().map(Some)
@@ -241,7 +239,7 @@ mod tests {
     fn asked(named: &[&str], bound: Option<&[&str]>) -> StoreSelector {
         let mut metadata = MetadataMap::new();
         for name in named {
-            metadata.append(STORE_METADATA, name.parse().expect("plain text"));
+            metadata.append("quorate-store", name.parse().expect("plain text"));
         }
         let bound = bound.map(|stores| stores.iter().map(|store| store.parse().expect("valid")).collect());
         let mut extensions = Extensions::new();

@@ -5,6 +5,7 @@ use std::ops::Not;
 
 use http::{HeaderName, HeaderValue};
 use jiff::Timestamp;
+use quorate_wire::metadata;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use tonic::Code;
@@ -12,8 +13,8 @@ use tonic::Code;
 use crate::answer::AnswerSummary;
 use crate::request::RequestSummary;
 
-/// The metadata in which a caller names the person or program on whose behalf it calls. Nobody verifies it.
-pub const ACTOR: HeaderName = HeaderName::from_static("quorate-actor");
+/// [`metadata::ACTOR`], as the name of a header.
+pub const ACTOR: HeaderName = HeaderName::from_static(metadata::ACTOR);
 /// The maximum length of an actor; a longer one is cut.
 const ACTOR_BYTES: usize = 256;
 /// The maximum length of a client's request id; a longer one is replaced.

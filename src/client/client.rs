@@ -10,15 +10,14 @@ use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::authzed::v1::{PartialCaveatInfo, ReadRelationshipsRequest, WriteSchemaRequest};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status, Streaming};
 
 use crate::error::{Error, ErrorKind};
 use crate::filters::{Condition, Filter};
-use crate::internal::{
-    Attempt, CallError, CallKind, IDEMPOTENCY_KEY_HEADER, NodeChannel, random_idempotency_key, to_metadata,
-};
+use crate::internal::{Attempt, CallError, CallKind, NodeChannel, random_idempotency_key, to_metadata};
 use crate::lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
 use crate::nodes::Nodes;
 use crate::query::{append_contextual, fully_consistent};
@@ -28,10 +27,9 @@ use crate::requests::{Check, Write, bulk_request};
 /// The longest message that is read. A filter, a bulk check or a wildcard's exclusions can exceed tonic's 4 MiB.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const PAGE_SIZE: u32 = 1_000;
-const AWAIT_HEADER: &str = "quorate-await";
 /// With one of these, the application has chosen the state that a read is about.
 const FRESHNESS_HEADERS: [&str; 5] =
-    ["quorate-at", "quorate-consistency", "quorate-max-lag", "quorate-max-staleness", "quorate-zookie"];
+    [metadata::AT, metadata::CONSISTENCY, metadata::MAX_LAG, metadata::MAX_STALENESS, metadata::ZOOKIE];
 
 /// A client of one cluster. It connects when it is first used, and its clones share the connections.
 #[derive(Debug, Clone)]
@@ -52,7 +50,7 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn error(&self, error: CallError) -> Error {
-        let key = self.metadata.get(IDEMPOTENCY_KEY_HEADER).filter(|_| self.kind == CallKind::KeyedWrite);
+        let key = self.metadata.get(metadata::IDEMPOTENCY_KEY).filter(|_| self.kind == CallKind::KeyedWrite);
         Error::from_call(error).with_idempotency_key(key.and_then(|key| key.to_str().ok()))
     }
 }
@@ -198,14 +196,14 @@ impl Client {
         if write.has_empty_pattern_part {
             return Err(Error::new(ErrorKind::InvalidInput, "a precondition has an empty type, id or relation"));
         }
-        if self.metadata.contains_key(IDEMPOTENCY_KEY_HEADER) {
+        if self.metadata.contains_key(metadata::IDEMPOTENCY_KEY) {
             let message = "a write has its own idempotency key: set it with `Write::idempotency_key`, not as metadata";
             return Err(Error::new(ErrorKind::InvalidInput, message));
         }
         let key =
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
         let mut call = Call { timeout: self.timeout, ..self.keyed_write(write.is_awaited) };
-        call.metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&key));
+        call.metadata.insert(metadata::IDEMPOTENCY_KEY, to_metadata(&key));
         let send = |channel: NodeChannel| {
             let request = write.request.clone();
             async move { permissions(channel).write_relationships(request).await }
@@ -231,13 +229,13 @@ impl Client {
     /// A write with the client's idempotency key, or else a new one.
     pub(crate) fn keyed_write(&self, is_awaited: bool) -> Call {
         let mut metadata = self.metadata.clone();
-        if !metadata.contains_key(IDEMPOTENCY_KEY_HEADER) {
-            metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&random_idempotency_key()));
+        if !metadata.contains_key(metadata::IDEMPOTENCY_KEY) {
+            metadata.insert(metadata::IDEMPOTENCY_KEY, to_metadata(&random_idempotency_key()));
         }
         if is_awaited {
-            metadata.insert(AWAIT_HEADER, to_metadata(&"required"));
+            metadata.insert(metadata::AWAIT, to_metadata(&"required"));
         }
-        let timeout = if metadata.contains_key(AWAIT_HEADER) { self.wait_timeout } else { self.timeout };
+        let timeout = if metadata.contains_key(metadata::AWAIT) { self.wait_timeout } else { self.timeout };
         Call { kind: CallKind::KeyedWrite, metadata, timeout }
     }
 
@@ -268,7 +266,7 @@ impl Client {
 
 /// The edges that an awaited write has not waited for. The metadata has their number and their names: `2: shop-1,shop-7`.
 pub(crate) fn unawaited_edges<T>(response: &Response<T>) -> Vec<String> {
-    let listed = response.metadata().get("quorate-unawaited-points").and_then(|value| value.to_str().ok());
+    let listed = response.metadata().get(metadata::UNAWAITED_POINTS).and_then(|value| value.to_str().ok());
     let names = listed.and_then(|listed| listed.split_once(": ")).map(|(_, names)| names.split(','));
     names.into_iter().flatten().map(str::to_owned).collect()
 }

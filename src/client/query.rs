@@ -6,13 +6,13 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::model::limits;
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::metadata;
 use serde_json::Value;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::error::{Error, ErrorKind};
 use crate::relationships::Relationship;
 
-const CONTEXTUAL_HEADER: &str = "quorate-relationship-bin";
 /// In Base64 and with their names, the headers then fit into the 128 KiB of a node. A larger request would get an error without a
 /// reason, or end the connection that all calls share.
 const MAX_CONTEXTUAL_BYTES: usize = 64 << 10;
@@ -49,7 +49,7 @@ pub(crate) fn append_contextual(metadata: &mut MetadataMap, relationships: &[Rel
         return Err(Error::new(ErrorKind::InvalidInput, message));
     }
     for relationship in relationships {
-        metadata.append_bin(CONTEXTUAL_HEADER, MetadataValue::from_bytes(&relationship.0.encode_to_vec()));
+        metadata.append_bin(metadata::RELATIONSHIP, MetadataValue::from_bytes(&relationship.0.encode_to_vec()));
     }
     Ok(())
 }

@@ -7,26 +7,23 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use quorate_core::model::StoreRef;
 use quorate_io::{ClientTls, Resolver};
+use quorate_wire::metadata;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
-use crate::internal::{
-    DEFAULT_TIMEOUT, MAX_TIMEOUT, STORE_HEADER, SetupError, TlsSource, authorization, endpoint, to_metadata,
-};
+use crate::internal::{DEFAULT_TIMEOUT, MAX_TIMEOUT, SetupError, TlsSource, authorization, endpoint, to_metadata};
 use crate::nodes::Nodes;
-use crate::watches::SNAPSHOT_HEADER;
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const ACTOR_HEADER: &str = "quorate-actor";
 /// The metadata whose values are free text.
-const TEXT_HEADERS: [&str; 2] = [ACTOR_HEADER, "quorate-reason"];
+const TEXT_HEADERS: [&str; 2] = [metadata::ACTOR, metadata::REASON];
 /// What is percent-encoded in free text, besides all that is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// The metadata that only the client sets, besides the names that begin with `grpc-`.
 const RESERVED_HEADERS: [&str; 6] =
-    ["authorization", "content-type", "te", "user-agent", STORE_HEADER, SNAPSHOT_HEADER];
+    ["authorization", "content-type", "te", "user-agent", metadata::STORE, metadata::WATCH_SNAPSHOT];
 
 impl Client {
     /// Begins a client of the cluster with these nodes, which are tried in this order.
@@ -64,7 +61,7 @@ impl Client {
     pub fn with_store(&self, store: &str) -> Result<Self, Error> {
         let store: StoreRef = store.parse().map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
         let mut client = self.clone();
-        client.metadata.insert(STORE_HEADER, to_metadata(&store));
+        client.metadata.insert(metadata::STORE, to_metadata(&store));
         Ok(client)
     }
 
@@ -73,7 +70,7 @@ impl Client {
     /// # Errors
     /// [`ErrorKind::InvalidInput`], if `actor` is empty.
     pub fn with_actor(&self, actor: &str) -> Result<Self, Error> {
-        self.with_metadata(ACTOR_HEADER, actor)
+        self.with_metadata(metadata::ACTOR, actor)
     }
 
     /// A clone whose calls carry this metadata, such as `traceparent` or `quorate-reason`, instead of an earlier value.

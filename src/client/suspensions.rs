@@ -7,13 +7,14 @@
 use std::time::SystemTime;
 
 use quorate_wire::authzed::v1::ObjectReference;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
 use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest};
 use tokio::time::Instant;
 
 use crate::client::{Client, unawaited_edges};
 use crate::error::Error;
-use crate::internal::{CallError, CallKind, IDEMPOTENCY_KEY_HEADER, NodeChannel};
+use crate::internal::{CallError, CallKind, NodeChannel};
 use crate::requests::Object;
 
 /// The request of [`Client::suspend`].
@@ -146,9 +147,9 @@ impl Client {
         let (mut call, begun) = (self.keyed_write(false), Instant::now());
         let mut response = self.send(&call, &send).await;
         // A caller who has chosen the key relies on it.
-        let has_random_key = !self.metadata.contains_key(IDEMPOTENCY_KEY_HEADER);
+        let has_random_key = !self.metadata.contains_key(metadata::IDEMPOTENCY_KEY);
         if has_random_key && response.as_ref().is_err_and(CallError::refuses_idempotency_key) {
-            call.metadata.remove(IDEMPOTENCY_KEY_HEADER);
+            call.metadata.remove(metadata::IDEMPOTENCY_KEY);
             (call.kind, call.timeout) = (CallKind::Write, call.timeout.saturating_sub(begun.elapsed()));
             response = self.send(&call, &send).await;
         }

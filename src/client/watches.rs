@@ -12,6 +12,7 @@ use quorate_core::model::Backoff;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::watch_service_client::WatchServiceClient;
 use quorate_wire::authzed::v1::{RelationshipUpdate, WatchKind, WatchRequest, WatchResponse, ZedToken};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::GetFloorsRequest;
 use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,9 +25,6 @@ use crate::internal::{Attempt, CallError, CallKind, DEFAULT_TIMEOUT, Health, MAX
 use crate::nodes::ServingNode;
 use crate::relationships::Relationship;
 
-pub(crate) const SNAPSHOT_HEADER: &str = "quorate-watch-snapshot";
-/// With the hash, a node refuses to resume if the cluster was rolled back meanwhile.
-const HISTORY_HASH_HEADER: &str = "x-quorate-watch-history-hash";
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// A stream that has lasted this long was no failed attempt: a proxy may end each stream before its first checkpoint.
@@ -231,9 +229,9 @@ impl Follower {
             ..Default::default()
         };
         let mut metadata = self.client.metadata.clone();
-        metadata.insert(HISTORY_HASH_HEADER, self.history_hash.clone());
+        metadata.insert(metadata::WATCH_HISTORY_HASH, self.history_hash.clone());
         if self.after.is_none() {
-            metadata.insert(SNAPSHOT_HEADER, AsciiMetadataValue::from_static("true"));
+            metadata.insert(metadata::WATCH_SNAPSHOT, AsciiMetadataValue::from_static("true"));
         }
         let nodes = self.client.nodes.clone();
         async move {

@@ -7,13 +7,11 @@
 use quorate_core::model::{Error, ErrorCode};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::metadata;
 use tonic::Request;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::{StalenessBound, ZookieList};
-
-const CONSISTENCY: &str = "quorate-consistency";
-const ZOOKIE: &str = "quorate-zookie";
 
 /// The consistency mode of a read. The default is for requests that ask for none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -78,16 +76,20 @@ pub struct RequiredFreshness {
 impl RequiredFreshness {
     /// Combines the mode in the message of a request with its headers.
     pub fn resolve(own: Consistency, metadata: &MetadataMap) -> Result<Self, Error> {
-        let is_full = match single(metadata, CONSISTENCY)? {
+        let is_full = match single(metadata, metadata::CONSISTENCY)? {
             None | Some("fast") => false,
             Some("full") => true,
             Some(_) => {
-                return Err(Error::new(ErrorCode::InvalidArgument, format!("{CONSISTENCY} must be full or fast")));
+                return Err(Error::new(
+                    ErrorCode::InvalidArgument,
+                    format!("{} must be full or fast", metadata::CONSISTENCY),
+                ));
             }
         };
-        let header = single(metadata, ZOOKIE)?;
+        let header = single(metadata, metadata::ZOOKIE)?;
         let named = header.map(ZookieList::decode).transpose();
-        let named = named.map_err(|error| Error::new(error.code, format!("{ZOOKIE}: {}", error.message)))?;
+        let named =
+            named.map_err(|error| Error::new(error.code, format!("{}: {}", metadata::ZOOKIE, error.message)))?;
         let staleness = StalenessBound::from_metadata(metadata)?;
         let zookies = match &own {
             Consistency::AtLeastAsFresh(tokens) => {
@@ -125,10 +127,10 @@ impl RequiredFreshness {
     /// Adds the zookies and full consistency to the headers of another request, so that they hold whatever mode its message has.
     pub fn add_to(&self, metadata: &mut MetadataMap) {
         if let Some(zookies) = &self.zookies {
-            metadata.insert(ZOOKIE, zookies.to_string().parse().expect("a decoded token is plain text"));
+            metadata.insert(metadata::ZOOKIE, zookies.to_string().parse().expect("a decoded token is plain text"));
         }
         if self.is_full {
-            metadata.insert(CONSISTENCY, MetadataValue::from_static("full"));
+            metadata.insert(metadata::CONSISTENCY, MetadataValue::from_static("full"));
         }
     }
 }
@@ -184,28 +186,28 @@ mod tests {
         let exact = || AtExactSnapshot(nine.clone());
         type Resolved<'a> = Option<(Consistency, &'a str)>;
         let cases: Vec<(Consistency, &'static str, &str, Resolved<'_>)> = vec![
-            (Fast, CONSISTENCY, "full", Some((Full, ""))),
-            (fresh(&five), CONSISTENCY, "full", Some((Full, &five))),
-            (fresh(&mixed), CONSISTENCY, "full", Some((Full, &other_and_seven))),
-            (fresh("nonsense"), CONSISTENCY, "full", None),
-            (Full, CONSISTENCY, "fast", Some((Full, ""))),
-            (exact(), CONSISTENCY, "full", Some((exact(), ""))),
-            (Fast, CONSISTENCY, "nonsense", None),
-            (Fast, ZOOKIE, &seven, Some((fresh(&seven), &seven))),
-            (fresh(&five), ZOOKIE, &seven, Some((fresh(&seven), &seven))),
-            (fresh(&nine), ZOOKIE, &seven, Some((fresh(&nine), &nine))),
-            (fresh(&other), ZOOKIE, &seven, Some((fresh(&other_and_seven), &other_and_seven))),
-            (Full, ZOOKIE, &seven, Some((Full, &seven))),
-            (Full, ZOOKIE, &mixed, Some((Full, &other_and_seven))),
-            (exact(), ZOOKIE, &seven, Some((exact(), &seven))),
-            (Full, ZOOKIE, "nonsense", None),
-            (Fast, ZOOKIE, &ours, Some((fresh(&seven), &seven))),
-            (fresh(&nine), ZOOKIE, &ours, Some((fresh(&nine), &nine))),
-            (fresh(&ours), ZOOKIE, &five, Some((fresh(&seven), &seven))),
-            (fresh(&five), ZOOKIE, &mixed, Some((fresh(&seven_and_other), &seven_and_other))),
-            (exact(), ZOOKIE, &ours, None),
-            (fresh(&ours), ZOOKIE, "", Some((fresh(&ours), &seven))),
-            (fresh(&five), CONSISTENCY, "", Some((fresh(&five), &five))),
+            (Fast, "quorate-consistency", "full", Some((Full, ""))),
+            (fresh(&five), "quorate-consistency", "full", Some((Full, &five))),
+            (fresh(&mixed), "quorate-consistency", "full", Some((Full, &other_and_seven))),
+            (fresh("nonsense"), "quorate-consistency", "full", None),
+            (Full, "quorate-consistency", "fast", Some((Full, ""))),
+            (exact(), "quorate-consistency", "full", Some((exact(), ""))),
+            (Fast, "quorate-consistency", "nonsense", None),
+            (Fast, "quorate-zookie", &seven, Some((fresh(&seven), &seven))),
+            (fresh(&five), "quorate-zookie", &seven, Some((fresh(&seven), &seven))),
+            (fresh(&nine), "quorate-zookie", &seven, Some((fresh(&nine), &nine))),
+            (fresh(&other), "quorate-zookie", &seven, Some((fresh(&other_and_seven), &other_and_seven))),
+            (Full, "quorate-zookie", &seven, Some((Full, &seven))),
+            (Full, "quorate-zookie", &mixed, Some((Full, &other_and_seven))),
+            (exact(), "quorate-zookie", &seven, Some((exact(), &seven))),
+            (Full, "quorate-zookie", "nonsense", None),
+            (Fast, "quorate-zookie", &ours, Some((fresh(&seven), &seven))),
+            (fresh(&nine), "quorate-zookie", &ours, Some((fresh(&nine), &nine))),
+            (fresh(&ours), "quorate-zookie", &five, Some((fresh(&seven), &seven))),
+            (fresh(&five), "quorate-zookie", &mixed, Some((fresh(&seven_and_other), &seven_and_other))),
+            (exact(), "quorate-zookie", &ours, None),
+            (fresh(&ours), "quorate-zookie", "", Some((fresh(&ours), &seven))),
+            (fresh(&five), "quorate-consistency", "", Some((fresh(&five), &five))),
         ];
         for (own, name, value, expected) in cases {
             let mut metadata = MetadataMap::new();

@@ -44,6 +44,3 @@ pub use status_size::bound_status;
 pub use suspensions::{from_suspension_update, to_suspension_update};
 pub use zookie::{ZedToken, Zookie, ZookieError, is_of_spicedb};
 pub use zookie_list::ZookieList;
-
-/// The metadata with the id or the name of the store that a call is about.
-pub const STORE_METADATA: &str = "quorate-store";

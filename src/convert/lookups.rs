@@ -8,6 +8,7 @@ use quorate_core::model::{Decision, Error, Language, ObjectId, RelationName, Typ
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::LookupPermissionship;
 use quorate_wire::authzed::v1::lookup_subjects_request::WildcardOption;
+use quorate_wire::metadata;
 use tonic::Response;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -183,19 +184,15 @@ fn to_excluded(excluded: ExcludedSubject) -> wire::ResolvedSubject {
     to_resolved(&excluded.id, &exclusion)
 }
 
-/// Metadata of an answer to LookupResources: the list went through the objects that are the resource of a relationship, and
-/// others may have the permission too.
-const KNOWN_OBJECTS: &str = "quorate-known-objects";
-
 /// Whether the metadata of an answer says that its list has only known objects.
 pub fn is_of_known_objects(metadata: &MetadataMap) -> bool {
-    metadata.contains_key(KNOWN_OBJECTS)
+    metadata.contains_key(metadata::KNOWN_OBJECTS)
 }
 
 /// Says that in `answer`, if it is so.
 pub fn with_known_objects<T>(mut answer: Response<T>, is_of_known_objects: bool) -> Response<T> {
     if is_of_known_objects {
-        answer.metadata_mut().insert(KNOWN_OBJECTS, MetadataValue::from_static("true"));
+        answer.metadata_mut().insert(metadata::KNOWN_OBJECTS, MetadataValue::from_static("true"));
     }
     answer
 }

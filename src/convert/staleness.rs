@@ -4,18 +4,15 @@
 use std::time::Duration;
 
 use quorate_core::model::{Error, ErrorCode};
+use quorate_wire::metadata;
 use tonic::codegen::http::{HeaderMap, HeaderName};
 use tonic::metadata::MetadataMap;
 
-/// The maximum age, such as `250ms` or `5s`.
-const MAX_STALENESS: &str = "quorate-max-staleness";
-/// The maximum lag, as a number of log entries.
-const MAX_LAG: &str = "quorate-max-lag";
-/// If `true`, a request that would need the leader fails instead.
-const LOCAL_ONLY: &str = "quorate-local-only";
-
-static STALENESS_HEADERS: [HeaderName; 3] =
-    [HeaderName::from_static(MAX_STALENESS), HeaderName::from_static(MAX_LAG), HeaderName::from_static(LOCAL_ONLY)];
+static STALENESS_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static(metadata::MAX_STALENESS),
+    HeaderName::from_static(metadata::MAX_LAG),
+    HeaderName::from_static(metadata::LOCAL_ONLY),
+];
 
 /// A limit on the age of the state, besides the consistency mode. It only makes an answer fresher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,12 +45,12 @@ impl StalenessBound {
             let first = values.next()?;
             Some(if values.next().is_some() { "given twice" } else { first })
         };
-        let local_only = match text(LOCAL_ONLY) {
+        let local_only = match text(metadata::LOCAL_ONLY) {
             None | Some("false") => Some(false),
             Some("true") => Some(true),
             Some(_) => None,
         };
-        let bound = match (text(MAX_STALENESS), text(MAX_LAG), local_only) {
+        let bound = match (text(metadata::MAX_STALENESS), text(metadata::MAX_LAG), local_only) {
             (None, None, Some(false)) => Some(StalenessBound::None),
             (Some(age), None, Some(local_only)) => {
                 duration(age).map(|bound| StalenessBound::Within { bound, local_only })
@@ -84,22 +81,22 @@ mod tests {
         type Headers = &'static [(&'static str, &'static str)];
         let cases: &[(Headers, Option<StalenessBound>)] = &[
             (&[], Some(StalenessBound::None)),
-            (&[(LOCAL_ONLY, "false")], Some(StalenessBound::None)),
-            (&[(MAX_STALENESS, "250ms")], within(250, false)),
-            (&[(MAX_STALENESS, "5s")], within(5000, false)),
-            (&[(MAX_STALENESS, "5s"), (LOCAL_ONLY, "true")], within(5000, true)),
-            (&[(MAX_STALENESS, "5s"), (MAX_STALENESS, "1s")], None),
-            (&[(MAX_STALENESS, "5s"), (LOCAL_ONLY, "true"), (LOCAL_ONLY, "false")], None),
-            (&[(MAX_LAG, "100")], Some(StalenessBound::Lag(100))),
-            (&[(MAX_STALENESS, "250")], None),
-            (&[(MAX_STALENESS, "-1s")], None),
-            (&[(MAX_STALENESS, "+1s")], None),
-            (&[(MAX_STALENESS, "")], None),
-            (&[(MAX_STALENESS, "99999999999999999999s")], None),
-            (&[(MAX_STALENESS, "1s"), (MAX_LAG, "1")], None),
-            (&[(LOCAL_ONLY, "true")], None),
-            (&[(LOCAL_ONLY, "yes"), (MAX_STALENESS, "1s")], None),
-            (&[(MAX_LAG, "many")], None),
+            (&[("quorate-local-only", "false")], Some(StalenessBound::None)),
+            (&[("quorate-max-staleness", "250ms")], within(250, false)),
+            (&[("quorate-max-staleness", "5s")], within(5000, false)),
+            (&[("quorate-max-staleness", "5s"), ("quorate-local-only", "true")], within(5000, true)),
+            (&[("quorate-max-staleness", "5s"), ("quorate-max-staleness", "1s")], None),
+            (&[("quorate-max-staleness", "5s"), ("quorate-local-only", "true"), ("quorate-local-only", "false")], None),
+            (&[("quorate-max-lag", "100")], Some(StalenessBound::Lag(100))),
+            (&[("quorate-max-staleness", "250")], None),
+            (&[("quorate-max-staleness", "-1s")], None),
+            (&[("quorate-max-staleness", "+1s")], None),
+            (&[("quorate-max-staleness", "")], None),
+            (&[("quorate-max-staleness", "99999999999999999999s")], None),
+            (&[("quorate-max-staleness", "1s"), ("quorate-max-lag", "1")], None),
+            (&[("quorate-local-only", "true")], None),
+            (&[("quorate-local-only", "yes"), ("quorate-max-staleness", "1s")], None),
+            (&[("quorate-max-lag", "many")], None),
         ];
         for (given, expected) in cases {
             let mut metadata = MetadataMap::new();

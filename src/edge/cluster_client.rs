@@ -8,8 +8,8 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_client::internal::{Attempt, CallError, CallKind, Failover, Health, Probing, Timeout};
-use quorate_convert::STORE_METADATA;
 use quorate_io::{ClientTls, GrpcEndpoint, http2_limits};
+use quorate_wire::metadata;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -55,7 +55,7 @@ impl ClusterEndpoints {
             metadata.insert("authorization", authorization.clone());
         }
         if let Some(store) = &self.store {
-            metadata.insert(STORE_METADATA, store.clone());
+            metadata.insert(metadata::STORE, store.clone());
         }
         request
     }

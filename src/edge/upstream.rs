@@ -17,6 +17,7 @@ use quorate_convert::from_questions;
 use quorate_core::enforcement::{Predecessor, is_within_ceiling};
 use quorate_core::model::{Backoff, Revision};
 use quorate_core::mutant::Mutant;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Request;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -68,10 +69,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The largest accepted message; nodes never send larger ones.
 const MESSAGE_BYTES: usize = 64 << 20;
-/// With this metadata, an edge promises to answer only from the relationships that it receives, and to send other
-/// queries to a node that answers from the latest state. Then writes that do not change these relationships need not
-/// wait for it.
-pub(crate) const KEEPS_TO_SCOPE: &str = "quorate-keeps-to-scope";
 
 /// Why a stream has ended.
 #[derive(Debug, thiserror::Error)]
@@ -159,7 +156,7 @@ pub(crate) async fn open_stream(
         let channel = quorate_io::GrpcEndpoint { endpoint, tls: shared.cluster.tls.clone() }.connect().await?;
         let mut node = EdgeServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         let mut request = endpoints.request(ReceiverStream::new(outgoing));
-        request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
+        request.metadata_mut().insert(metadata::KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
         let answer = node.follow(request).await;
         Ok::<_, StreamEnd>(answer.map_err(StreamEnd::ByNode)?.into_inner())
     };

@@ -1,10 +1,13 @@
 //! The code generated from `proto/`: messages, clients and servers. This crate uses no other crate of Quorate, and only
 //! the outermost layers use it, such as the front ends in `api`, the network of `raft` and the command line. A use case
 //! (an operation of the service layer) takes no type of this crate, and returns one only if no other API shares it.
+//!
+//! `make wire` writes `generated/`. Those files are committed, so that a user of the client compiles no generator.
 
 #![allow(unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 
 mod codec;
+pub mod metadata;
 mod server;
 
 pub use codec::CallMessage;
@@ -12,7 +15,7 @@ pub use codec::CallMessage;
 /// The protocol of SpiceDB.
 pub mod authzed {
     pub mod v1 {
-        tonic::include_proto!("authzed.api.v1");
+        include!("generated/authzed.api.v1.rs");
     }
 
     /// The path where generated code of other packages expects it.
@@ -24,7 +27,7 @@ pub mod authzed {
 /// The protocol of OpenFGA.
 pub mod openfga {
     pub mod v1 {
-        tonic::include_proto!("openfga.v1");
+        include!("generated/openfga.v1.rs");
     }
 }
 
@@ -32,12 +35,12 @@ pub mod openfga {
 pub mod quorate {
     /// Administration, public.
     pub mod v1 {
-        tonic::include_proto!("quorate.v1");
+        include!("generated/quorate.v1.rs");
     }
 
     /// Node to node.
     pub mod peer {
-        tonic::include_proto!("quorate.peer");
+        include!("generated/quorate.peer.rs");
     }
 }
 
@@ -49,4 +52,4 @@ pub mod google {
 }
 
 /// All of the above as descriptors, for server reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("descriptors");
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");

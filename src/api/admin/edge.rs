@@ -21,6 +21,7 @@ use quorate_service::{
     Services,
 };
 use quorate_wire::CallMessage;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
@@ -163,7 +164,7 @@ fn point_limits(extensions: &Extensions) -> Result<PointLimits, Status> {
 /// Whether a point declares with its stream that it keeps to its scope.
 fn keeps_to_scope(metadata: &MetadataMap) -> Result<bool, Status> {
     const MESSAGE: &str = "quorate-keeps-to-scope has one value: true";
-    match metadata.get("quorate-keeps-to-scope").map(|value| value.as_bytes()) {
+    match metadata.get(metadata::KEEPS_TO_SCOPE).map(|value| value.as_bytes()) {
         None => Ok(false),
         Some(b"true") => Ok(true),
         Some(_) => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),

@@ -12,6 +12,7 @@ use quorate_core::model::{
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, FeatureLevel, ListedSuspension, Services, SuspensionPosition};
 use quorate_wire::authzed::v1::ObjectReference;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
 use tonic::{Request, Response, Status};
@@ -19,7 +20,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary::changed;
 use crate::authzed::{call, fresh_call};
 use crate::call_info::CallInfo;
-use crate::headers::{self, IDEMPOTENCY_KEY, MAY_SHORTEN, awaits, idempotency_key, is_single_use, may_shorten};
+use crate::headers::{self, awaits, idempotency_key, is_single_use, may_shorten};
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -79,7 +80,7 @@ impl SuspensionService for Suspensions {
         let subject_ids = || asked.subjects.iter().map(|subject| subject.object_id.as_str());
         // A caller that sends `quorate-may-shorten` relies on the key: a late retry must not shorten a newer suspension.
         let given_key = given_key.filter(|key| may_shorten || is_single_use(key, subject_ids()));
-        let remembered_key = self.remembered_key(call, given_key, may_shorten.then_some(MAY_SHORTEN)).await?;
+        let remembered_key = self.remembered_key(call, given_key, may_shorten.then_some(metadata::MAY_SHORTEN)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
             let message = "`until` is after the year 9999; leave it out if the suspension is not to end by itself";
@@ -128,7 +129,7 @@ impl SuspensionService for Suspensions {
         let awaits = awaits(request.metadata())?;
         let key = idempotency_key(request.metadata())?;
         let call = self.call(&request, asked.all_stores).await?;
-        let key = self.remembered_key(call, key, Some(IDEMPOTENCY_KEY)).await?;
+        let key = self.remembered_key(call, key, Some(metadata::IDEMPOTENCY_KEY)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_request(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));

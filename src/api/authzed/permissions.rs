@@ -27,6 +27,7 @@ use quorate_wire::authzed::v1::{
     ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupSubjectsRequest, ReadRelationshipsRequest,
     WriteRelationshipsRequest, WriteRelationshipsResponse,
 };
+use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -40,8 +41,6 @@ use crate::to_status;
 /// The metadata, with any value, that requests the trace of a check, as `with_tracing` does. As in SpiceDB, bulk checks
 /// ignore it.
 static TRACE_HEADER: HeaderName = HeaderName::from_static("io.spicedb.requestdebuginfo");
-/// Metadata in the answer to an export: the zookie of the exported state. The messages have no field for it.
-const EXPORTED_AT: &str = "quorate-exported-at";
 
 /// The messages of a list, each encoded as the response type that the protocol names for the call.
 type EncodedList = BoxStream<'static, Result<Bytes, Status>>;
@@ -260,7 +259,7 @@ impl PermissionsService for Permissions {
         let responses = answer.pages.map(|page| page.map(convert::from_export).map_err(to_status));
         let mut response = respond(responses.boxed(), answer.raised.as_ref());
         let zookie = answer.zookie.encode().parse().expect("a zookie is plain text");
-        response.metadata_mut().insert(EXPORTED_AT, zookie);
+        response.metadata_mut().insert(metadata::EXPORTED_AT, zookie);
         Ok(detach_stream(response, CallMessage::into_bytes))
     }
 

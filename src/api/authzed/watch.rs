@@ -13,6 +13,7 @@ use quorate_service::{Services, WatchStart};
 use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
+use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -20,15 +21,6 @@ use super::{call, convert};
 use crate::audit::summary;
 use crate::key_binding::{binding, require_watch};
 use crate::to_status;
-
-/// Request metadata that asks for all current tuples first. The protocol has no field for it.
-const SNAPSHOT: &str = "quorate-watch-snapshot";
-/// Request metadata that asks for the time, the key and the reason of each write. Earlier nodes ignore it, which they
-/// would not without the `x-`.
-const RECORDS: &str = "x-quorate-watch-records";
-/// Request metadata that asks for the hash of the history with each token. Its value is the hash that came with the start
-/// token, or empty.
-const HISTORY_HASH: &str = "x-quorate-watch-history-hash";
 
 pub(crate) struct Watch {
     services: Arc<Services>,
@@ -82,9 +74,9 @@ impl WatchService for Watch {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request)?;
-        let snapshot = wants(request.metadata(), SNAPSHOT).map_err(to_status)?;
-        let with_records = wants(request.metadata(), RECORDS).map_err(to_status)?;
-        let followed = request.metadata().get(HISTORY_HASH).cloned();
+        let snapshot = wants(request.metadata(), metadata::WATCH_SNAPSHOT).map_err(to_status)?;
+        let with_records = wants(request.metadata(), metadata::WATCH_RECORDS).map_err(to_status)?;
+        let followed = request.metadata().get(metadata::WATCH_HISTORY_HASH).cloned();
         let watch = convert::to_watch(call.language, request.into_inner(), snapshot).map_err(to_status)?;
         note_request(|| summary::watch(&watch));
         require_watch(&binding, &watch).map_err(to_status)?;
@@ -113,9 +105,9 @@ mod tests {
         let wanted = |value: Option<&str>| {
             let mut metadata = MetadataMap::new();
             if let Some(value) = value {
-                metadata.insert(SNAPSHOT, value.parse().expect("ASCII"));
+                metadata.insert("quorate-watch-snapshot", value.parse().expect("ASCII"));
             }
-            wants(&metadata, SNAPSHOT).map_err(|error| error.code)
+            wants(&metadata, "quorate-watch-snapshot").map_err(|error| error.code)
         };
         assert_eq!(wanted(None), Ok(false));
         // Values that say no were accepted in every version.

@@ -14,6 +14,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::sharing::UnreadAnswer;
 use quorate_runtime::telemetry::TRACEPARENT;
+use quorate_wire::metadata;
 use tonic::client::Grpc;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
@@ -37,8 +38,6 @@ use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 
 /// Headers of a request that are passed to the services under the same name.
 const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", TRACEPARENT];
-/// Headers with this prefix are passed on, too, in requests and in answers.
-const OWN_PREFIX: &str = "quorate-";
 /// The prefix of headers for all other metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 /// The media type of a stream: one JSON object on each line.
@@ -300,7 +299,7 @@ pub(super) fn metadata(headers: &HeaderMap) -> MetadataMap {
             if let Ok(inner) = HeaderName::try_from(inner) {
                 passed.append(inner, value.clone());
             }
-        } else if (PASSED_ON.contains(&name) || name.starts_with(OWN_PREFIX))
+        } else if (PASSED_ON.contains(&name) || name.starts_with(metadata::PREFIX))
             && let Ok(name) = HeaderName::try_from(name)
         {
             passed.append(name, value.clone());
@@ -314,7 +313,7 @@ pub(super) fn answer_headers(metadata: &MetadataMap) -> HeaderMap {
     let mut headers = metadata.clone().into_headers();
     let unwanted = |name: &HeaderName| {
         name != REQUEST_ID
-            && !name.as_str().starts_with(OWN_PREFIX)
+            && !name.as_str().starts_with(metadata::PREFIX)
             && ![openfga::MODEL, openfga::STORE].contains(&name.as_str())
     };
     for name in headers.keys().filter(|name| unwanted(name)).cloned().collect::<Vec<_>>() {

@@ -2,12 +2,11 @@
 //!
 //! Which call takes which name follows from `headers/names.rs`, so a generated client offers only what a call obeys.
 
+use quorate_wire::metadata;
 use serde_json::{Map, Value, json};
 
 use crate::headers::{NAMES, Treatment};
 use crate::methods::{Method, Property};
-
-const PREFIX: &str = "quorate-";
 
 /// A header, the values that it can have (any text if there are none), and its meaning.
 type Header = (&'static str, &'static [&'static str], &'static str);
@@ -16,32 +15,32 @@ const TRUTH: &[&str] = &["true", "false"];
 
 /// Those of [`NAMES`] that some call of the gateway obeys.
 const OWN: [Header; 18] = [
-    ("quorate-store", &[], "The name or the id of the store. Without it: the store of the key, or else `default`."),
-    ("quorate-consistency", &["full", "fast"], "`full` includes every write that was acknowledged before the request."),
-    ("quorate-zookie", &[], "A zookie, or several with commas: the answer is at least as fresh as each."),
-    ("quorate-max-staleness", &[], "The greatest age of the state that answers, such as `250ms`."),
-    ("quorate-max-lag", &[], "The number of log entries that the state may be behind."),
-    ("quorate-local-only", TRUTH, "With `quorate-max-staleness`: fail instead of asking the leader."),
-    ("quorate-at", &[], "A time in RFC 3339: answer from the state at that time."),
-    ("quorate-past", TRUTH, "The call is an audit of an exact state, so floors do not apply."),
-    ("quorate-schema-version", &[], "The released version of the schema to use, such as `41-9f2c0a1b`."),
+    (metadata::STORE, &[], "The name or the id of the store. Without it: the store of the key, or else `default`."),
+    (metadata::CONSISTENCY, &["full", "fast"], "`full` includes every write that was acknowledged before the request."),
+    (metadata::ZOOKIE, &[], "A zookie, or several with commas: the answer is at least as fresh as each."),
+    (metadata::MAX_STALENESS, &[], "The greatest age of the state that answers, such as `250ms`."),
+    (metadata::MAX_LAG, &[], "The number of log entries that the state may be behind."),
+    (metadata::LOCAL_ONLY, TRUTH, "With `quorate-max-staleness`: fail instead of asking the leader."),
+    (metadata::AT, &[], "A time in RFC 3339: answer from the state at that time."),
+    (metadata::PAST, TRUTH, "The call is an audit of an exact state, so floors do not apply."),
+    (metadata::SCHEMA_VERSION, &[], "The released version of the schema to use, such as `41-9f2c0a1b`."),
     (
-        "quorate-relationship-bin",
+        metadata::RELATIONSHIP,
         &[],
         "A contextual relationship: an `authzed.api.v1.Relationship` as protobuf, in Base64.",
     ),
     (
-        "quorate-await",
+        metadata::AWAIT,
         &["required", "enforced"],
         "Wait until all nodes and edges enforce the change. At the deadline, `required` fails the call, though the write is stored.",
     ),
-    ("quorate-idempotency-key", &[], "A new value for each write, and the same for its retries, which it makes safe."),
-    ("quorate-may-shorten", &["true"], "With an idempotency key: also replace a suspension that lasts longer."),
-    ("quorate-reason", &[], "Why you write, for the history."),
-    ("quorate-operation", &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
-    ("quorate-new-id", &[], "The id that the new store has in another cluster."),
-    ("quorate-watch-snapshot", TRUTH, "Begin with all relationships."),
-    ("quorate-actor", &[], "On whose behalf you call, for the audit log."),
+    (metadata::IDEMPOTENCY_KEY, &[], "A new value for each write, and the same for its retries, which it makes safe."),
+    (metadata::MAY_SHORTEN, &["true"], "With an idempotency key: also replace a suspension that lasts longer."),
+    (metadata::REASON, &[], "Why you write, for the history."),
+    (metadata::OPERATION, &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
+    (metadata::NEW_ID, &[], "The id that the new store has in another cluster."),
+    (metadata::WATCH_SNAPSHOT, TRUTH, "Begin with all relationships."),
+    (metadata::ACTOR, &[], "On whose behalf you call, for the audit log."),
 ];
 
 type Applies = fn(&Method) -> bool;
@@ -66,23 +65,23 @@ const OTHERS: [(Header, Applies); 5] = [
 
 const ANSWERS: [(Header, Applies); 12] = [
     (("x-request-id", &[], "The id of the request in the logs."), |_| true),
-    (("quorate-at", &[], "Confirms that the answer is about that time."), Method::takes_past),
-    (("quorate-past", &[], "Confirms that the answer is an audit."), Method::takes_past),
-    (("quorate-consistency-raised", &[], "The floor that made the answer stricter than requested."), |call| {
+    ((metadata::AT, &[], "Confirms that the answer is about that time."), Method::takes_past),
+    ((metadata::PAST, &[], "Confirms that the answer is an audit."), Method::takes_past),
+    ((metadata::CONSISTENCY_RAISED, &[], "The floor that made the answer stricter than requested."), |call| {
         call.takes_past() && !call.name.contains("Schema")
     }),
-    (("quorate-replayed", &[], "`true` if an earlier request with this idempotency key made the write."), |call| {
+    ((metadata::REPLAYED, &[], "`true` if an earlier request with this idempotency key made the write."), |call| {
         call.has(Property::Idempotency)
     }),
-    (("quorate-enforced", TRUTH, "With `quorate-await`: whether the change has arrived."), |call| obeys(call, "await")),
-    (("quorate-missing-nodes", &[], "The nodes that may lack the awaited change."), is_awaited),
-    (("quorate-missing-points", &[], "The enforcement points that may lack the awaited change."), is_awaited),
-    (("quorate-unawaited-points", &[], "The enforcement points for which writes do not wait."), is_awaited),
-    (("quorate-known-objects", &[], "Objects without any relationship may have the permission too."), |call| {
+    ((metadata::ENFORCED, TRUTH, "With `quorate-await`: whether the change has arrived."), |call| obeys(call, "await")),
+    ((metadata::MISSING_NODES, &[], "The nodes that may lack the awaited change."), is_awaited),
+    ((metadata::MISSING_POINTS, &[], "The enforcement points that may lack the awaited change."), is_awaited),
+    ((metadata::UNAWAITED_POINTS, &[], "The enforcement points for which writes do not wait."), is_awaited),
+    ((metadata::KNOWN_OBJECTS, &[], "Objects without any relationship may have the permission too."), |call| {
         call.name.ends_with("LookupResources")
     }),
-    (("quorate-zookie", &[], "The zookie of the state that has the import."), |call| call.name.contains("Import")),
-    (("quorate-exported-at", &[], "The zookie of the exported state."), |call| call.name.contains("Export")),
+    ((metadata::ZOOKIE, &[], "The zookie of the state that has the import."), |call| call.name.contains("Import")),
+    ((metadata::EXPORTED_AT, &[], "The zookie of the exported state."), |call| call.name.contains("Export")),
 ];
 
 fn is_watch(call: &Method) -> bool {
@@ -117,7 +116,9 @@ pub(super) fn parameters() -> Map<String, Value> {
 
 /// References to those that `call` obeys.
 pub(super) fn of_request(call: &Method) -> Vec<Value> {
-    let own = OWN.into_iter().filter(|(name, ..)| name.strip_prefix(PREFIX).is_some_and(|short| obeys(call, short)));
+    let own = OWN
+        .into_iter()
+        .filter(|(name, ..)| name.strip_prefix(metadata::PREFIX).is_some_and(|short| obeys(call, short)));
     let others = OTHERS.into_iter().filter(|(_, applies)| applies(call)).map(|(header, _)| header);
     own.chain(others).map(|(name, ..)| json!({ "$ref": format!("#/components/parameters/{name}") })).collect()
 }
@@ -139,7 +140,7 @@ mod tests {
     fn the_names_that_calls_obey_are_those_that_are_described() {
         let calls: Vec<&Method> = routes::methods().into_iter().filter_map(|it| it.called).collect();
         let obeyed = NAMES.iter().filter(|(short, _)| calls.iter().any(|call| obeys(call, short)));
-        let obeyed: BTreeSet<String> = obeyed.map(|(short, _)| format!("{PREFIX}{short}")).collect();
+        let obeyed: BTreeSet<String> = obeyed.map(|(short, _)| format!("quorate-{short}")).collect();
         assert_eq!(obeyed, OWN.iter().map(|(name, ..)| (*name).to_owned()).collect());
     }
 }

@@ -6,11 +6,10 @@ use prost::Message as _;
 use quorate_convert::to_tuple;
 use quorate_core::model::{Error, ErrorCode, Language, Tuple, limits};
 use quorate_wire::authzed::v1::Relationship;
+use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 
-/// One relationship as a message of `authzed.api.v1`; repeated for each relationship.
-const CONTEXTUAL_TUPLE: &str = "quorate-relationship-bin";
-static CONTEXTUAL_TUPLE_HEADER: HeaderName = HeaderName::from_static(CONTEXTUAL_TUPLE);
+static CONTEXTUAL_TUPLE_HEADER: HeaderName = HeaderName::from_static(metadata::RELATIONSHIP);
 
 /// The contextual relationships of a request, for a store of this language.
 pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> Result<Vec<Tuple>, Error> {
@@ -19,7 +18,7 @@ pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> R
     if !headers.contains_key(&CONTEXTUAL_TUPLE_HEADER) {
         return Ok(Vec::new());
     }
-    let invalid = |what: &str| Error::new(ErrorCode::InvalidArgument, format!("{CONTEXTUAL_TUPLE}: {what}"));
+    let invalid = |what: &str| Error::new(ErrorCode::InvalidArgument, format!("{}: {what}", metadata::RELATIONSHIP));
     let (count, limit) = (headers.get_all(&CONTEXTUAL_TUPLE_HEADER).iter().count(), limits::CONTEXTUAL_RELATIONSHIPS);
     if count > limit {
         return Err(invalid(&format!(
@@ -31,7 +30,7 @@ pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> R
         let message = Relationship::decode(bytes).map_err(|_| invalid("it is not an authzed.api.v1.Relationship"))?;
         to_tuple(language, Some(message)).map_err(|error| invalid(&error.message))
     };
-    metadata.get_all_bin(CONTEXTUAL_TUPLE).iter().map(read).collect()
+    metadata.get_all_bin(metadata::RELATIONSHIP).iter().map(read).collect()
 }
 
 #[cfg(test)]
@@ -55,14 +54,14 @@ mod tests {
         };
         let mut metadata = MetadataMap::new();
         for id in ["ada", "bob"] {
-            metadata.append_bin(CONTEXTUAL_TUPLE, MetadataValue::from_bytes(&message(id).encode_to_vec()));
+            metadata.append_bin("quorate-relationship-bin", MetadataValue::from_bytes(&message(id).encode_to_vec()));
         }
         let found = contextual_tuples(Language::Spicedb, &metadata).expect("two");
         let found: Vec<String> = found.iter().map(|tuple| tuple.key.to_string()).collect();
         assert_eq!(found, ["document:plan#viewer@user:ada", "document:plan#viewer@user:bob"]);
         for wrong in [&b"\xff"[..], b""] {
             let mut metadata = MetadataMap::new();
-            metadata.append_bin(CONTEXTUAL_TUPLE, MetadataValue::from_bytes(wrong));
+            metadata.append_bin("quorate-relationship-bin", MetadataValue::from_bytes(wrong));
             assert_eq!(
                 contextual_tuples(Language::Spicedb, &metadata).expect_err("no relationship").code,
                 ErrorCode::InvalidArgument

@@ -9,21 +9,13 @@ use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, PointName};
 use quorate_service::{Call, Services};
+use quorate_wire::metadata;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
 use crate::quotas::release_applied_change;
 use crate::{openfga, to_status};
 
-const AWAIT: &str = "quorate-await";
-/// In the answer: `true`, or `false` if the deadline passed first.
-const IS_ENFORCED: &str = "quorate-enforced";
-/// In the answer: the number of missing points, and the names of some, separated by commas.
-const MISSING: &str = "quorate-missing-points";
-/// The same for points that no write waits for, because they continue without the cluster.
-const UNAWAITED: &str = "quorate-unawaited-points";
-/// The ids of the missing nodes, separated by commas.
-const MISSING_NODES: &str = "quorate-missing-nodes";
 /// The most bytes of each list of points in a successful answer. By default, nginx accepts 4 KiB for all headers of a response.
 const MAX_LIST_BYTES: usize = 1024;
 /// The same in an error, which repeats a list in its message, and twice more in its details.
@@ -42,7 +34,7 @@ pub(crate) enum AwaitEnforcement {
 /// Reads whether `metadata` asks to wait. An interceptor and a call may both add a value; the stricter one counts.
 pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status> {
     const MESSAGE: &str = "quorate-await must be required or enforced";
-    metadata.get_all(AWAIT).iter().try_fold(AwaitEnforcement::No, |strictest, value| match value.as_bytes() {
+    metadata.get_all(metadata::AWAIT).iter().try_fold(AwaitEnforcement::No, |strictest, value| match value.as_bytes() {
         b"enforced" => Ok(strictest.max(AwaitEnforcement::Enforced)),
         b"required" => Ok(AwaitEnforcement::Required),
         _ => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
@@ -51,14 +43,14 @@ pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status>
 
 /// Adds the zookie of a write to an answer whose message has no field for it.
 pub(crate) fn add_zookie(metadata: &mut MetadataMap, zookie: Zookie) {
-    metadata.insert("quorate-zookie", zookie.encode().parse().expect("a zookie is plain text"));
+    metadata.insert(metadata::ZOOKIE, zookie.encode().parse().expect("a zookie is plain text"));
 }
 
 impl AwaitEnforcement {
     /// Marks the headers of the answer to a write on which no decision depends.
     pub(crate) fn answer_at_once(self, headers: &mut HeaderMap) {
         if self != Self::No {
-            headers.insert(IS_ENFORCED, HeaderValue::from_static("true"));
+            headers.insert(metadata::ENFORCED, HeaderValue::from_static("true"));
         }
     }
 
@@ -104,8 +96,15 @@ impl AwaitEnforcement {
         let nodes: Vec<String> = enforcement.missing_nodes.iter().map(ToString::to_string).collect();
         let nodes = Some(nodes.join(",")).filter(|nodes| !nodes.is_empty());
         let metadata = response.metadata_mut();
-        metadata.insert(IS_ENFORCED, MetadataValue::from_static(if enforcement.enforced { "true" } else { "false" }));
-        for (name, text) in [(MISSING, &points), (UNAWAITED, &unawaited), (MISSING_NODES, &nodes)] {
+        metadata.insert(
+            metadata::ENFORCED,
+            MetadataValue::from_static(if enforcement.enforced { "true" } else { "false" }),
+        );
+        for (name, text) in [
+            (metadata::MISSING_POINTS, &points),
+            (metadata::UNAWAITED_POINTS, &unawaited),
+            (metadata::MISSING_NODES, &nodes),
+        ] {
             if let Some(value) = text.as_ref().and_then(|text| text.parse().ok()) {
                 metadata.insert(name, value);
             }
@@ -175,7 +174,7 @@ mod tests {
         for (values, expected) in cases {
             let mut metadata = MetadataMap::new();
             for value in values {
-                metadata.append(AWAIT, value.parse().expect("plain text"));
+                metadata.append("quorate-await", value.parse().expect("plain text"));
             }
             assert_eq!(awaits(&metadata).ok(), expected, "{values:?}");
         }
@@ -201,7 +200,7 @@ mod tests {
     }
 
     fn header(metadata: &MetadataMap) -> Option<&str> {
-        metadata.get(IS_ENFORCED).map(|value| value.to_str().expect("text"))
+        metadata.get("quorate-enforced").map(|value| value.to_str().expect("text"))
     }
 
     #[test]

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use quorate_core::model::{Author, Error, ErrorCode, UtcTime, limits};
 use quorate_runtime::security::Scope;
 use quorate_service::Past;
+use quorate_wire::metadata;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -15,13 +16,13 @@ use crate::methods::Method;
 use crate::to_status;
 
 /// A time in the format of RFC 3339, which stands for an exact zookie.
-static AT: HeaderName = HeaderName::from_static("quorate-at");
+static AT: HeaderName = HeaderName::from_static(metadata::AT);
 /// `true` if the call is about the past. It then needs the scope `audit` instead of `read`.
-static PAST: HeaderName = HeaderName::from_static("quorate-past");
+static PAST: HeaderName = HeaderName::from_static(metadata::PAST);
 /// The reason of a write, in UTF-8, which may be percent-encoded.
-static REASON: HeaderName = HeaderName::from_static("quorate-reason");
+static REASON: HeaderName = HeaderName::from_static(metadata::REASON);
 /// Up to 16 hexadecimal digits that all writes of one import or deletion share.
-static OPERATION: HeaderName = HeaderName::from_static("quorate-operation");
+static OPERATION: HeaderName = HeaderName::from_static(metadata::OPERATION);
 
 /// The scope that a key needs for a call with these headers.
 pub(crate) fn needed_scope(headers: &HeaderMap, method: Option<&Method>) -> Scope {
@@ -91,7 +92,7 @@ pub(crate) fn with_undo(mut error: Error, headers: &HeaderMap) -> Error {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let before = error.details.iter().find(|(name, _)| *name == "zookie_before").map(|(_, before)| before);
     let (Some(before), Some(operation)) = (before, text(OPERATION.as_str())) else { return error };
-    let store = text("quorate-store").map(|store| format!(" --store {store}")).unwrap_or_default();
+    let store = text(metadata::STORE).map(|store| format!(" --store {store}")).unwrap_or_default();
     let undo = format!("quorate relationship undo --operation {operation} --since {before}{store}");
     error.message = format!("{}; to undo the import, run `{undo}`", error.message);
     error.with("operation", operation)

@@ -4,28 +4,22 @@
 use http::HeaderMap;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey};
 use quorate_core::mutant::Mutant;
+use quorate_wire::metadata;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
 use crate::to_status;
 
-/// The client's name for its write.
-pub(crate) const IDEMPOTENCY_KEY: &str = "quorate-idempotency-key";
-/// `true` lets a `Suspend` with an idempotency key shorten suspensions.
-pub(crate) const MAY_SHORTEN: &str = "quorate-may-shorten";
-/// `true` in the answer to a repetition.
-const REPLAYED: &str = "quorate-replayed";
-
 /// Whether a request names an idempotency key.
 pub(crate) fn has_idempotency_key(headers: &HeaderMap) -> bool {
-    headers.contains_key(IDEMPOTENCY_KEY)
+    headers.contains_key(metadata::IDEMPOTENCY_KEY)
 }
 
 /// The key in `metadata`. Calls that write nothing ignore it.
 pub(crate) fn idempotency_key(metadata: &MetadataMap) -> Result<Option<IdempotencyKey>, Status> {
     const TWICE: &str = "quorate-idempotency-key is given twice; give one key";
     let invalid = |message: String| to_status(Error::new(ErrorCode::InvalidArgument, message));
-    let mut values = metadata.get_all(IDEMPOTENCY_KEY).iter();
+    let mut values = metadata.get_all(metadata::IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
         return Err(invalid(TWICE.to_owned()));
@@ -54,10 +48,10 @@ pub(crate) fn is_single_use<'a>(key: &IdempotencyKey, mut subject_ids: impl Iter
     is_random && !subject_ids.any(is_in_id) || Mutant::FixedKeysRemembered.is_on()
 }
 
-/// Whether the request has [`MAY_SHORTEN`].
+/// Whether the request has [`metadata::MAY_SHORTEN`].
 pub(crate) fn may_shorten(metadata: &MetadataMap) -> Result<bool, Status> {
     const INVALID: &str = "quorate-may-shorten must be `true`, and given once; or omit it";
-    let mut values = metadata.get_all(MAY_SHORTEN).iter();
+    let mut values = metadata.get_all(metadata::MAY_SHORTEN).iter();
     match (values.next(), values.next()) {
         (None, _) => Ok(false),
         (Some(value), None) if value == "true" => Ok(true),
@@ -69,7 +63,7 @@ pub(crate) fn may_shorten(metadata: &MetadataMap) -> Result<bool, Status> {
 pub(crate) fn answer<T>(message: T, replayed: bool) -> Response<T> {
     let mut response = Response::new(message);
     if replayed {
-        response.metadata_mut().insert(REPLAYED, MetadataValue::from_static("true"));
+        response.metadata_mut().insert(metadata::REPLAYED, MetadataValue::from_static("true"));
     }
     response
 }
@@ -121,7 +115,7 @@ mod tests {
             let mut headers = http::HeaderMap::new();
             for value in *given {
                 headers.append(
-                    IDEMPOTENCY_KEY,
+                    "quorate-idempotency-key",
                     http::HeaderValue::from_bytes(value.as_bytes()).expect("a header can hold it"),
                 );
             }

@@ -13,9 +13,7 @@ pub(crate) use enforcement::{add_zookie, awaits};
 pub(crate) use history::{
     author, ensure_operation, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past, with_undo,
 };
-pub(crate) use idempotency::{
-    IDEMPOTENCY_KEY, MAY_SHORTEN, answer, has_idempotency_key, idempotency_key, is_single_use, may_shorten,
-};
+pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, is_single_use, may_shorten};
 pub(crate) use names::{
     NAMES, Treatment, has_own_names, is_read, refuse_malformed_freshness, refuse_unsupported_names,
 };

@@ -7,11 +7,10 @@
 use http::HeaderMap;
 use quorate_convert::RequiredFreshness;
 use quorate_core::model::{Error, ErrorCode};
+use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 
 use crate::methods::{CallKind, Method, Property};
-
-const PREFIX: &str = "quorate-";
 
 /// What a call does with a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +100,7 @@ fn with_snapshot(call: &Method) -> Treatment {
 
 /// Whether any name has the prefix. Most requests have none, and then need no search for each name.
 pub(crate) fn has_own_names(headers: &HeaderMap) -> bool {
-    headers.keys().any(|name| name.as_str().starts_with(PREFIX))
+    headers.keys().any(|name| name.as_str().starts_with(metadata::PREFIX))
 }
 
 /// Refuses a read whose headers about freshness are malformed, before its message is read.
@@ -118,7 +117,7 @@ pub(crate) fn refuse_malformed_freshness(headers: &mut HeaderMap, call: &Method)
 /// Refuses metadata with the prefix that `call` would ignore although it can matter, or that no call knows.
 pub(crate) fn refuse_unsupported_names(headers: &HeaderMap, call: &Method) -> Result<(), Error> {
     for (name, value) in headers {
-        let Some(short) = name.as_str().strip_prefix(PREFIX) else { continue };
+        let Some(short) = name.as_str().strip_prefix(metadata::PREFIX) else { continue };
         let message = match NAMES.iter().find(|(known, _)| *known == short).map(|(_, treatment)| treatment(call)) {
             Some(Treatment::Obeyed | Treatment::Harmless) => continue,
             // It asks for what every call does.

@@ -2,18 +2,16 @@
 //! made a request stricter than it asked for. The header names the level and the object type.
 
 use quorate_service::RaisedFloor;
+use quorate_wire::metadata;
 use tonic::Response;
 use tonic::metadata::{Ascii, MetadataValue};
-
-/// Metadata of a response: `fully_consistent (payment)`, `max_staleness=5s (catalog)`.
-const CONSISTENCY_RAISED: &str = "quorate-consistency-raised";
 
 /// Makes a response with this message, and the header if a floor applied.
 pub(crate) fn respond<T>(message: T, raised: Option<&RaisedFloor>) -> Response<T> {
     let mut response = Response::new(message);
     let value: Option<MetadataValue<Ascii>> = raised.and_then(|raised| raised.to_string().parse().ok());
     if let Some(value) = value {
-        response.metadata_mut().insert(CONSISTENCY_RAISED, value);
+        response.metadata_mut().insert(metadata::CONSISTENCY_RAISED, value);
     }
     response
 }
@@ -30,7 +28,7 @@ mod tests {
         let raised = RaisedFloor { to: Floor::FullyConsistent, by };
         let found = respond((), Some(&raised));
         assert_eq!(
-            found.metadata().get(CONSISTENCY_RAISED).expect("it was raised"),
+            found.metadata().get("quorate-consistency-raised").expect("it was raised"),
             "fully_consistent (tenant/payment)"
         );
         assert!(respond((), None).metadata().is_empty());

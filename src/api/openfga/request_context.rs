@@ -8,6 +8,7 @@ use quorate_convert::RequiredFreshness;
 use quorate_core::model::{ErrorCode, Language, ModelUlid, StoreRef, StoreUlid};
 use quorate_service::openfga::{self, ModelAnswer};
 use quorate_service::{Call, Consistency, Services};
+use quorate_wire::metadata;
 use quorate_wire::openfga::v1 as wire;
 use quorate_wire::openfga::v1::{
     BatchCheckRequest, CheckRequest, ConsistencyPreference, DeleteStoreRequest, ExpandRequest, GetStoreRequest,
@@ -23,11 +24,6 @@ use super::validation::Validate;
 use crate::authzed::call_with_freshness;
 use crate::store_selector::StoreSelector;
 
-/// In a request: the earliest state for the answer. In an answer: the state it was made from, or the first state with
-/// the change.
-const ZOOKIE: &str = "quorate-zookie";
-/// In a request: the id of the store or model to be created.
-const NEW_ID: &str = "quorate-new-id";
 /// In an answer: the model that was used.
 pub(crate) const MODEL: &str = "openfga-authorization-model-id";
 /// In an answer, also in an error: the store of the request.
@@ -124,8 +120,8 @@ fn no_store() -> Status {
 
 /// The requested id of a new store or model, for those that had an id elsewhere.
 pub(super) fn new_id<T>(metadata: &MetadataMap, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Status> {
-    let Some(text) = metadata.get(NEW_ID) else { return Ok(None) };
-    let refuse = || refuse(wire::ErrorCode::ValidationError, format!("{NEW_ID} is not an id: use a ULID"));
+    let Some(text) = metadata.get(metadata::NEW_ID) else { return Ok(None) };
+    let refuse = || refuse(wire::ErrorCode::ValidationError, format!("{} is not an id: use a ULID", metadata::NEW_ID));
     text.to_str().ok().and_then(parse).map(Some).ok_or_else(refuse)
 }
 
@@ -152,7 +148,7 @@ pub(super) fn consistency(metadata: &MetadataMap, preference: i32) -> Consistenc
 
 /// Adds the state to an answer.
 pub(super) fn with_state<M>(mut response: Response<M>, zookie: Zookie) -> Response<M> {
-    response.metadata_mut().insert(ZOOKIE, zookie.encode().parse().expect("a zookie is plain text"));
+    response.metadata_mut().insert(metadata::ZOOKIE, zookie.encode().parse().expect("a zookie is plain text"));
     response
 }
 
@@ -186,7 +182,7 @@ mod tests {
         }
         let token =
             Zookie { lineage: Lineage(1), shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
-        metadata.insert(ZOOKIE, token.parse().expect("plain text"));
+        metadata.insert("quorate-zookie", token.parse().expect("plain text"));
         let fresh = Consistency::AtLeastAsFresh(token);
         assert_eq!(consistency(&metadata, 0), fresh);
         assert_eq!(consistency(&metadata, ConsistencyPreference::MinimizeLatency.into()), fresh);

@@ -9,6 +9,7 @@ use quorate_core::model::{TimestampMs, Tuple, TupleFilter, TupleKey, TypeName};
 use quorate_runtime::request_attributes::{note_request, note_unsampled};
 use quorate_service::Services;
 use quorate_service::openfga::{OpenfgaError, Read, ReadChanges, Write};
+use quorate_wire::metadata;
 use quorate_wire::openfga::v1 as wire;
 use quorate_wire::openfga::v1::{
     ErrorCode, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadResponse, WriteRequest, WriteResponse,
@@ -61,25 +62,21 @@ pub(super) async fn write(
     awaits.wait_and_answer_openfga(services, call, written.zookie, response).await
 }
 
-/// For tuples that come from another system: when each tuple in `writes` was written there, in milliseconds since 1970,
-/// separated by commas; empty where that is unknown.
-const WRITE_TIMES: &str = "quorate-write-times";
-
 fn write_times(metadata: &MetadataMap) -> Result<Vec<Option<TimestampMs>>, Status> {
-    let Some(value) = metadata.get(WRITE_TIMES) else { return Ok(Vec::new()) };
+    let Some(value) = metadata.get(metadata::WRITE_TIMES) else { return Ok(Vec::new()) };
     let time = |text: &str| match text.trim() {
         "" => Some(None),
         text => text.parse().ok().map(|millis| Some(TimestampMs(millis))),
     };
     let times = value.to_str().ok().and_then(|text| text.split(',').map(time).collect());
-    times.ok_or_else(|| invalid(format!("{WRITE_TIMES}: not milliseconds since 1970, separated by commas")))
+    times.ok_or_else(|| invalid(format!("{}: not milliseconds since 1970, separated by commas", metadata::WRITE_TIMES)))
 }
 
 fn check_times(Write { writes, times, .. }: &Write) -> Result<(), Status> {
     if times.is_empty() || times.len() == writes.len() {
         return Ok(());
     }
-    Err(invalid(format!("{WRITE_TIMES} has {} times for {} written tuples", times.len(), writes.len())))
+    Err(invalid(format!("{} has {} times for {} written tuples", metadata::WRITE_TIMES, times.len(), writes.len())))
 }
 
 fn to_write(message: WriteRequest) -> Result<Write, Status> {

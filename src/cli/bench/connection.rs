@@ -10,6 +10,7 @@ use prost::Message;
 use prost::bytes::{BufMut, Bytes};
 use quorate_cli_common::tls::GrpcEndpoint;
 use quorate_core::model::limits;
+use quorate_wire::metadata;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, EncodeBuf, Encoder};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -35,9 +36,6 @@ pub(super) enum OperationResult {
     Wrong(String),
 }
 
-/// Asks that a write waits for the enforcement points.
-const AWAIT_HEADER: &str = "quorate-await";
-
 /// What every request carries besides its body.
 #[derive(Debug, Clone)]
 pub(super) struct RequestMetadata(MetadataMap);
@@ -54,14 +52,14 @@ impl RequestMetadata {
             request.metadata_mut().insert("authorization", value);
         }
         if let Some(value) = store {
-            request.metadata_mut().insert("quorate-store", value);
+            request.metadata_mut().insert(metadata::STORE, value);
         }
         Self(request.into_parts().0)
     }
 
     /// The same for writes that wait until every enforcement point decides by them.
     pub(super) fn awaiting(mut self) -> Self {
-        self.0.insert(AWAIT_HEADER, MetadataValue::from_static("enforced"));
+        self.0.insert(metadata::AWAIT, MetadataValue::from_static("enforced"));
         self
     }
 
@@ -78,10 +76,12 @@ impl RequestMetadata {
 
     /// What is wrong with the answer to a write, where it says that it did not wait for all points.
     fn verify_enforced(&self, answer: &MetadataMap) -> Result<(), String> {
-        if !self.0.contains_key(AWAIT_HEADER) || answer.get("quorate-enforced").is_some_and(|actual| actual == "true") {
+        if !self.0.contains_key(metadata::AWAIT)
+            || answer.get(metadata::ENFORCED).is_some_and(|actual| actual == "true")
+        {
             return Ok(());
         }
-        let missing = answer.get("quorate-missing-points").and_then(|missing| missing.to_str().ok());
+        let missing = answer.get(metadata::MISSING_POINTS).and_then(|missing| missing.to_str().ok());
         Err(format!("written, but not every enforcement point decides by it; missing {}", missing.unwrap_or("unknown")))
     }
 }

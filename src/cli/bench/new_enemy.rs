@@ -17,6 +17,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{Output, note, table};
 use quorate_wire::authzed::v1::WriteSchemaRequest;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{CreateStoreRequest, DeleteStoreRequest};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
@@ -119,7 +120,7 @@ struct Search {
 impl Search {
     fn new(args: &BenchArgs, store: &str) -> Result<Self, Failure> {
         let flags = &args.connection;
-        let awaiting = flags.with_metadata("quorate-await", "enforced");
+        let awaiting = flags.with_metadata(metadata::AWAIT, "enforced");
         let nodes = flags.endpoint_names().iter().map(|name| (name, false));
         let server = |(name, is_edge): (&String, bool)| -> Result<Server, Failure> {
             let open = |flags: &ConnectionArgs, timeout| -> Result<StoreClient, Failure> {

@@ -11,6 +11,7 @@ use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{
     CheckPermissionRequest, Consistency, Relationship, RelationshipUpdate, WriteRelationshipsRequest,
 };
+use quorate_wire::metadata;
 use quorate_wire::openfga::v1::{
     CheckRequest, CheckRequestTupleKey, ConsistencyPreference, TupleKeyWithoutCondition, WriteRequest,
     WriteRequestDeletes,
@@ -21,7 +22,6 @@ use tonic::metadata::MetadataMap;
 
 use super::dataset::Query;
 
-const ZOOKIE: &str = "quorate-zookie";
 /// Bob's id. No real user may have it, because a suspension in all stores also holds in the scratch store.
 pub(super) const BOB: &str = "new-enemy-bob";
 
@@ -128,13 +128,13 @@ impl StoreClient {
                     .connection
                     .read_response(async |node| node.openfga().write(request.clone()).await.map_err(with_grpc_code));
                 let (metadata, ..) = call.await?.into_parts();
-                (text(&metadata, ZOOKIE), metadata)
+                (text(&metadata, metadata::ZOOKIE), metadata)
             }
         };
         Ok(Revocation {
             zookie,
-            is_enforced: text(&metadata, "quorate-enforced") == "true",
-            has_unawaited_edges: metadata.contains_key("quorate-unawaited-points"),
+            is_enforced: text(&metadata, metadata::ENFORCED) == "true",
+            has_unawaited_edges: metadata.contains_key(metadata::UNAWAITED_POINTS),
         })
     }
 
@@ -186,7 +186,7 @@ impl StoreClient {
                     if let Freshness::AtLeast(zookie) = freshness
                         && let Ok(zookie) = zookie.parse()
                     {
-                        request.metadata_mut().insert(ZOOKIE, zookie);
+                        request.metadata_mut().insert(metadata::ZOOKIE, zookie);
                     }
                     request
                 };
@@ -194,7 +194,10 @@ impl StoreClient {
                     .connection
                     .read_response(async |node| node.openfga().check(request()).await.map_err(with_grpc_code));
                 let answer = call.await?;
-                Ok(CheckAnswer { is_allowed: answer.get_ref().allowed, zookie: text(answer.metadata(), ZOOKIE) })
+                Ok(CheckAnswer {
+                    is_allowed: answer.get_ref().allowed,
+                    zookie: text(answer.metadata(), metadata::ZOOKIE),
+                })
             }
         }
     }

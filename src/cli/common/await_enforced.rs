@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{WaitEnforcedRequest, WaitEnforcedResponse};
 use serde_json::{Value, json};
 use tonic::metadata::MetadataMap;
@@ -159,16 +160,16 @@ pub fn keep_waiting(connection: &ConnectionArgs, zookie: &str) -> String {
 
 /// Reads the result of waiting from the answer to a write; `None` if the server did not wait.
 fn found(answer: &MetadataMap) -> Option<WaitEnforcedResponse> {
-    let enforced = answer.get("quorate-enforced")? == "true";
+    let enforced = answer.get(metadata::ENFORCED)? == "true";
     // The number of points, and the names of some: `2: gateway-1,gateway-7`.
     let points = |name| -> (u32, Vec<String>) {
         let text = answer.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (count, names) = text.split_once(": ").unwrap_or_default();
         (count.parse().unwrap_or_default(), names.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect())
     };
-    let (missing_count, missing) = points("quorate-missing-points");
-    let (unawaited_count, unawaited) = points("quorate-unawaited-points");
-    let nodes = answer.get("quorate-missing-nodes").and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let (missing_count, missing) = points(metadata::MISSING_POINTS);
+    let (unawaited_count, unawaited) = points(metadata::UNAWAITED_POINTS);
+    let nodes = answer.get(metadata::MISSING_NODES).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let missing_nodes = nodes.split(',').filter_map(|id| id.parse().ok()).collect();
     Some(WaitEnforcedResponse {
         enforced,

@@ -4,6 +4,7 @@ use clap::ValueEnum;
 use quorate_convert::RequiredFreshness;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
+use quorate_wire::metadata;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
@@ -102,7 +103,7 @@ pub fn fully_consistent() -> Consistency {
 
 /// The zookie of the state that an export has, from the metadata of its answer. Only Quorate reports it.
 pub fn exported_at(metadata: &MetadataMap) -> Option<String> {
-    Some(metadata.get("quorate-exported-at")?.to_str().ok()?.to_owned())
+    Some(metadata.get(metadata::EXPORTED_AT)?.to_str().ok()?.to_owned())
 }
 
 /// The consistency of a command that asks in several requests: all have the state of the first, unless a floor forbids that.

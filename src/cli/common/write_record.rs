@@ -4,6 +4,7 @@
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost_types::Timestamp;
 use quorate_core::model::limits;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::WriteRecord;
 use serde_json::{Value, json};
 
@@ -38,7 +39,7 @@ impl ReasonArgs {
     pub fn add_to(&self, connection: &ConnectionArgs) -> ConnectionArgs {
         match &self.reason {
             Some(reason) => {
-                connection.with_metadata("quorate-reason", &utf8_percent_encode(reason, ESCAPED).to_string())
+                connection.with_metadata(metadata::REASON, &utf8_percent_encode(reason, ESCAPED).to_string())
             }
             None => connection.clone(),
         }

@@ -26,6 +26,7 @@ use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
@@ -342,9 +343,9 @@ impl StoreApi for OutputClient {
         let history_hash = MetadataValue::try_from(history_hash).map_err(damaged)?;
         let stream = self.streams.read(async |node| {
             let mut request = Request::new(request.clone());
-            request.metadata_mut().insert("x-quorate-watch-history-hash", history_hash.clone());
+            request.metadata_mut().insert(metadata::WATCH_HISTORY_HASH, history_hash.clone());
             if request.get_ref().optional_start_cursor.is_none() {
-                request.metadata_mut().insert("quorate-watch-snapshot", MetadataValue::from_static("true"));
+                request.metadata_mut().insert(metadata::WATCH_SNAPSHOT, MetadataValue::from_static("true"));
             }
             begun(node.watches().watch(request)).await
         });

@@ -14,6 +14,7 @@ use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
 use quorate_wire::authzed::v1::{
     DeleteRelationshipsRequest, RelationshipFilter, WriteRelationshipsRequest, WriteSchemaRequest,
 };
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
 use tonic::{Response, Status};
 
@@ -60,7 +61,7 @@ pub(super) fn types_of(schema: &str) -> Result<Vec<String>, Failure> {
 
 /// The same flags, with writes that say that they are copies. An undo of one then warns that it has no traces.
 pub(super) fn marked_as_move(connection: &ConnectionArgs) -> ConnectionArgs {
-    connection.with_metadata("quorate-operation", &format!("{:016x}", Author::MOVE))
+    connection.with_metadata(metadata::OPERATION, &format!("{:016x}", Author::MOVE))
 }
 
 fn not_usable(problem: &str) -> Failure {

@@ -4,6 +4,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{Language, StoreName};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{FillStoreRequest, ListSuspensionsRequest, ReadRelationshipLogRequest, StatusRequest};
 use tonic::Code;
 
@@ -34,7 +35,7 @@ pub(super) async fn require_scopes(source: &StoreHandle, target: &ConnectionArgs
         allowed(side, listed.await.map(drop))?;
         if language_of(&source.store) == Language::Spicedb {
             let (calls, request) =
-                (open(&cluster.with_metadata("quorate-past", "true"))?, ReadRelationshipLogRequest::default());
+                (open(&cluster.with_metadata(metadata::PAST, "true"))?, ReadRelationshipLogRequest::default());
             allowed(
                 side,
                 calls.read(async |node| node.history().read_relationship_log(request.clone()).await).await.map(drop),

@@ -25,6 +25,7 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{confirm, note};
 use quorate_core::model::{Author, Language, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
 use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
 
@@ -95,7 +96,7 @@ impl MoveArgs {
 
     async fn run_once(&self, connection: &ConnectionArgs) -> Result<Exit, Failure> {
         let run = format!("{}{}", Author::MOVE_RUN_PREFIX, random_idempotency_key());
-        let connection = &connection.with_metadata("quorate-reason", &run);
+        let connection = &connection.with_metadata(metadata::REASON, &run);
         let mut source = StoreHandle::open(connection, &self.which.to_string()).await?;
         let cluster = connection.at_cluster(self.to.clone(), self.to_key.clone());
         if !self.abandon {
@@ -146,7 +147,7 @@ impl MoveArgs {
         source.set(Open, "").await?;
         if found.is_none() {
             let request = wire::CreateStoreRequest { name, language, display_name, incomplete: false };
-            let calls = cluster.with_metadata("quorate-new-id", &id).open(DEFAULT_TIMEOUT)?;
+            let calls = cluster.with_metadata(metadata::NEW_ID, &id).open(DEFAULT_TIMEOUT)?;
             let created = calls.write(async |node| node.stores().create_store(request.clone()).await).await;
             created.map_err(|error| Failure::from(error).at("the target"))?;
         }
@@ -322,7 +323,7 @@ impl StoreMove {
         note("comparing both sides");
         // Under a floor, only an audit can read an exact state.
         let [there, here] =
-            [&self.source, &self.target].map(|it| reader(&it.flags.with_metadata("quorate-past", "true")));
+            [&self.source, &self.target].map(|it| reader(&it.flags.with_metadata(metadata::PAST, "true")));
         let copied = latest_zookie(&self.target.calls).await?;
         if !verify::are_equal([(&there?, &through), (&here?, &copied)], &schema, PATIENCE).await? {
             return Err(Failure::new("the copy differs from the source, so abandon the move"));

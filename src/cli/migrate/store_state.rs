@@ -6,6 +6,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_answer};
 use quorate_convert::Zookie;
 use quorate_core::model::StoreRef;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{GetFloorsRequest, GetStoreRequest, SetStoreStateRequest, Store, StoreState};
 use serde_json::json;
 
@@ -85,7 +86,7 @@ pub(super) struct StoreHandle {
 
 impl StoreHandle {
     pub(super) async fn open(cluster: &ConnectionArgs, called: &str) -> Result<Self, Failure> {
-        let calls = marked_as_move(cluster).with_metadata("quorate-consistency", "full").open(DEFAULT_TIMEOUT)?;
+        let calls = marked_as_move(cluster).with_metadata(metadata::CONSISTENCY, "full").open(DEFAULT_TIMEOUT)?;
         let found = calls.in_store(called).read(async |node| node.stores().get_store(GetStoreRequest {}).await).await?;
         let store = found.store.unwrap_or_default();
         let calls = calls.in_store(&store.id);

@@ -8,17 +8,15 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_core::model::Effect;
+use quorate_wire::metadata;
 use rustls::AlertDescription;
 use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt as _;
 
 use super::older_nodes;
-use super::request_headers::IDEMPOTENCY_KEY_HEADER;
 
 /// What messages call a node whose endpoint is not known.
 const UNKNOWN_ENDPOINT: &str = "the node";
-/// The metadata with which a `Suspend` that has an idempotency key may shorten a suspension.
-pub const MAY_SHORTEN_HEADER: &str = "quorate-may-shorten";
 
 /// Whether a call changes anything. This decides what a missing answer means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -318,7 +316,7 @@ impl CallError {
 
     /// Whether the cluster does not take an idempotency key with this call, for example below some feature level.
     pub fn refuses_idempotency_key(&self) -> bool {
-        matches!(self.detail("metadata").as_deref(), Some(IDEMPOTENCY_KEY_HEADER | MAY_SHORTEN_HEADER))
+        matches!(self.detail("metadata").as_deref(), Some(metadata::IDEMPOTENCY_KEY | metadata::MAY_SHORTEN))
     }
 
     /// Whether the requested thing does not exist, such as a schema before the first one is written.

@@ -9,9 +9,7 @@ mod older_nodes;
 mod proxy_errors;
 mod request_headers;
 
-pub use call_error::{CallError, CallKind, Fault, MAY_SHORTEN_HEADER};
+pub use call_error::{CallError, CallKind, Fault};
 pub use endpoint::{HTTP, HTTPS, SetupError, TlsSource, authorization, endpoint};
 pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, Timeout};
-pub use request_headers::{
-    Attempt, IDEMPOTENCY_KEY_HEADER, NodeChannel, RequestHeaders, STORE_HEADER, random_idempotency_key, to_metadata,
-};
+pub use request_headers::{Attempt, NodeChannel, RequestHeaders, random_idempotency_key, to_metadata};

@@ -13,11 +13,6 @@ use tonic::{Request, Status};
 
 use super::proxy_errors::{ProxiedChannel, with_proxy_errors};
 
-/// The metadata with the idempotency key of a write.
-pub const IDEMPOTENCY_KEY_HEADER: &str = "quorate-idempotency-key";
-/// The metadata with the name or the id of a store.
-pub const STORE_HEADER: &str = quorate_convert::STORE_METADATA;
-
 /// A channel to one node, for the generated client of any service.
 pub type NodeChannel = InterceptedService<ProxiedChannel, RequestHeaders>;
 

@@ -19,6 +19,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use jiff::Timestamp;
 use quorate_core::text_encoding;
 use quorate_io::{Certificate, HttpListener, ReloadStatus, fingerprint};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{ListSourcesRequest, Source};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ const NEW_ID: &str = "quorate-scim-id";
 const REPEATED: &str = "quorate-scim-repeated";
 const NOT_HELD: &str = "quorate-scim-not-held";
 /// The metadata of a node's writes that a client would rely on in vain.
-const UNSUPPORTED: [&str; 4] = ["quorate-await", "quorate-idempotency-key", "quorate-schema-version", "quorate-store"];
+const UNSUPPORTED: [&str; 4] = [metadata::AWAIT, metadata::IDEMPOTENCY_KEY, metadata::SCHEMA_VERSION, metadata::STORE];
 
 /// The tokens that a provider may present: the lines of a file.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use quorate_core::model::KeyBinding;
 use quorate_wire::authzed::v1::{CheckDebugTrace, DebugInformation};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::Explanation;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{IntoRequest, Request};
@@ -21,9 +22,6 @@ use super::redaction::redact;
 use super::trace::{to_trace, without_reasons};
 use crate::descriptors::{descriptors, message_json};
 
-/// The metadata that chooses the form. Earlier nodes and edges ignore it; such an edge would refuse a name that begins
-/// with `quorate-`.
-const FORM: &str = "x-quorate-proof";
 const TYPED: &str = "typed";
 const JSON: &str = "json";
 
@@ -45,7 +43,7 @@ pub enum ProofForm {
 impl ProofForm {
     /// The form that a request with this metadata asks for.
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
-        match metadata.get(FORM).and_then(|form| form.to_str().ok()) {
+        match metadata.get(metadata::PROOF).and_then(|form| form.to_str().ok()) {
             Some(TYPED) => Self::Typed,
             Some(JSON) => Self::Json,
             Some(_) | None => Self::Trace,
@@ -60,7 +58,7 @@ impl ProofForm {
             Self::Typed => TYPED,
             Self::Json => JSON,
         };
-        request.metadata_mut().insert(FORM, MetadataValue::from_static(form));
+        request.metadata_mut().insert(metadata::PROOF, MetadataValue::from_static(form));
         request
     }
 }

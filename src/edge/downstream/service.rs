@@ -12,6 +12,7 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_io::detach_stream;
 use quorate_wire::CallMessage;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
@@ -31,7 +32,6 @@ use crate::clock;
 use crate::keyring::Keyring;
 use crate::server::check_metadata;
 use crate::shared::Shared;
-use crate::upstream::KEEPS_TO_SCOPE;
 
 /// The most messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -66,10 +66,11 @@ impl DownstreamService {
         const ELSEWHERE: &str = "this edge follows another store, or was started without --store";
         const NO_KEY: &str = "the request has no key; send `authorization: Bearer KEY`";
         let keyring = self.keyring.as_deref().ok_or_else(|| refused(ErrorCode::Unsupported, NOBODY))?;
-        if headers.get("quorate-store").is_some_and(|store| !self.shared.follows(store.as_bytes())) {
+        if headers.get(metadata::STORE).is_some_and(|store| !self.shared.follows(store.as_bytes())) {
             return Err(refused(ErrorCode::InvalidArgument, ELSEWHERE));
         }
-        check_metadata(&self.shared, headers, &[HeaderName::from_static(KEEPS_TO_SCOPE)]).map_err(to_status)?;
+        check_metadata(&self.shared, headers, &[HeaderName::from_static(metadata::KEEPS_TO_SCOPE)])
+            .map_err(to_status)?;
         let key = (self.key)(headers).and_then(|key| String::from_utf8(key.to_vec()).ok());
         Ok((keyring, key.ok_or_else(|| refused(ErrorCode::Unauthenticated, NO_KEY))?))
     }

@@ -18,12 +18,13 @@ use quorate_convert::to_status;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, TypeName};
 use quorate_keys::RateLimits;
 use quorate_tokens::{AdmissionCheck, ExpiringBody};
+use quorate_wire::metadata;
 
 use crate::call_record::note_refusal;
 use crate::keyring::Keyring;
 
 /// A separate header for gateways, whose requests contain the credentials of somebody else.
-pub(super) static KEY: HeaderName = HeaderName::from_static("quorate-key");
+pub(super) static KEY: HeaderName = HeaderName::from_static(metadata::KEY);
 
 /// The calls that queries count as, in any protocol.
 pub(super) const CHECK: &str = "authzed.api.v1.PermissionsService/CheckPermission";

@@ -3,16 +3,14 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_audit::ACTOR;
-use quorate_convert::STORE_METADATA;
 use quorate_core::model::{Error, ErrorCode, Language};
+use quorate_wire::metadata;
 
 use super::keys::KEY;
 use crate::shared::Shared;
 
-/// The prefix of the cluster's own metadata, which change the meaning of a query.
-const OWN: &str = "quorate-";
 /// Metadata of writes. A node ignores it in a query, so a client may send it with all its calls.
-const ONLY_FOR_WRITES: [&str; 4] = ["quorate-await", "quorate-idempotency-key", "quorate-operation", "quorate-reason"];
+const ONLY_FOR_WRITES: [&str; 4] = [metadata::AWAIT, metadata::IDEMPOTENCY_KEY, metadata::OPERATION, metadata::REASON];
 /// The header that names a model, in stores of OpenFGA's.
 const MODEL: &str = "openfga-authorization-model-id";
 
@@ -20,16 +18,16 @@ const MODEL: &str = "openfga-authorization-model-id";
 /// that `protocol` adds.
 pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName]) -> Result<(), Error> {
     let is_supported = |name: &HeaderName, value: &HeaderValue| {
-        !name.as_str().starts_with(OWN)
+        !name.as_str().starts_with(metadata::PREFIX)
             || *name == KEY
             || *name == ACTOR
             || ONLY_FOR_WRITES.contains(&name.as_str())
             || protocol.contains(name)
-            || (name == STORE_METADATA && shared.follows(value.as_bytes()))
+            || (name == metadata::STORE && shared.follows(value.as_bytes()))
     };
     match headers.iter().find(|&(name, value)| !is_supported(name, value)) {
         None => Ok(()),
-        Some((name, _)) if name == STORE_METADATA => {
+        Some((name, _)) if name == metadata::STORE => {
             const MESSAGE: &str = "this edge follows another store than `quorate-store` names, or was started without \
                                    --store; send this query to a node";
             Err(Error::new(ErrorCode::Unsupported, MESSAGE))
@@ -76,7 +74,7 @@ mod tests {
             let settings = Settings::new("test", vec!["document".parse().expect("valid")], endpoints);
             let edge = Edge::connect(settings).expect("it begins");
             let headers =
-                HeaderMap::from_iter([(HeaderName::from_static(STORE_METADATA), HeaderValue::from_static(named))]);
+                HeaderMap::from_iter([(HeaderName::from_static("quorate-store"), HeaderValue::from_static(named))]);
             assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{own:?} {named}");
         }
     }

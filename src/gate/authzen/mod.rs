@@ -13,6 +13,7 @@ mod search;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use http::{HeaderValue, Response};
 pub use quorate_io::PublicAddress;
+use quorate_wire::metadata;
 use reply::{Refusal, Reply};
 pub use request::Actions;
 use request::Fields;
@@ -21,9 +22,9 @@ pub use router::{CONFIGURATION, description, router};
 use crate::decide::{Decide, DecisionError, Freshness, QueryContext};
 
 /// The header for the zookie: of the least state for a request, or of the state of an answer.
-pub const ZOOKIE: HeaderName = HeaderName::from_static("quorate-zookie");
+pub const ZOOKIE: HeaderName = HeaderName::from_static(metadata::ZOOKIE);
 /// The header for the consistency: `full`, or `fast`, which is the default.
-pub const CONSISTENCY: HeaderName = HeaderName::from_static("quorate-consistency");
+pub const CONSISTENCY: HeaderName = HeaderName::from_static(metadata::CONSISTENCY);
 /// The header for the client's name of the request. Every answer returns it.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 

@@ -7,6 +7,7 @@ use quorate_core::model::{Decision, RelationName, StoreUlid, TypeName};
 use quorate_gate::{Answers, Cause, DecisionError, QueryContext};
 use quorate_service::CheckItem;
 use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::metadata;
 use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
 use quorate_wire::openfga::v1::check_error::Code;
 use quorate_wire::openfga::v1::{
@@ -20,8 +21,6 @@ use crate::openfga::MODEL;
 /// The calls that answer such queries.
 pub(super) const CHECKS: &str = "/openfga.v1.OpenFGAService/BatchCheck";
 pub(super) const MODELS: &str = "/openfga.v1.OpenFGAService/ReadAuthorizationModel";
-
-const ZOOKIE: &str = "quorate-zookie";
 
 /// The model that a request names.
 #[derive(Debug)]
@@ -84,8 +83,12 @@ impl NamedModel {
         let request = backend.request(CHECKS, message)?;
         let answer =
             backend.openfga().batch_check(request).await.map_err(|status| DecisionError::from_status(&status))?;
-        let zookie =
-            answer.metadata().get(ZOOKIE).and_then(|zookie| zookie.to_str().ok()).unwrap_or_default().to_owned();
+        let zookie = answer
+            .metadata()
+            .get(metadata::ZOOKIE)
+            .and_then(|zookie| zookie.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
         let mut results = answer.into_inner().result;
         let decisions = (0..count).map(|at| decision(results.remove(&at.to_string()))).collect();
         Ok(Answers { decisions, zookie })

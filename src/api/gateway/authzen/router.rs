@@ -8,11 +8,11 @@ use axum::routing::post;
 use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
-use quorate_convert::STORE_METADATA;
 use quorate_core::model::IdEscaping;
 use quorate_gate::DecisionError;
 use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
 use quorate_runtime::security::ConnectionHandle;
+use quorate_wire::metadata;
 use tonic::Status;
 
 use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS};
@@ -110,7 +110,7 @@ impl AuthZen {
         headers.insert(REQUEST_ID, id);
         if let Some(store) = store {
             const WRONG: &str = "the path names no store";
-            headers.append(STORE_METADATA, HeaderValue::try_from(store).map_err(|_| Status::invalid_argument(WRONG))?);
+            headers.append(metadata::STORE, HeaderValue::try_from(store).map_err(|_| Status::invalid_argument(WRONG))?);
         }
         GrpcBackend::begin(&self.services, &self.key, headers, parts.extensions.clone(), first)
     }

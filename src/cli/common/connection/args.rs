@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
 use quorate_audit::ACTOR;
-use quorate_client::internal::{STORE_HEADER, Timeout, authorization, to_metadata};
+use quorate_client::internal::{Timeout, authorization, to_metadata};
 use quorate_core::model::{SchemaVersionId, StoreRef};
+use quorate_wire::metadata;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use super::calls::{AnswerMetadata, Connection};
@@ -173,8 +174,8 @@ impl ConnectionArgs {
             let headers: &mut HeaderMap = connection.metadata.as_mut();
             headers.insert(ACTOR, actor.clone());
         }
-        let store = self.store_metadata().map(|store| (STORE_HEADER, store));
-        let version = self.schema_version.map(|id| ("quorate-schema-version", to_metadata(&id)));
+        let store = self.store_metadata().map(|store| (metadata::STORE, store));
+        let version = self.schema_version.map(|id| (metadata::SCHEMA_VERSION, to_metadata(&id)));
         for (name, value) in store.into_iter().chain(version).chain(self.metadata.iter().cloned()) {
             connection.metadata.insert(name, value);
         }

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_client::internal::{
-    Attempt, Failover, IDEMPOTENCY_KEY_HEADER, MAY_SHORTEN_HEADER, STORE_HEADER, Timeout, authorization,
-};
+use quorate_client::internal::{Attempt, Failover, Timeout, authorization};
 use quorate_io::GrpcEndpoint;
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::WaitEnforcedRequest;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Response, Status};
@@ -61,7 +60,7 @@ impl Connection {
     pub fn in_store(&self, store: &str) -> Self {
         let mut connection = self.clone();
         if let Ok(store) = MetadataValue::try_from(store) {
-            connection.metadata.insert(STORE_HEADER, store);
+            connection.metadata.insert(metadata::STORE, store);
         }
         connection
     }
@@ -115,7 +114,7 @@ impl Connection {
     {
         let mut keyed = self.clone();
         if key_use == KeyUse::RetriesThatMayShorten {
-            keyed.metadata.insert(MAY_SHORTEN_HEADER, MetadataValue::from_static("true"));
+            keyed.metadata.insert(metadata::MAY_SHORTEN, MetadataValue::from_static("true"));
         }
         let kind = if key_use == KeyUse::ProxyRetries { CallKind::Write } else { CallKind::KeyedWrite };
         match keyed.send(kind, Some(key), &call).await {
@@ -159,10 +158,10 @@ impl Connection {
         }
         let mut metadata = self.metadata.clone();
         if let Some(key) = key {
-            metadata.insert(IDEMPOTENCY_KEY_HEADER, key.to_metadata());
+            metadata.insert(metadata::IDEMPOTENCY_KEY, key.to_metadata());
         }
         if awaited.is_some() {
-            metadata.insert("quorate-await", MetadataValue::from_static("enforced"));
+            metadata.insert(metadata::AWAIT, MetadataValue::from_static("enforced"));
         }
         let response = self.failover.call(kind, |attempt| self.attempt(attempt, &metadata, &call)).await?;
         if let Some(awaited) = awaited {

@@ -8,15 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_core::model::TimestampMs;
 use quorate_validation::text_format::relationship_syntax::parse_time;
+use quorate_wire::metadata;
 use serde_json::{Value, json};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 use tonic_types::StatusExt as _;
 
 use crate::output::note;
-
-const AT: &str = "quorate-at";
-const PAST: &str = "quorate-past";
 
 /// The point-in-time metadata that all calls of a command carry.
 #[derive(Debug)]
@@ -39,10 +37,10 @@ impl PastQuery {
     /// Adds the metadata to a request.
     pub(super) fn add_to(&self, metadata: &mut MetadataMap) {
         if let Some(at) = self.at {
-            metadata.insert(AT, at.to_rfc3339().parse().expect("a time is plain text"));
+            metadata.insert(metadata::AT, at.to_rfc3339().parse().expect("a time is plain text"));
         }
         if self.is_declared() {
-            metadata.insert(PAST, MetadataValue::from_static("true"));
+            metadata.insert(metadata::PAST, MetadataValue::from_static("true"));
         }
     }
 
@@ -65,8 +63,8 @@ impl PastQuery {
         const IGNORED: &str = "the server ignored that the query is about the past, so its answer is not shown; \
                                upgrade it, or ask another node";
         let header = |name: &str| answer.metadata().get(name).and_then(|value| value.to_str().ok());
-        let at = header(AT).and_then(|time| parse_time(time).ok());
-        if at != self.at || (self.is_declared() && header(PAST) != Some("true")) {
+        let at = header(metadata::AT).and_then(|time| parse_time(time).ok());
+        if at != self.at || (self.is_declared() && header(metadata::PAST) != Some("true")) {
             return Err(Status::failed_precondition(IGNORED));
         }
         if !self.is_announced.swap(true, Ordering::SeqCst) {
@@ -96,14 +94,14 @@ mod tests {
         let other = "1970-01-01T00:00:02Z";
         type Case<'a> = (Option<u64>, bool, &'a [(&'static str, &'a str)], bool);
         let cases: &[Case<'_>] = &[
-            (Some(1500), true, &[(AT, time), (PAST, "true")], true),
-            (Some(1500), false, &[(AT, time)], true),
-            (None, true, &[(PAST, "true")], true),
+            (Some(1500), true, &[("quorate-at", time), ("quorate-past", "true")], true),
+            (Some(1500), false, &[("quorate-at", time)], true),
+            (None, true, &[("quorate-past", "true")], true),
             (Some(1500), true, &[], false),
             (Some(1500), false, &[], false),
             (None, true, &[], false),
-            (Some(1500), true, &[(AT, time)], false),
-            (Some(1500), true, &[(AT, other), (PAST, "true")], false),
+            (Some(1500), true, &[("quorate-at", time)], false),
+            (Some(1500), true, &[("quorate-at", other), ("quorate-past", "true")], false),
         ];
         for (at, is_declared, header, counts) in cases {
             let is_declared = AtomicBool::new(*is_declared);

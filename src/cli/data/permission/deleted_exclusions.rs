@@ -22,6 +22,7 @@ use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequestItem, CheckPermissionRequest, CheckPermissionResponse, Consistency,
     ReflectionDefinition, RelationshipFilter, SubjectReference,
 };
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{LiftedSuspension, ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
@@ -100,7 +101,7 @@ impl DeletedExclusions {
                 let mut request = ProofForm::Typed.request(check.clone());
                 for relationship in candidate.deleted.iter().filter_map(|logged| logged.relationship.as_ref()) {
                     let value = BinaryMetadataValue::from_bytes(&relationship.encode_to_vec());
-                    request.metadata_mut().append_bin("quorate-relationship-bin", value);
+                    request.metadata_mut().append_bin(metadata::RELATIONSHIP, value);
                 }
                 request
             };

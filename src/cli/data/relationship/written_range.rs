@@ -8,6 +8,7 @@ use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, NOTHING_WRITTEN_NOW, 
 use quorate_cli_common::output::note;
 use quorate_convert::Zookie;
 use quorate_core::model::Revision;
+use quorate_wire::metadata;
 use serde_json::{Value, json};
 
 /// The writes of one command. Other servers' tokens name no state before a write, so nothing is printed for them.
@@ -26,7 +27,7 @@ impl WrittenRange {
 
     /// Prepares the connection, so that the cluster knows that the writes belong together.
     pub(super) fn tag(&self, connection: &ConnectionArgs) -> ConnectionArgs {
-        connection.with_metadata("quorate-operation", &self.operation)
+        connection.with_metadata(metadata::OPERATION, &self.operation)
     }
 
     /// Adds a write, in any order.

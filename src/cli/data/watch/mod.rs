@@ -17,6 +17,7 @@ use quorate_cli_common::past::{PastArgs, parse_past_time};
 use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::model::{Backoff, TimestampMs};
 use quorate_wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
+use quorate_wire::metadata;
 use quorate_wire::quorate::v1::GetFloorsRequest;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
@@ -153,9 +154,9 @@ impl Watch {
         let wants_existing = self.after.is_empty();
         let stream = self.cluster.read(async |node| {
             let mut request = Request::new(request.clone());
-            request.metadata_mut().insert("x-quorate-watch-records", MetadataValue::from_static("true"));
+            request.metadata_mut().insert(metadata::WATCH_RECORDS, MetadataValue::from_static("true"));
             if wants_existing {
-                request.metadata_mut().insert("quorate-watch-snapshot", MetadataValue::from_static("true"));
+                request.metadata_mut().insert(metadata::WATCH_SNAPSHOT, MetadataValue::from_static("true"));
             }
             begun(node.watches().watch(request)).await
         });

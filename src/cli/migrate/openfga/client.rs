@@ -7,6 +7,7 @@ use quorate_cli_common::call_error::{CallError, CallKind};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, OpenfgaClient, with_grpc_code};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::limits;
+use quorate_wire::metadata;
 use quorate_wire::openfga::v1::{
     Assertion, AuthorizationModel, ConsistencyPreference, CreateStoreRequest, ListStoresRequest, ReadAssertionsRequest,
     ReadAuthorizationModelsRequest, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadResponse, Store,
@@ -26,10 +27,6 @@ const PAGE: i32 = 100;
 /// allow more.
 const MODELS: i32 = 10;
 const _: () = assert!(MODELS as usize * (1 << 20) <= limits::MESSAGE_BYTES);
-/// The header with the id for a new store or model: a copy keeps the id that clients know.
-const NEW_ID: &str = "quorate-new-id";
-/// The header with the times at which tuples were written, in milliseconds since 1970: a copy is as old as its original.
-const WRITE_TIMES: &str = "quorate-write-times";
 
 pub(super) struct OpenfgaEndpoint {
     calls: Connection,
@@ -144,7 +141,7 @@ impl OpenfgaEndpoint {
         let mut request = Request::new(message);
         // No server assigns an id that cannot be sent in a header.
         if let (EndpointRole::Cluster, Ok(id)) = (&self.role, id.parse()) {
-            request.metadata_mut().insert(NEW_ID, id);
+            request.metadata_mut().insert(metadata::NEW_ID, id);
         }
         request
     }
@@ -280,7 +277,7 @@ impl OpenfgaEndpoint {
         };
         let request = || {
             let mut request = Request::new(request.clone());
-            times.iter().for_each(|times| drop(request.metadata_mut().insert(WRITE_TIMES, times.clone())));
+            times.iter().for_each(|times| drop(request.metadata_mut().insert(metadata::WRITE_TIMES, times.clone())));
             request
         };
         self.change(|mut it| async move { it.write(request()).await }).await.map(drop)
