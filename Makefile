@@ -52,6 +52,10 @@ tidy: packages-test
 reference: packages-test
 	QUORATE_WRITE_REFERENCE=1 $(call unit,cli) -- the_reference_of
 
+## wire: write src/wire/generated from proto/; a unit test fails while those files are stale
+wire: packages-test
+	QUORATE_WRITE_WIRE=1 $(call unit,wire-generator)
+
 ## docs: build the manual as a static site in target/site; fails on a broken link or anchor
 docs: packages-docs
 	docs/site/run build "$(CARGO_TARGET_DIR)"

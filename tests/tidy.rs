@@ -80,6 +80,10 @@ fn files(directory: &str, ending: &str) -> Vec<String> {
             if path.ends_with("node_modules") {
                 continue;
             }
+            // No rule for Rust sources applies to generated code.
+            if ending == "rs" && path.ends_with("src/wire/generated") {
+                continue;
+            }
             if path.is_dir() {
                 walk(&path, ending, found);
             } else if ending.is_empty() || path.extension().is_some_and(|e| e == ending) {

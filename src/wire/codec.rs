@@ -36,7 +36,7 @@ macro_rules! call_message {
     };
 }
 
-include!(concat!(env!("OUT_DIR"), "/call_messages.rs"));
+include!("generated/call_messages.rs");
 
 /// A message that is already encoded.
 impl CallMessage for Bytes {

@@ -1,7 +1,7 @@
 //! Serves the calls that take one request message, for all generated servers.
 //!
 //! tonic's server is generic over the messages and the handler of a call, so each call would compile its own 25 kB of it. Here,
-//! tonic gets the same types from every call. `build.rs` makes the generated code use this module.
+//! tonic gets the same types from every call. `build/wire/build.rs` makes the generated code use this module.
 
 use tonic::body::Body;
 use tonic::codec::EnabledCompressionEncodings;

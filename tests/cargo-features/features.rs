@@ -22,7 +22,8 @@ fn with_test_code(crates: &BTreeSet<String>) -> Vec<&String> {
 
 /// Whether the line is that of a package on which nothing depends, or the gap before one.
 fn is_root(line: &str) -> bool {
-    line.is_empty() || ["quorate-features ", "quorate-benches "].iter().any(|root| line.starts_with(root))
+    const ROOTS: [&str; 3] = ["quorate-features ", "quorate-benches ", "quorate-wire-generator "];
+    line.is_empty() || ROOTS.iter().any(|root| line.starts_with(root))
 }
 
 #[test]

@@ -1,5 +1,8 @@
-//! Generates the Rust side of `proto/`. The `.proto` files are compiled in this process, so that building needs no
-//! `protoc`.
+//! Generates the Rust side of `proto/`, which `make wire` copies to `src/wire/generated/`. The `.proto` files are compiled in
+//! this process, so no `protoc` is needed.
+//!
+//! This is a build script, although its output is committed: as dependencies of a program, protox and its crates would turn on
+//! features in the libraries that the product uses.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -32,21 +35,30 @@ const SERVICES: &[&str] = &[
     "quorate/peer/peer.proto",
 ];
 
-const OTHER_CODE: &str = "this version of tonic generates other code than src/wire/build.rs expects";
+const HEADER: &str = "// @generated from proto/ by `make wire`. Do not edit.\n";
+
+const OTHER_CODE: &str = "this version of tonic generates other code than build/wire/build.rs expects";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={PROTO}");
     let descriptors = protox::compile(SERVICES, [PROTO])?;
 
-    // The same descriptors, for server reflection.
+    // tonic writes into `out`. Only what the product includes goes into `generated`, and no file of an earlier run stays there.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
+    let generated = out.join("generated");
+    if generated.exists() {
+        std::fs::remove_dir_all(&generated)?;
+    }
+    std::fs::create_dir(&generated)?;
 
-    // The requests and responses of all calls, for `codec.rs`.
+    // The same descriptors, for server reflection.
+    std::fs::write(generated.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
+
+    // The requests and responses of all calls, for `src/wire/codec.rs`.
     let methods = descriptors.file.iter().flat_map(|file| &file.service).flat_map(|service| &service.method);
     let messages: BTreeSet<&str> = methods.flat_map(|method| [method.input_type(), method.output_type()]).collect();
     let lines = messages.iter().map(|name| format!("call_message!(crate{});\n", name.replace('.', "::")));
-    std::fs::write(out.join("call_messages.rs"), lines.collect::<String>())?;
+    std::fs::write(generated.join("call_messages.rs"), format!("{HEADER}{}", lines.collect::<String>()))?;
 
     tonic_prost_build::configure()
         // One Rust type, so that a status in an error and a status in a response are the same.
@@ -58,16 +70,16 @@ fn main() -> Result<(), Box<dyn Error>> {
         .compile_fds(descriptors)?;
 
     for package in ["authzed.api.v1", "openfga.v1", "quorate.v1", "quorate.peer"] {
-        let path = out.join(format!("{package}.rs"));
-        let code = std::fs::read_to_string(&path)?;
+        let file = format!("{package}.rs");
+        let code = std::fs::read_to_string(out.join(&file))?;
         let code = with_shared_calls(&code).and_then(|code| with_native_async(&code)).ok_or(OTHER_CODE)?;
-        std::fs::write(&path, with_encoded_lists(code))?;
+        std::fs::write(generated.join(file), format!("{HEADER}{}", with_encoded_lists(code)))?;
     }
     Ok(())
 }
 
-/// Makes generated clients and servers share tonic's code between their calls: see `server.rs`. The few calls with a stream
-/// of requests keep a copy of their own.
+/// Makes generated clients and servers share tonic's code between their calls: see `src/wire/server.rs`. The few calls with a
+/// stream of requests keep a copy of their own.
 fn with_shared_calls(code: &str) -> Option<String> {
     const CALL: &str = "self.inner.unary(req, path, codec).await";
     const SHARED_CALL: &str = "codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)";
