@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use quorate_convert::to_context;
+use quorate_convert::history_hash;
 use quorate_core::model::Backoff;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::watch_service_client::WatchServiceClient;
@@ -250,11 +250,10 @@ impl Follower {
 
     /// Moves the position past a response.
     fn advance(&mut self, response: WatchResponse) -> Change {
-        let zookie = response.changes_through.map(|zookie| zookie.token);
+        let zookie = response.changes_through.as_ref().map(|zookie| zookie.token.clone());
         if zookie.is_some() {
             self.after.clone_from(&zookie);
-            let entry = to_context(response.full_revision_metadata.get(2)).unwrap_or_default();
-            let hash = entry.get("history_hash").and_then(|hash| hash.as_str()?.parse().ok());
+            let hash = history_hash(&response).and_then(|hash| hash.parse().ok());
             self.history_hash = hash.unwrap_or_else(|| AsciiMetadataValue::from_static(""));
         }
         self.is_in_snapshot = self.after.is_none();

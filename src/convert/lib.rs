@@ -14,6 +14,7 @@ mod lookups;
 mod proofs;
 mod reflection;
 mod relationships;
+mod revision_metadata;
 mod staleness;
 mod status_size;
 mod suspensions;
@@ -39,6 +40,7 @@ pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,
 };
+pub use revision_metadata::{add_history_hash, history_hash, record_field, revision_metadata, text_field};
 pub use staleness::StalenessBound;
 pub use status_size::bound_status;
 pub use suspensions::{from_suspension_update, to_suspension_update};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use prost_types::Struct;
 use quorate_consistency::Zookie;
+use quorate_convert::add_history_hash;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
@@ -57,13 +57,11 @@ fn require_history(services: &Services, start: &WatchStart, followed: &[u8]) -> 
     if is_own { Ok(()) } else { Err(Error::new(ErrorCode::ZookieFromFuture, LOST)) }
 }
 
-/// Adds the hash to a message with a token, as the third entry of `full_revision_metadata`. Without it, there are two at most,
-/// so no caller's metadata can pass for it.
+/// Adds the hash of the history to a message with a token.
 fn with_history_hash(services: &Services, mut response: WatchResponse) -> Result<WatchResponse, Error> {
     if let Some(token) = &response.changes_through {
-        let fields = [("history_hash".to_owned(), history_hash(services, &token.token)?.into())];
-        response.full_revision_metadata.resize(2, Struct::default());
-        response.full_revision_metadata.push(Struct { fields: fields.into() });
+        let hash = history_hash(services, &token.token)?;
+        add_history_hash(&mut response, hash);
     }
     Ok(response)
 }

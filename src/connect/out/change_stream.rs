@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use prost_types::value::Kind;
-use quorate_convert::Zookie;
+use quorate_convert::{Zookie, history_hash, text_field};
 use quorate_core::model::Revision;
 use quorate_wire::authzed::v1::{Relationship, RelationshipUpdate, WatchKind, WatchRequest, WatchResponse, ZedToken};
 use tokio_util::sync::CancellationToken;
@@ -286,13 +285,12 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
     /// The next event. Nothing is lost if the caller drops the future.
     pub(super) async fn next(&mut self) -> Result<TargetEvent, ChangeStreamError> {
         let message = self.messages.next().await?;
+        history_hash(&message).unwrap_or_default().clone_into(&mut self.history_hash);
         let zookie = message.changes_through.unwrap_or_default().token;
-        let history_hash = message.full_revision_metadata.get(2).and_then(|third| text_of(third, "history_hash"));
-        history_hash.unwrap_or_default().clone_into(&mut self.history_hash);
         let updates = message.updates;
         let metadata = message.optional_transaction_metadata;
         if self.is_past_snapshot {
-            let source = metadata.as_ref().and_then(|metadata| text_of(metadata, "source"));
+            let source = metadata.as_ref().and_then(|metadata| text_field(metadata, "source"));
             let is_left_out = source.is_some_and(|source| self.without.iter().any(|name| name == source));
             return Ok(if updates.is_empty() || is_left_out {
                 TargetEvent::Reached(zookie)
@@ -310,13 +308,6 @@ impl<M: MessageStream<WatchResponse>> WatchReader<M> {
         };
         let rows = updates.into_iter().filter_map(|update| update.relationship);
         Ok(TargetEvent::SnapshotRows(rows.filter(|relationship| !is_owned(relationship)).collect()))
-    }
-}
-
-fn text_of<'m>(metadata: &'m prost_types::Struct, field: &str) -> Option<&'m str> {
-    match metadata.fields.get(field)?.kind.as_ref()? {
-        Kind::StringValue(text) => Some(text),
-        _ => None,
     }
 }
 
@@ -339,7 +330,7 @@ mod tests {
     fn message(relation: &str, source: &str, zookie: &str) -> WatchResponse {
         let resource = Some(ObjectReference { object_type: "document".to_owned(), object_id: "1".to_owned() });
         let relationship = Relationship { resource, relation: relation.to_owned(), ..Relationship::default() };
-        let value = prost_types::Value { kind: Some(Kind::StringValue(source.to_owned())) };
+        let value = prost_types::Value::from(source.to_owned());
         WatchResponse {
             updates: vec![RelationshipUpdate { relationship: Some(relationship), ..RelationshipUpdate::default() }],
             changes_through: (!zookie.is_empty()).then(|| ZedToken { token: zookie.to_owned() }),

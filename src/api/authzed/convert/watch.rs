@@ -1,7 +1,7 @@
 //! Converts the watch requests of `authzed.api.v1` to the types of the services, and watch events to messages.
 
 use prost_types::Struct;
-use quorate_convert::{from_json_text, from_tuple};
+use quorate_convert::{from_json_text, from_tuple, revision_metadata};
 use quorate_core::model::{Error, ErrorCode, Language, TupleUpdate, TypeName, UpdateKind, WriteRecord};
 use quorate_service::{Watch, WatchEvent, WatchKinds, WatchStart};
 use quorate_wire::authzed::v1 as wire;
@@ -63,12 +63,10 @@ fn to_kinds(kinds: &[i32]) -> Result<WatchKinds, Error> {
     Ok(wanted)
 }
 
-/// One message. `with_records`, the `full_revision_metadata` of a write with a record has two entries: the caller's
-/// metadata, then the record. Otherwise it has one at most, so no caller's metadata can pass for a record.
+/// One message; `with_records`, also with the record of its write.
 pub(in crate::authzed) fn from_watch(event: WatchEvent, with_records: bool) -> wire::WatchResponse {
-    let all_metadata = |metadata: Option<Struct>, record: Option<WriteRecord>| match record.filter(|_| with_records) {
-        Some(record) => vec![metadata.unwrap_or_default(), from_record(record)],
-        None => metadata.into_iter().collect(),
+    let all_metadata = |metadata: Option<Struct>, record: Option<WriteRecord>| {
+        revision_metadata(metadata, record.filter(|_| with_records).map(from_record))
     };
     match event {
         WatchEvent::Snapshot { updates } => {

@@ -1,10 +1,9 @@
 //! Prints the messages of a watch, as lines for people or as JSON.
 
-use prost_types::value::Kind;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::Output;
 use quorate_cli_common::write_record::to_json;
-use quorate_convert::to_json_text;
+use quorate_convert::{record_field, to_json_text};
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{RelationshipUpdate, WatchResponse};
@@ -48,13 +47,9 @@ fn operation(update: &RelationshipUpdate) -> &'static str {
     }
 }
 
-/// The record of the write, which follows the caller's metadata. Earlier nodes send none.
+/// The record of the write. Earlier nodes send none.
 fn record(message: &WatchResponse) -> Option<WriteRecord> {
-    let [_, record] = &message.full_revision_metadata[..] else { return None };
-    let text = |name: &str| match &record.fields.get(name)?.kind {
-        Some(Kind::StringValue(text)) => Some(text.clone()),
-        _ => None,
-    };
+    let text = |name: &str| record_field(message, name).map(str::to_owned);
     let time = Some(text("time")?.parse().ok()?);
     Some(WriteRecord { time, key: text("key")?, reason: text("reason")?, operation: text("operation")? })
 }
