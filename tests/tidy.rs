@@ -26,7 +26,7 @@ const LINES_PER_FILE: usize = 800;
 const LINES_PER_PAGE: usize = 400;
 
 /// Pages in which readers look things up, and which may therefore be longer.
-const LOOKED_UP: [&str; 3] = ["docs/reference/", "docs/runbook.md", "CHANGELOG.md"];
+const LOOKED_UP: [&str; 4] = ["docs/reference/", "docs/runbook.md", "CHANGELOG.md", "changelog/"];
 
 /// A crate that only some files may name, so that it can be replaced there.
 struct Confined {
@@ -259,10 +259,8 @@ fn wire_names(text: &str) -> impl Iterator<Item = String> + '_ {
 
 /// The documentation, and all sources that it may name.
 fn pages_and_sources() -> (Vec<String>, Vec<String>) {
-    let mut pages = files("docs", "md");
-    pages.extend(
-        ["benches", "deploy", "jepsen", "src", "tests"].into_iter().flat_map(|directory| files(directory, "md")),
-    );
+    let with_pages = ["docs", "benches", "changelog", "deploy", "jepsen", "src", "tests"];
+    let mut pages: Vec<String> = with_pages.iter().flat_map(|directory| files(directory, "md")).collect();
     let top =
         fs::read_dir(root()).expect("the root is readable").map(|entry| entry.expect("it has entries").file_name());
     pages.extend(top.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.ends_with(".md")));
