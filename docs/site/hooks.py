@@ -26,7 +26,7 @@ MERMAID = "assets/mermaid.js"
 SCRIPTS = {MERMAID: "@mermaid-js/tiny/dist/mermaid.tiny.js", "assets/iframe-worker.js": "iframe-worker/shim/index.js"}
 # These pages mention nearly every term, so a search lists the page about the term before them.
 RANKED_LOW = ("CHANGELOG.md", "CONTRIBUTING.md", "docs/internals/", "docs/reference/api.md", "docs/reference/cli.md")
-RANKED_LOW += ("benches/", "jepsen/", "src/", "tests/")
+RANKED_LOW += ("benches/", "changelog/", "jepsen/", "src/", "tests/")
 # A search for a setting lists its definition first, although other pages mention the setting more often.
 RANKED_HIGH = "docs/reference/configuration.md"
 
@@ -63,7 +63,7 @@ def on_config(config: MkDocsConfig) -> None:
     """Each `##` heading of the index is a section of the navigation, and each list item that begins with a link is a page."""
     config.nav = [{"Overview": "README.md"}, {"Contents": INDEX}]
     for section in (ROOT / INDEX).read_text().split("\n## ")[1:]:
-        items = re.findall(r"^- \[(.+?)\]\(([^)#]+)\)", section, re.MULTILINE)
+        items = re.findall(r"^(?:-|\d+\.) \[(.+?)\]\(([^)#]+)\)", section, re.MULTILINE)
         if items:
             config.nav.append({section.partition("\n")[0]: [{title: site_path(resolve(INDEX, link))} for title, link in items]})
 

@@ -4,6 +4,7 @@ Usage: manual_session.py PATH-TO-QUORATE. It starts `quorate dev` at QUORATE_BAS
 
 The lines of a page's `sh` blocks run in one shell. Comment lines below a command must be in its output, and a command without
 any must succeed. A `text` block after an `sh` block counts as such comments. A `diff` block edits schema.zed.
+A `yaml` block is saved as rules.yaml. The README's `python` block runs in that shell, and must leave the relationships as they were.
 Other blocks of the tutorial must be quotations from the application.
 """
 
@@ -52,26 +53,38 @@ def edit(file: Path, diff: str) -> None:
     file.write_text(file.read_text().replace(before, after))
 
 
-def follow(page: str, home: Path) -> None:
+def steps(page: str, home: Path) -> Iterator[tuple[str, list[str]]]:
+    """The commands of a page, with what each must print. Files are written when the page gets to them."""
+    for language, block in blocks(page):
+        if language == "sh":
+            yield from commands(block)
+        elif language == "diff":
+            edit(home / "quorate-notes/schema.zed", block)
+        elif language == "yaml":
+            (home / "rules.yaml").write_text(block)
+        elif language == "python" and page == "README.md":
+            (home / "readme.py").write_text(block)
+            stored = "quorate relationship read --all --consistency full"
+            yield f"{stored} > before && python readme.py && {stored} | diff before - && echo unchanged", ["unchanged"]
+
+
+def follow(page: str, home: Path, directory: Path) -> None:
     path = os.pathsep.join([str(home), str(Path(sys.executable).parent), os.environ["PATH"]])
     environment = {"PATH": path, "HOME": str(home), "PORT": str(BASE_PORT + 99)}
     shell = subprocess.Popen(["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                             cwd=ROOT, env=environment, start_new_session=True)
+                             cwd=directory, env=environment, start_new_session=True)
     assert shell.stdin and shell.stdout
     checked = 0
     try:
-        for language, block in blocks(page):
-            if language == "diff":
-                edit(home / "quorate-notes/schema.zed", block)
-            for command, expected in commands(block) if language == "sh" else ():
-                print(f'{{ {command}\n}} </dev/null; echo "\n{END}$?"', file=shell.stdin, flush=True)
-                said = ""
-                while not (line := shell.stdout.readline()).startswith(END):
-                    assert line, f"{command}\nended the shell: {said}"
-                    said += line
-                is_right = all(part in said for part in expected) if expected else line == f"{END}0\n" and '"error"' not in said
-                assert is_right, f"{command}\n{said}{line}"
-                checked += len(expected)
+        for command, expected in steps(page, home):
+            print(f'{{ {command}\n}} </dev/null; echo "\n{END}$?"', file=shell.stdin, flush=True)
+            said = ""
+            while not (line := shell.stdout.readline()).startswith(END):
+                assert line, f"{command}\nended the shell: {said}"
+                said += line
+            is_right = all(part in said for part in expected) if expected else line == f"{END}0\n" and '"error"' not in said
+            assert is_right, f"{command}\n{said}{line}"
+            checked += len(expected)
         assert checked, "the page shows no output"
     finally:
         os.killpg(shell.pid, signal.SIGKILL)
@@ -167,8 +180,8 @@ def main() -> int:
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as cluster:
             try:
                 assert cluster.stdout and "cluster ready\n" in cluster.stdout, "the cluster did not start"
-                for page in ("README.md", "docs/start/quickstart.md", "docs/start/tutorial.md"):
-                    results.append(passes(page, follow, page, home))
+                for page, directory in ("README.md", home), ("docs/start/quickstart.md", home), ("docs/start/tutorial.md", ROOT):
+                    results.append(passes(page, follow, page, home, directory))
                 results.append(passes("docs/develop/watch.md", the_page_about_watches_has_a_copy_that_resumes))
             finally:
                 cluster.terminate()

@@ -215,9 +215,9 @@ async fn a_write_that_requires_a_proof_replaces_only_the_version_that_it_was_com
 }
 
 #[tokio::test]
-async fn the_invariants_of_the_readme_are_proved() {
+async fn the_invariants_of_the_quickstart_are_proved() {
     let block = |language: &str| {
-        let after = include_str!("../../../README.md").split(&format!("```{language}\n")).nth(1);
+        let after = include_str!("../../../docs/start/quickstart.md").split(&format!("```{language}\n")).nth(1);
         after.and_then(|rest| rest.split("```").next()).expect(language)
     };
     let directory = Directory::new();

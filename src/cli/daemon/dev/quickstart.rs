@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn the_example_is_known_again_in_any_layout() {
         assert!(is_example(SCHEMA));
-        assert!(include_str!("../../../../README.md").contains(SCHEMA), "the README shows the example");
+        assert!(include_str!("../../../../docs/start/quickstart.md").contains(SCHEMA), "the quickstart shows it");
         assert!(is_example(&SCHEMA.replace('\n', "\n\n").replace("    ", "\t")));
         assert!(!is_example("definition user {}"));
     }
