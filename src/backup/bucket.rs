@@ -73,7 +73,7 @@ fn authorities(cloud: Cloud) -> Result<Option<Reloading<Authorities>>, String> {
 /// A client whose paths begin at that of `bucket`. Sends nothing yet.
 pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, BackupError> {
     // The library's HTTP client takes the default of the process. An error says that it has one already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = quorate_io::crypto_provider().install_default();
     let backoff = BackoffConfig { max_backoff: MAX_PAUSE, ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT };
     let timeout = |variable| env::var(variable).unwrap_or_else(|_| TIMEOUT.to_owned());

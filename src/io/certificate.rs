@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 
 use crate::certificate_check::{CertificateProblem, Presented, Role, handshake_time};
+use crate::crypto_provider;
 use crate::pem_files::{Authorities, Identity, TlsError, TlsFault};
 use crate::reloading::{ReloadStatus, is_pipe, warn};
 
@@ -169,7 +169,7 @@ impl Certificate {
 
 impl LoadedCertificate {
     fn new(identity: Identity, trusted: Option<Authorities>, protocols: &[&str]) -> Self {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
         let verifier = trusted.as_ref().map_or_else(WebPkiClientVerifier::no_client_auth, |trusted| {
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trusted.roots), provider);

@@ -4,10 +4,11 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, RootCertStore};
 use webpki::{EndEntityCert, Error, KeyUsage};
+
+use crate::crypto_provider;
 
 /// The earliest warning before a certificate's expiry: whoever renews certificates has a working day in between.
 const MAX_EXPIRY_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -97,7 +98,7 @@ pub(crate) fn verify(
     time: Duration,
 ) -> Result<(), Error> {
     let (own, others) = chain.split_first().ok_or(Error::BadDer)?;
-    let algorithms = ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = crypto_provider().signature_verification_algorithms.all;
     let roots = roots.map_or(&[][..], |store| &store.roots);
     let own = EndEntityCert::try_from(own)?;
     own.verify_for_usage(algorithms, roots, others, UnixTime::since_unix_epoch(time), usage, None, None).map(drop)

@@ -9,6 +9,7 @@ pub mod http2_limits;
 mod certificate;
 mod certificate_check;
 mod client_tls;
+mod crypto_provider;
 mod environment;
 mod grpc_channel;
 mod http_client;
@@ -33,6 +34,7 @@ pub use client_tls::{
     ClientTls, ClientTlsError, client_config, fingerprint, libpq_client_config, pinned_client_config,
     unverified_client_config,
 };
+pub use crypto_provider::crypto_provider;
 pub use environment::variable;
 pub use grpc_channel::GrpcEndpoint;
 pub use http_client::{HttpClient, HttpError};

@@ -171,7 +171,7 @@ mod tests {
 
         /// Connects a client, which presents the certificate if `shows`.
         async fn connect(&self, shows: bool) -> client::TlsStream<TcpStream> {
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = Arc::new(quorate_io::crypto_provider());
             let builder = ClientConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()
                 .expect("there are versions")

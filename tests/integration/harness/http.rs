@@ -31,7 +31,7 @@ pub(crate) async fn exchange(address: &str, request: &[u8]) -> io::Result<String
 pub(crate) async fn exchange_over_tls(address: &str, authority: &Authority, request: &[u8]) -> String {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("a CA");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(quorate_io::crypto_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("there are versions")

@@ -105,7 +105,7 @@ fn acceptor(directory: &Path) -> TlsAcceptor {
     std::fs::write(directory.join("idp-ca.pem"), authority.pem()).expect("writable");
     let certificate = CertificateDer::from_pem_file(directory.join("idp.pem")).expect("it was issued");
     let key = PrivateKeyDer::from_pem_file(directory.join("idp.key")).expect("it was issued");
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(quorate_io::crypto_provider()));
     let config = config.with_safe_default_protocol_versions().expect("it has them").with_no_client_auth();
     TlsAcceptor::from(Arc::new(config.with_single_cert(vec![certificate], key).expect("they match")))
 }
