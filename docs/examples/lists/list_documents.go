@@ -62,10 +62,11 @@ func filter(gateway, key, user, placeholder string) (SQL, error) {
 }
 
 // The placeholder must be `?`. Add your own conditions before Order: outside the subquery, no Or can bypass the filter.
+// The filter stands twice, because GORM reads only the outer Where if you pass this query to Where, Preload or Joins.
 func withGorm(db *gorm.DB, sql SQL) (documents []Document, err error) {
 	err = db.Table("(?) AS documents",
 		db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Where(gorm.Expr(sql.Condition, sql.Parameters...)),
-	).Order("created_at DESC").Limit(20).Find(&documents).Error
+	).Where(gorm.Expr(sql.Condition, sql.Parameters...)).Order("created_at DESC").Limit(20).Find(&documents).Error
 	return documents, err
 }
 
