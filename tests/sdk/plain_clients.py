@@ -37,10 +37,11 @@ def haproxy_configuration(cluster: PartitionedCluster, ports: dict[tuple[str, st
     for (balancer, api), port in ports.items():
         section = listen.replace("bind :8443", f"bind 127.0.0.1:{port}").replace("inter 1s", BALANCERS[balancer])
         for number, gateway in enumerate(cluster.gateways):
-            # The port for gRPC has no /readyz.
-            grpc = f"127.0.0.1:{cluster.clients[number]} no-check track {balancer}-openfga/node-{number + 1}"
-            address = f"127.0.0.1:{gateway}" if api == "openfga" else grpc
-            section = section.replace(f"node-{number + 1}.internal:8443", address)
+            documented = f"node-{number + 1}.internal:8443"
+            if api == "spicedb":
+                # The port for gRPC has no /readyz.
+                section = section.replace(f"{documented}\n", f"{documented} no-check track {balancer}-openfga/node-{number + 1}\n")
+            section = section.replace(documented, f"127.0.0.1:{gateway if api == 'openfga' else cluster.clients[number]}")
         text += f"listen {balancer}-{api}{section}"
     assert ".internal" not in text, text
     return text.replace("/etc/quorate/nodes-ca.pem", str(cluster.certificate))
@@ -91,6 +92,19 @@ def running_clients_leave_a_node_that_is_cut_off(cluster: PartitionedCluster, co
             except TimeoutError as error:
                 error.add_note(f"these do not: {failing()}")
                 raise
+
+
+def the_balancer_accepts_connections_while_no_node_is_ready(cluster: PartitionedCluster) -> None:
+    """After refused connections, gRPC would wait up to two minutes."""
+    port, statistics = free_ports(2)
+    configuration, tls = cluster.folder / "haproxy.cfg", ssl.create_default_context(cafile=cluster.certificate)
+    configuration.write_text(haproxy_configuration(cluster, {("manual", "openfga"): port}, statistics))
+    with Processes(cluster.folder, "outage") as started, cluster.cut_off(*cluster.numbers):
+        started.spawn("haproxy", ["haproxy", "-db", "-f", str(configuration)])
+        wait_for("HAProxy has given all nodes up", lambda: server_states(statistics) == {"DOWN"}, pause=0.5)
+        with tls.wrap_socket(socket.create_connection(("127.0.0.1", port), 60), server_hostname="localhost") as connection:
+            connection.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            assert http_message(connection).startswith(b"HTTP/1.1 503")
 
 
 def a_write_that_the_sdk_repeats_undoes_no_revocation(cluster: PartitionedCluster, commands: dict[str, list[str]]) -> None:
@@ -149,6 +163,8 @@ def main(binary: str, *words: str) -> None:
         for test in a_write_that_the_sdk_repeats_undoes_no_revocation, running_clients_leave_a_node_that_is_cut_off:
             test(cluster, commands)
             print(f"plain clients: {test.__name__} ... ok", flush=True)
+        the_balancer_accepts_connections_while_no_node_is_ready(cluster)
+        print("plain clients: the_balancer_accepts_connections_while_no_node_is_ready ... ok", flush=True)
 
 
 if __name__ == "__main__":

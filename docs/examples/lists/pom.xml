@@ -12,6 +12,18 @@
     <protobuf.version>4.29.2</protobuf.version>
     <grpc.version>1.69.0</grpc.version>
   </properties>
+  <!-- Gives one version to all parts of gRPC, also to those that SpiceDB's client brings along. -->
+  <dependencyManagement>
+    <dependencies>
+      <dependency>
+        <groupId>io.grpc</groupId>
+        <artifactId>grpc-bom</artifactId>
+        <version>${grpc.version}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+    </dependencies>
+  </dependencyManagement>
   <dependencies>
     <dependency>
       <groupId>com.authzed.api</groupId>
@@ -26,18 +38,15 @@
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-protobuf</artifactId>
-      <version>${grpc.version}</version>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-stub</artifactId>
-      <version>${grpc.version}</version>
     </dependency>
     <!-- For the health checks of QuorateConnection.java. -->
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-services</artifactId>
-      <version>${grpc.version}</version>
       <scope>runtime</scope>
     </dependency>
     <!-- Only for the examples. -->
