@@ -3,7 +3,7 @@
 # Cargo's build directory; override it in the environment.
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 
-# Nodes of tests and of `make run` have a small disk reserve, so that 2 GiB of free space are enough.
+# Nodes of tests have a small disk reserve, so that 2 GiB of free space are enough.
 export QUORATE_DISK_RESERVE_PERCENT ?= 1
 
 # Property tests try the same cases in every run, unless you set another seed.
@@ -22,7 +22,7 @@ PROGRAM = "$(CARGO_TARGET_DIR)/$(call by_profile,directory)/quorate"
 options-dev = --profile dev
 directory-dev = debug
 # Shares the intermediate files of `make run`, but not its output directory: test binaries contain deliberate bugs.
-options-quick = --profile quick --config build/test.toml --config 'build.build-dir="$(CARGO_TARGET_DIR)"' \
+options-quick = --profile quick --config build/test.toml --config "build.build-dir=\"$(CARGO_TARGET_DIR)\"" \
 	--target-dir "$(CARGO_TARGET_DIR)/test"
 directory-quick = test/quick
 # A first build is faster without this. While you edit, set it to 1 in the environment.
@@ -39,9 +39,9 @@ WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
 RELEASE = $(WITHOUT_LINTS) cargo build --locked --profile $(RELEASE_PROFILE) --bin quorate
 MEASURED = "$(CARGO_TARGET_DIR)/$(RELEASE_PROFILE)/quorate"
 
-# Runs tests with a timeout for each, and continues after a failure.
+# Runs tests with a timeout for each, and continues after a failure. Cargo makes the runner's path absolute, with any spaces.
 CARGO_TEST = cargo test --locked $(WITH_PROFILE) --no-fail-fast \
-	--config 'target."cfg(all())".runner="$(CURDIR)/tests/time_limit.py"'
+	--config 'target."cfg(all())".runner=["tests/time_limit.py"]'
 # Runs a test script with that timeout.
 LIMITED = tests/time_limit.py --as $@
 # Integration tests mostly wait; `tests/integration/harness/turn.rs` limits how many run nodes at once.
@@ -57,5 +57,5 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
 # Cargo hides the warnings of the compiler wrapper `build/rocksdb/c++`. Show this one, since it explains 15 more minutes of build.
-SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs \
+SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | tr '\n' '\0' | xargs -0 \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
