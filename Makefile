@@ -28,7 +28,7 @@ test: packages-test
 		test-conformance test-clients
 
 ## test-slow: clusters under faults, the simulation, the model test, edges, connectors, filters, client packages, deploy/, chaos
-test-slow: packages-test
+test-slow: packages-test-slow
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
 		test-model beside test-regions then test-bystanders-sample test-churn-short test-connectors test-move test-filters chaos
@@ -41,7 +41,7 @@ unit: packages-test
 	$(call unit,$(or $(CRATE),$(error name a directory below src/: make unit CRATE=raft))) -- $(TEST)
 
 ## integration: tests with real nodes, filtered by name: make integration TEST=floors
-integration: packages-test
+integration: packages-test-slow
 	$(INTEGRATION) $(TEST)
 
 ## tidy: check layering, file lengths, and the links and paths in the documentation

@@ -6,6 +6,9 @@ packages:
 packages-test:
 	@.ci/packages test
 
+packages-test-slow:
+	@.ci/packages test-slow
+
 packages-chaos:
 	@.ci/packages chaos
 

@@ -30,6 +30,10 @@ TESTED_CRATES = --workspace --exclude quorate-wire
 # Those crates without the chaos harness, with the features of the whole workspace.
 WITHOUT_CHAOS = $(TESTED_CRATES) --exclude quorate-jepsen --features quorate-features/shared
 
+# Only unpacks Debian's nginx: installing it would start a web server on this machine.
+GATEWAYS = "$(CARGO_TARGET_DIR)/tools/gateways"
+FETCH_NGINX = tests/third-party/gateways $(GATEWAYS) nginx
+
 # The tests that need SpiceDB's case files.
 CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
 	cases_of_other_projects_hold files_of_another_project_hold
@@ -75,8 +79,8 @@ test-expensive: packages-test
 
 ## test-units: the unit tests of all other crates, and `tidy`
 test-units: packages-test
-	tests/third-party/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
-	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
+	$(FETCH_NGINX)
+	QUORATE_GATEWAYS=$(GATEWAYS) QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
 		$(CARGO_TEST) $(WITHOUT_CHAOS) $(addprefix --exclude ,$(CLOCKLESS)) --lib --test tidy
 
 ## test-features: check that releases have no test code, and that all test builds use the same Cargo features
@@ -85,7 +89,8 @@ test-features: packages-test
 
 ## test-api: the integration tests of the API and the command line
 test-api: packages-test
-	$(CARGO_TEST) $(API_TESTS) -- --test-threads 4 api::
+	$(FETCH_NGINX)
+	PATH="$$PATH":$(GATEWAYS) $(CARGO_TEST) $(API_TESTS) -- --test-threads 4 api::
 
 ## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; ignored if that is not set
 test-conformance: packages-test
@@ -96,7 +101,7 @@ else
 endif
 
 ## test-clusters: all other integration tests
-test-clusters: packages-test
+test-clusters: packages-test-slow
 	$(INTEGRATION) --skip api::
 
 ## test-sim: 50 seeds of the simulation, and the regression seeds, which also cover its other modes
@@ -104,12 +109,12 @@ test-sim: packages-test
 	QUORATE_SIM_SEEDS=50 cargo test --locked --test sim
 
 ## test-model: the regression cases and a random sequence of operations, compared with a reference model of access
-test-model: packages-test
+test-model: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/model/run $(PROGRAM) --sequences 1
 
 ## test-filters: list filters in PostgreSQL, MariaDB and SQLite, with random column types, through drivers and ORMs
-test-filters: packages-test
+test-filters: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/filters/run $(PROGRAM)
 
@@ -120,27 +125,27 @@ test-clients: packages-test
 
 ## test-sdk: the packages for Python and TypeScript, installed outside the checkout, against three nodes that fail; the
 ## Rust client goes through the failures too. ARGS=--long adds old dependencies and benchmarks
-test-sdk: packages-test
+test-sdk: packages-test-slow
 	$(BINARIES) --example sdk_driver
 	$(LIMITED) tests/sdk/run $(PROGRAM) $(ARGS)
 
 ## test-console: the web console in a headless Chromium, against a live cluster
-test-console: packages-test
+test-console: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/console/run $(PROGRAM)
 
 ## test-migrate: a migration from a real SpiceDB under load, killed repeatedly; options: SEED, and SPICEDB for a spicedb binary
-test-migrate: packages-test
+test-migrate: packages-test-slow
 	$(BINARIES)
 	SEED="$(SEED)" SPICEDB="$(SPICEDB)" $(LIMITED) tests/migrate/run $(PROGRAM)
 
 ## test-move: stores that move between two clusters behind nginx; ARGS="--help" lists the options
-test-move: packages-test
+test-move: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-bystanders-sample: a few rows of `make test-bystanders`, without demands on speed; SEED or ONLY selects others
-test-bystanders-sample: packages-test
+test-bystanders-sample: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/bystanders/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --sample --only "$(ONLY)" $(if $(SEED),--seed $(SEED))
 
@@ -150,18 +155,18 @@ test-churn-short: packages-test
 	$(LIMITED) tests/churn/run $(PROGRAM) --short
 
 ## test-deploy: certificates, configurations, manifests and runbooks, checked against the binary and each other
-test-deploy: packages-test
+test-deploy: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/deploy/run $(PROGRAM)
 
 ## test-regions: catch-up, joins, failover and partitions with 60 to 250 ms between nodes; as root.
 ## REGIONS="--help" lists the options
-test-regions: packages-test
+test-regions: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/regions/run $(PROGRAM) $(REGIONS)
 
 ## test-connectors: connectors and outputs under a sample of lasting faults of PostgreSQL and Kafka; as root
-test-connectors: packages-test
+test-connectors: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools"
 

@@ -39,19 +39,19 @@ MINUTES ?= 15
 
 ## test-seeds: the seeds and cases of which CI runs only the first: 280 simulations, the expensive property tests in full, and two
 ## sequences of the model test. Not in CI
-test-seeds: packages-test
+test-seeds: packages-test-slow
 	cargo test --locked --test sim
 	$(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 	$(BINARIES)
 	$(LIMITED) tests/model/run $(PROGRAM)
 
 ## test-move-all: `make test-move`, and stores that PostgreSQL and SCIM feed, and a pause of a minute. Not in CI
-test-move-all: packages-test
+test-move-all: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/move/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
 ## test-connectors-all: `make test-connectors` with all faults. Not in CI
-test-connectors-all: packages-test
+test-connectors-all: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --all
 
@@ -59,11 +59,11 @@ test-connectors-all: packages-test
 test-kafka-histories: export TEST_HISTORIES ?= 100
 test-kafka-histories: export TEST_RELEASED = $(abspath $(RELEASED))
 test-kafka-histories: export TEST_TIME_LIMIT ?= 1800
-test-kafka-histories: packages-test
+test-kafka-histories: packages-test-slow
 	$(INTEGRATION) connect::kafka::histories $(if $(RELEASED),--include-ignored)
 
 ## test-connectors-kafka: the faults of Kafka with three brokers; as root. Not in CI
-test-connectors-kafka: packages-test
+test-connectors-kafka: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --jobs 1 \
 		--only kafka-cluster-losses kafka-cluster-outages
@@ -71,13 +71,13 @@ test-connectors-kafka: packages-test
 ## test-connectors-healthy: connectors and outputs raise no alarm under healthy conditions of PostgreSQL; as root. With the
 ## binary RELEASED, also a rolling update of an output behind PgBouncer. Not in CI
 test-connectors-healthy: export TEST_RELEASED = $(abspath $(RELEASED))
-test-connectors-healthy: packages-test
+test-connectors-healthy: packages-test-slow
 	@.ci/packages connectors-healthy
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" --healthy
 
 ## test-packaging: `make test-deploy` with its slow checks of the packages and the Helm chart. Not in CI
-test-packaging: packages-test
+test-packaging: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/deploy/run $(PROGRAM) --all
 
@@ -90,73 +90,73 @@ test-dist: packages-test-dist dist
 
 ## test-peers: the official suites of SpiceDB's clients, `zed`, examples for Go and Java, and gateways in front of an application.
 ## Not in CI: it needs Go 1.26.5, buf, Maven and a JDK 17
-test-peers: packages-test
+test-peers: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/third-party/run $(PROGRAM)
 
 ## test-services: random filters in MySQL and OpenSearch, searches with pgvector, and a continuous backup with restores on Azurite.
 ## It installs these; ARGS=opensearch selects one. Not in CI: it needs micromamba
-test-services: packages-test
+test-services: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/services/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-proxies: the packages and the command line behind nginx and Envoy, while nodes fail. ARGS=envoy selects by name. Not in CI
-test-proxies: packages-test
+test-proxies: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/proxies/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-go-java: the connection files and examples for Go and Java while nodes fail, and plain clients behind HAProxy.
 ## ARGS=plain selects a part. Not in CI: it needs Go, Maven, a JDK 17, and buf or micromamba
-test-go-java: packages-test
+test-go-java: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/sdk/go-java $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
-test-h2spec: packages-test
+test-h2spec: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/third-party/h2spec $(PROGRAM)
 
 ## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. If RELEASED is a commit,
 ## run its tests of the packages for Python and Node.js against today's packages. Not in CI
-test-released: packages-test
+test-released: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/released/run "$(RELEASED)" $(PROGRAM)
 
 ## test-bystanders: clients that did nothing wrong, beside each kind of client that strains a node; in the release binary.
 ## ONLY=watches,flood selects rows by name; RELEASED is a binary to compare with. Not in CI
-test-bystanders: packages-test
+test-bystanders: packages-test-slow
 	$(RELEASE)
 	tests/bystanders/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" --only "$(ONLY)" $(if $(RELEASED),--released "$(RELEASED)")
 
 ## test-leaks: calls on every route, ended in every way, leave nothing behind; in the release binary. Not in CI
-test-leaks: packages-test
+test-leaks: packages-test-slow
 	$(RELEASE)
 	tests/leaks/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-churn: ids, values, suspensions and stores come and go; memory, disk and CPU time of every process must level off. Not in CI
-test-churn: packages-test
+test-churn: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/churn/run $(PROGRAM)
 
 ## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
-test-kubernetes: packages-test
+test-kubernetes: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/kubernetes/run $(PROGRAM) "$(RELEASED)" "$(CARGO_TARGET_DIR)/tools/kubernetes"
 
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
-test-import: packages-test
+test-import: packages-test-slow
 	$(RELEASE)
 	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM=$(MEASURED) \
 		$(CARGO_TEST) --test integration -- --nocapture import::
 
 ## differential: compare answers with those of a real SpiceDB, for random schemas, data and queries
-differential: packages-test
+differential: packages-test-slow
 	$(BINARIES)
 	SEED="$(SEED)" ROUNDS="$(ROUNDS)" CASE="$(CASE)" ONLY="$(ONLY)" SPICEDB="$(SPICEDB)" \
 		tests/differential/run spicedb $(PROGRAM)
 
 ## differential-openfga: the same with a real OpenFGA, for random models, tuples and requests
-differential-openfga: packages-test
+differential-openfga: packages-test-slow
 	$(BINARIES)
 	SEED="$(SEED)" ROUNDS="$(ROUNDS)" CASE="$(CASE)" ONLY="$(ONLY)" OPENFGA="$(OPENFGA)" \
 		tests/differential/run openfga $(PROGRAM)
@@ -190,12 +190,12 @@ proofs-mutants: packages-test
 	$(CARGO_TEST) -p quorate-prover $(AS_ALL_TESTS) --lib tests::mutants -- --include-ignored --nocapture
 
 ## model: MINUTES of random grants and revocations, compared with a reference model; MODEL="--help" lists the options
-model: packages-test
+model: packages-test-slow
 	$(BINARIES)
 	tests/model/run $(PROGRAM) --seed $$(date +%s) --seconds $$(($(MINUTES) * 60)) $(MODEL)
 
 ## model-mutants: the same with a deliberate bug against each rule, each of which must be found
-model-mutants: packages-test
+model-mutants: packages-test-slow
 	$(BINARIES)
 	tests/model/run $(PROGRAM) --mutants
 
@@ -244,7 +244,7 @@ bench: packages-bench
 TABLES = --write docs/reference/performance.md
 WITH_TABLES = etcd side_by_side availability failover overload beyond_memory tenants filter
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)
-benchmark-cost = .ci/packages test && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
+benchmark-cost = .ci/packages test-slow && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover && \
 	tests/regions/run $(MEASURED) --away 0 60 150 0 --only latency $(TABLES)
 
