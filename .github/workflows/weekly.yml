@@ -1,4 +1,4 @@
-# `.ci/run` tests with the profile `dev`. This job runs the README's command as it is written, with the profile that a newcomer gets.
+# `.ci/run` tests with the profile `dev`. These jobs run the README's commands as they are written, also on other machines.
 name: Weekly
 
 on:
@@ -11,7 +11,11 @@ permissions:
 
 jobs:
   make-test:
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
@@ -23,3 +27,22 @@ jobs:
       - run: make test
       # All cases and seeds, of which `.ci/run` tries only some.
       - run: make test-seeds TEST_PROFILE=dev
+        if: matrix.runner == 'ubuntu-24.04'
+
+  # macOS is for development only: the first steps of the README.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: make run ARGS=--help
+      - timeout-minutes: 10
+        run: |
+          make run > >(tee run.log) &
+          until grep -qs '^cluster ready' run.log; do kill -0 $!; sleep 1; done
+          target/quick/quorate permission check document:budget view user:ivo --key quorate-dev
+          kill $!
+      - run: deploy/make-certificates "$RUNNER_TEMP/certificates" node-1=127.0.0.1
+      - run: make docs
