@@ -106,6 +106,19 @@ EXCUSES = [
         failing="""    permitted(client, Ticket, "view", "user:ann")""",
         instead="""    NumberedTicket.objects.filter(permitted(client, Ticket, "view", "user:ann"))""",
     ),
+    *(
+        Excuse(
+            release,
+            "tests/sdk/python/test_client.py",
+            "test_the_refusal_of_an_address_names_the_setting",
+            "a test of a wrong result",
+            "in a store with an OpenFGA model, the hint to escape ids lifted suspensions",
+            failing=f'match="escape_ids"):\n        client.{call}(',
+            instead=f'match="ann=40example=2Ecom"):\n        client.{call}(',
+        )
+        for release in ("1.4.0", "1.5.0", "1.6.0")
+        for call in ("grant", "check")
+    ),
 ]
 
 

@@ -11,7 +11,7 @@ from calls import ANN, Store
 from drivers import Handle, fn, raises
 from relay import Relay, cut_after, lose_request, pass_on, refusal
 
-HEADER = "quorate-relationship-bin"
+HEADER, COUNT_HEADER = "quorate-relationship-bin", "x-quorate-relationship-count"
 IN_GROUP = fn.touch("group:eng", "member", "user:ann")
 BAN = fn.touch("note:2", "banned", "user:ann")
 
@@ -110,6 +110,23 @@ def every_attempt_and_page_has_all_contextual_relationships(store: Store) -> Non
         assert relay.counts("LookupResources", HEADER) == [3, 3, 3]
 
 
+def only_a_query_with_contextual_relationships_announces_their_count(store: Store) -> None:
+    """By the count, a node notices a list that has lost a part on its way."""
+    if not store.driver.has("count"):
+        return
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        for given, count in ([IN_GROUP] * 11 + [BAN], "12"), ([BAN], "1"), ([], None):
+            for method, ask in queries(client, given).items():
+                relay.script(method, lose_request)
+                ask()
+                assert relay.sent(method, COUNT_HEADER) == [count] * 2, method
+                assert relay.counts(method, COUNT_HEADER) == [1 if given else 0] * 2, method
+            relay.script("CheckPermission")
+            client.explain(*ANN, relationships=given)
+            assert relay.sent("CheckPermission", COUNT_HEADER) == [count]
+
+
 def two_hundred_contextual_relationships_all_count(store: Store) -> None:
     """With UUIDs as ids, and then with the most bytes that a client sends."""
     # A client retries until its timeout if a proxy refuses the headers.
@@ -138,5 +155,6 @@ SCENARIOS = [
     contextual_relationships_grant_and_ban_for_one_query,
     contextual_relationships_have_the_spelling_of_their_client,
     every_attempt_and_page_has_all_contextual_relationships,
+    only_a_query_with_contextual_relationships_announces_their_count,
     two_hundred_contextual_relationships_all_count,
 ]

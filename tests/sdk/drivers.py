@@ -30,9 +30,11 @@ from harness import KEY
 PATIENT = {"timeout": 300, "wait_timeout": 300}
 RETURN_A_HANDLE = ("with_store", "with_actor", "create_store", "lookup_resources", "lookup_subjects", "relationships", "watch")
 PACKAGES = ("python", "asyncio", "node")
+# The Python package under OpenTelemetry's instrumentation, which rewrites the metadata of each call.
+TRACED = ("traced", "traced-asyncio")
 # By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
 # until its timeout while no node is up; the others fail at once.
-LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"waiting"}}
+LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"waiting", "count"}}
 
 
 class Failure(Exception):
@@ -71,7 +73,7 @@ class Driver:
     def __init__(self, name: str, process: "subprocess.Popen[bytes]") -> None:
         self.name, self.process, self.numbers = name, process, itertools.count()
         self.clients: list[Handle] = []
-        self.is_package = name in PACKAGES
+        self.is_package = name in PACKAGES + TRACED
 
     def has(self, feature: str) -> bool:
         return feature not in LACKS.get(self.name, ())

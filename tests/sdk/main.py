@@ -19,7 +19,7 @@ import failures
 import faults
 import removals
 from calls import Store
-from drivers import PACKAGES, Driver
+from drivers import PACKAGES, TRACED, Driver
 from faults import Scenario, together, with_each
 from harness import Cluster, Processes, end_on_signals, scratch_folder
 
@@ -40,13 +40,17 @@ ALSO: dict[str, list[Scenario]] = {
     "go": connection_files.SCENARIOS,
     "java": connection_files.SCENARIOS,
 }
+BY_DRIVER: dict[str, list[Scenario]] = {
+    **{name: also + failures.SCENARIOS for name, also in ALSO.items()},
+    **{name: [*map(with_each, contextual.SCENARIOS)] for name in TRACED},
+}
 
 
 def main() -> None:
     binary, *words = sys.argv[1:]
     commands = dict(word.split("=", 1) for word in words if "=" in word)
     wanted = [word for word in words if "=" not in word] or [""]
-    by_driver = {name: {it.__name__: it for it in ALSO.get(name, []) + failures.SCENARIOS} for name in commands}
+    by_driver = {name: {it.__name__: it for it in BY_DRIVER[name]} for name in commands}
     scenarios = {name: it for each in by_driver.values() for name, it in each.items()}
     names = [name for name in scenarios if any(part in name for part in wanted)]
     assert names, f"no scenario has the name {wanted}"

@@ -1,4 +1,7 @@
-"""Makes the calls of the scenarios with the Python package: `driver.py [--asyncio]`. tests/sdk/drivers.py has the protocol."""
+"""Makes the calls of the scenarios with the Python package: `driver.py [--asyncio] [--traced]`.
+
+`--traced` turns on OpenTelemetry's instrumentation of gRPC. tests/sdk/drivers.py has the protocol.
+"""
 
 import asyncio
 import dataclasses
@@ -10,6 +13,7 @@ import socket
 import sys
 from collections.abc import AsyncIterator, Iterator
 from datetime import datetime
+from importlib import import_module
 from typing import Any
 
 import quorate_client
@@ -88,5 +92,9 @@ async def main() -> None:
         print(json.dumps(answer), flush=True)
 
 
+if "--traced" in sys.argv:
+    instrumentation = import_module("opentelemetry.instrumentation.grpc")
+    instrumentation.GrpcInstrumentorClient().instrument(raise_exception_on_conflict=True)
+    instrumentation.GrpcAioInstrumentorClient().instrument(raise_exception_on_conflict=True)
 vars(socket).update(getaddrinfo=look_up)
 asyncio.run(main())

@@ -215,11 +215,12 @@ def test_values_from_files_and_databases_are_accepted(client: Client) -> None:
         assert other.check(*ANN, context={"price": Decimal("19.99"), "count": Decimal(3), "digest": b"ab"}, at_least=results)
 
 
-def test_the_refusal_of_an_address_names_the_setting(client: Client) -> None:
-    with pytest.raises(InvalidRequest, match="escape_ids"):
-        client.grant("note:1", "viewer", "user:ann@example.com")
-    with pytest.raises(InvalidRequest, match="escape_ids"):
-        client.check("note:1", "view", "user:ann@example.com")
+def test_the_refusal_of_an_address_has_only_the_remedy_of_the_node(client: Client) -> None:
+    """In a store with an OpenFGA model, `escape_ids` would give a suspended user another spelling."""
+    for call in client.grant, client.check:
+        with pytest.raises(InvalidRequest, match="ann=40example=2Ecom") as refusal:
+            call("note:1", "viewer", "user:ann@example.com")
+        assert "escape_ids" not in str(refusal.value)
 
 
 def test_a_list_that_has_raised_does_not_look_finished(client: Client, async_quorate: AsyncClient) -> None:
@@ -262,6 +263,8 @@ def test_contextual_relationships_are_a_list_of_touches(client: Client) -> None:
     for mistake in mistakes:
         with pytest.raises(InvalidRequest):
             client.check(*check, relationships=mistake)
+    with pytest.raises(InvalidRequest, match=r"pass \[\]"):
+        client.check(*check, relationships=None)  # type: ignore[arg-type]
     assert client.decide(*check, relationships=(touch(*grant),)).allowed
     with pytest.raises(TypeError, match="relationships"):
         client.authorize_change(*check, relationships=[touch(*grant)])  # type: ignore[call-arg]

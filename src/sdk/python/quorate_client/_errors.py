@@ -1,11 +1,10 @@
 """The errors of a call, and how a gRPC status becomes one."""
 
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Literal
 
 import grpc
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import DecodeError
 
 from ._api import message
 
@@ -136,7 +135,7 @@ def _effect(error: QuorateError) -> Effect:
     return "unknown" if error.reason in (None, "OUTCOME_UNKNOWN", "INTERNAL", "ANOTHER_LEADS") else "none"
 
 
-def from_rpc_error(error: Any, is_read: bool, address: str, request: object = None) -> QuorateError:
+def from_rpc_error(error: Any, is_read: bool, address: str) -> QuorateError:
     """The error for a failed call of `grpc` or `grpc.aio` at `address`."""
     status = message("google.rpc.Status")()
     for name, encoded in error.trailing_metadata() or ():
@@ -145,14 +144,4 @@ def from_rpc_error(error: Any, is_read: bool, address: str, request: object = No
                 status.ParseFromString(encoded)
     status.code = error.code().value[0]
     status.message = error.details() or "" if status.details else f"{address}: {error.details() or error.code().name}"
-    if error.code() == grpc.StatusCode.INVALID_ARGUMENT and _has_address_as_id(request):
-        status.message += " (the client escapes such ids with escape_ids=True)"
     return from_status(status, is_read)
-
-
-def _has_address_as_id(part: Any) -> bool:
-    if isinstance(part, Message):
-        fields = part.ListFields()
-        has_own = any(field.name == "object_id" and ("@" in text or "." in text) for field, text in fields)
-        return has_own or any(_has_address_as_id(child) for field, child in fields if field.message_type)
-    return isinstance(part, Sequence) and any(map(_has_address_as_id, part))

@@ -29,6 +29,8 @@ _UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u
 class Proof(NoTruthValue):
     """Why the subject has a relation or permission on one object, or does not have it."""
 
+    _instead = "write `step.proof is not None`, or read its field `verdict`"
+
     resource: Reference
     permission: str
     verdict: Verdict

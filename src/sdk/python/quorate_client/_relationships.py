@@ -134,9 +134,9 @@ def encode_update(spelling: Spelling, update: Update[Name]) -> dict[str, Any]:
 
 def encode_contextual(spelling: Spelling, relationships: ContextualRelationships) -> Metadata:
     """The metadata with a query's contextual relationships."""
-    # An iterator would be empty in the second query, which would then miss a ban.
+    # An iterator would be empty in the second query, which would then miss a ban. So would the None of a cache miss.
     if not isinstance(relationships, Sequence) or isinstance(relationships, str):
-        raise InvalidRequest(f"`relationships` must be a list or a tuple, but is {relationships!r}")
+        raise InvalidRequest(f"`relationships` must be a list or a tuple, but is {relationships!r}; if there are none, pass []")
     encoded = []
     for update in relationships:
         if not isinstance(update, Update) or update.operation != "touch":
@@ -149,7 +149,23 @@ def encode_contextual(spelling: Spelling, relationships: ContextualRelationships
             f"the query has {count} contextual relationships with {size} bytes, but the limits are {_MAX_CONTEXTUAL} and "
             f"{_MAX_CONTEXTUAL_BYTES}; send fewer, or store them"
         )
-    return [("quorate-relationship-bin", it) for it in encoded]
+    if not encoded:
+        return ()
+    # By the count, a node notices a list that has lost a part on its way.
+    return [("x-quorate-relationship-count", str(count)), *((_RepeatedName("quorate-relationship-bin"), it) for it in encoded)]
+
+
+class _RepeatedName(str):
+    """Equals no other name. OpenTelemetry puts the metadata into a dictionary, which would keep only the last relationship."""
+
+    def __eq__(self, other: object) -> bool:
+        return self is other
+
+    def __ne__(self, other: object) -> bool:
+        return self is not other
+
+    def __hash__(self) -> int:
+        return id(self)
 
 
 def decode_relationship(spelling: Spelling, stored: Any) -> Relationship[Reference]:

@@ -46,7 +46,7 @@ class Attempt:
         return min(self.deadline - self.started_at, self.serial_seconds if is_serial else math.inf)
 
     def fail(self, rpc_error: Exception) -> None:
-        self.error = from_rpc_error(rpc_error, self.method.is_read, str(self.endpoint), self.request)
+        self.error = from_rpc_error(rpc_error, self.method.is_read, str(self.endpoint))
 
     def fail_as_closed(self) -> None:
         self.error = unavailable(f"{self.endpoint}: the client has closed the connection", "CANCELLED", self.method.is_read)

@@ -6,7 +6,7 @@ import { timestampDate } from '@bufbuild/protobuf/wkt';
 import * as core from '../generated/authzed/api/v1/core_pb.js';
 import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
 import { InvalidRequest } from './errors.js';
-import { type Context, invalid, requireArray, requireOptions, requireText, toContext, toTimestamp } from './options.js';
+import { type Context, invalid, requireOptions, requireText, toContext, toTimestamp } from './options.js';
 import { type Names, type ObjectName, type Reference, type SubjectName, nameToText } from './references.js';
 import { encode } from './transport.js';
 
@@ -173,7 +173,9 @@ function precondition(operation: permissions.Precondition_Operation, pattern: Ma
 
 /** @internal The values of the metadata with a query's contextual relationships. */
 export function toContextual(relationships: readonly Update[], names: Names): Buffer[] {
-  const encoded = requireArray('relationships', relationships).map((it) => {
+  // The null of a cache miss must not drop a ban.
+  if (!Array.isArray(relationships)) throw invalid('relationships', 'an array, or [] if there are none', relationships);
+  const encoded = [...relationships].map((it: unknown) => {
     if (!(it instanceof Part) || it.content.operation !== 'touch') {
       throw invalid('a contextual relationship', 'the result of touch()', it);
     }

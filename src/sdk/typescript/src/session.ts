@@ -91,6 +91,8 @@ export class Session {
     const [read, contextual] = [this.read(options, kind), toContextual(relationships, this.names)];
     if (contextual.length === 0) return read;
     const metadata = read.metadata.clone();
+    // By the count, a node notices a list that has lost a part on its way.
+    metadata.set('x-quorate-relationship-count', String(contextual.length));
     for (const it of contextual) metadata.add('quorate-relationship-bin', it);
     return { ...read, kind: 'read', metadata };
   }
