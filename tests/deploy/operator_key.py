@@ -45,7 +45,7 @@ def runbook_commands(zookie: str, peer: str) -> list[list[str]]:
 
 def check_operator_key_runs_every_runbook(binary: str) -> None:
     created = [scopes for page in KEY_PAGES for scopes in re.findall(r"key create operator --scope (\S+)", page.read_text())]
-    assert len(created) == 3 and len(set(created)) == 1, f"the pages create different keys: {created}"
+    assert len(created) == 4 and len(set(created)) == 1, f"the pages create different keys: {created}"
     with (
         tempfile.TemporaryDirectory() as folder,
         Cluster(Path(folder), binary, 1, [f"--key-file={folder}/keys.toml"]) as cluster,
