@@ -12,6 +12,9 @@ packages-test-slow:
 packages-chaos:
 	@.ci/packages chaos
 
+packages-arm:
+	@.ci/packages arm
+
 packages-docs:
 	@.ci/packages docs
 

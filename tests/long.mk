@@ -138,6 +138,12 @@ test-churn: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/churn/run $(PROGRAM)
 
+## test-arm: cross-build for Arm Linux, and run clusters of x86-64 and emulated Arm nodes; on x86-64 Debian. Not in CI
+test-arm: packages-arm packages-test
+	$(BINARIES)
+	$(WITHOUT_LINTS) tests/arm/build "$(CARGO_TARGET_DIR)/arm"
+	$(LIMITED) tests/arm/run $(PROGRAM) "$(CARGO_TARGET_DIR)/arm/quorate"
+
 ## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test-slow
 	$(BINARIES)
@@ -258,4 +264,4 @@ arguments-failover = $(if $(TIMES),--times $(TIMES)) $(if $(ELECTION_MS),--elect
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-seeds test-packaging test-connectors-healthy test-connectors-kafka: export TEST_TIME_LIMIT ?= 1800
-test-services test-connectors-all test-go-java test-released: export TEST_TIME_LIMIT ?= 1800
+test-arm test-services test-connectors-all test-go-java test-released: export TEST_TIME_LIMIT ?= 1800

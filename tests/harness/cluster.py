@@ -37,9 +37,13 @@ class Cluster(Processes):
         ports = {"client": self.clients, "peer": self.peers, "gateway": self.gateways, "metrics": self.metrics}
         return [f"--{kind}-listen=127.0.0.1:{each[number]}" for kind, each in ports.items()]
 
+    def binary_of(self, number: int) -> str:
+        """The binary that a node runs."""
+        return self.binary
+
     def start(self, number: int, *flags: str) -> None:
         """Starts a node, and does not wait for it."""
-        serve = [self.binary, "serve", f"--data-dir={self.data(number)}", f"--key={KEY}"]
+        serve = [self.binary_of(number), "serve", f"--data-dir={self.data(number)}", f"--key={KEY}"]
         self.spawn(number, [*serve, *self.listeners(number), *self.flags, *flags])
 
     def await_listening(self, number: int) -> None:
