@@ -9,6 +9,7 @@ import sys
 import time
 import traceback
 
+import permission_tables
 import queries
 import schemas
 from harness import end_on_signals, scratch_folder
@@ -20,7 +21,7 @@ def main() -> int:
     parser.add_argument("binary")
     parser.add_argument("word", nargs="?", default="", help="run only the cases with this word in their name")
     options = parser.parse_args()
-    all_cases = queries.CASES | schemas.CASES | queries.LAST_CASES
+    all_cases = queries.CASES | schemas.CASES | permission_tables.CASES | queries.LAST_CASES
     cases = {name: case for name, case in all_cases.items() if options.word in name}
     if not cases:
         parser.error(f"no case has {options.word!r} in its name")
