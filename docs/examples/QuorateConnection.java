@@ -1,5 +1,6 @@
 // Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
 // Needs com.authzed.api:authzed, io.grpc:grpc-stub and com.google.protobuf:protobuf-java.
+// Import io.grpc:grpc-bom, so that all parts of gRPC have one version.
 // Health checks also need io.grpc:grpc-services at run time. Without it, gRPC silently makes none.
 
 import static java.util.concurrent.TimeUnit.DAYS;
@@ -192,7 +193,7 @@ public final class QuorateConnection {
      * Passes each transaction and each checkpoint to {@code handle}, once and in order, and resumes after failures.
      * Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
      * Throws when the thread is interrupted, {@code handle} throws, a snapshot breaks, a node refuses the watch, or no node has
-     * accepted it for a minute.
+     * accepted it for a minute. After {@code shutdownNow} of the channel it throws at once, unless the stub has interceptors.
      */
     public static void callWatch(WatchServiceBlockingStub stub, WatchRequest request, Consumer<WatchResponse> handle)
             throws InterruptedException {
@@ -241,7 +242,8 @@ public final class QuorateConnection {
             if (failure == null) continue;
             Status.Code code = failure.getStatus().getCode();
             boolean isTransient = TRANSIENT.contains(code) || code == Status.Code.RESOURCE_EXHAUSTED;
-            if (!isTransient || !canResume || end.isExpired()) throw failure;
+            boolean isClosed = stub.getChannel() instanceof ManagedChannel channel && channel.isShutdown();
+            if (!isTransient || !canResume || isClosed || end.isExpired()) throw failure;
             pauseOrThrow(stub, 500, failure);
         }
     }

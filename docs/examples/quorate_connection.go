@@ -1,5 +1,5 @@
 // Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
-// Needs Go 1.24 and github.com/authzed/authzed-go.
+// Needs Go 1.24 and github.com/authzed/authzed-go v1.4.0, or later versions.
 
 package main
 
@@ -216,7 +216,8 @@ func resetAsUnavailable(err error) error {
 
 // CallWatch passes each transaction and each checkpoint to handle, once and in order, and resumes after failures.
 // Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
-// It returns when ctx ends, handle fails, a snapshot breaks, a node refuses the watch, or no node has accepted it for a minute.
+// It returns when ctx ends, the connection is closed, handle fails, a snapshot breaks, a node refuses the watch, or no node has
+// accepted it for a minute.
 func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest, handle func(*v1.WatchResponse) error) error {
 	request = proto.Clone(request).(*v1.WatchRequest)
 	request.OptionalUpdateKinds = append(request.OptionalUpdateKinds, v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS)
@@ -231,6 +232,8 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 		}
 		stream, err := client.Watch(attempt, request)
 		if err != nil {
+			// Before a stream exists, only the caller can cancel it: through ctx, or by closing the connection.
+			canResume = status.Code(err) != codes.Canceled
 			return err
 		}
 		if accepted, _ := stream.Header(); accepted != nil {

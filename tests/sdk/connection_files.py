@@ -66,6 +66,22 @@ def a_watch_begins_with_a_whole_snapshot_or_raises(store: Store) -> None:
 
 
 @with_each
+def a_watch_ends_when_its_connection_is_closed(store: Store) -> None:
+    store.client.grant(*VIEWER)
+    for health_checks in False, True:
+        client = store.connect(store.cluster.clients[0], health_checks=health_checks)
+        changes = client.watch()
+        assert next_updates(changes, 1)
+        store.driver.clients.remove(client)
+        client.close()
+        start = time.monotonic()
+        with raises("Unavailable"):
+            next_updates(changes, 1)
+        # The retries would go on for a minute.
+        assert time.monotonic() - start < 45
+
+
+@with_each
 def a_transaction_over_4_mib_arrives(store: Store) -> None:
     count, viewers = 2500, store.cluster.folder / f"{store.name}.txt"
     viewers.write_text("".join(f"note:{number:01000}#viewer@user:{number:01000}\n" for number in range(count)))
@@ -140,6 +156,7 @@ SCENARIOS: list[Scenario] = [
     the_first_call_waits_for_no_txt_record,
     only_a_list_has_health_checks_by_default,
     a_watch_begins_with_a_whole_snapshot_or_raises,
+    a_watch_ends_when_its_connection_is_closed,
     a_transaction_over_4_mib_arrives,
     a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster,
     watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off,
