@@ -11,7 +11,7 @@ A relationship, a reference and a time are strings, and other results are object
 has its `text`.
 
 The Rust driver has the calls of that client, and gives its errors the packages' types. The drivers for Go and Java have only
-what failures.py needs: `connect` (`endpoints`, `key`, `store`, `consistency`, `timeout`, `wait_timeout`), `check`, `grant`,
+what their scenarios need: `connect` (`endpoints`, `key`, `store`, `consistency`, `timeout`, `wait_timeout`), `check`, `grant`,
 `revoke`, `lookup_resources`, `watch` (`after`), `resolve` and `close`. Their errors have the type `Unavailable` if the client
 has given up after transient errors.
 """
@@ -33,8 +33,9 @@ PACKAGES = ("python", "asyncio", "node")
 # The Python package under OpenTelemetry's instrumentation, which rewrites the metadata of each call.
 TRACED = ("traced", "traced-asyncio")
 # By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
-# until its timeout while no node is up; the others fail at once.
-LACKS = {"go": {"effect"}, "java": {"effect"}, "rust": {"waiting", "count"}}
+# until its timeout while no node is up; the others fail at once. A watch with `floors` asks for the cluster's zookie at a repeated
+# checkpoint; the others open a new stream.
+LACKS = {"go": {"effect", "floors", "suspend"}, "java": {"effect", "floors", "suspend"}, "rust": {"waiting", "lasting", "count"}}
 
 
 class Failure(Exception):

@@ -3,11 +3,13 @@
 Usage: main.py PATH-TO-QUORATE NAME=DRIVER-COMMAND... [PART-OF-A-SCENARIO'S-NAME...]
 """
 
+import multiprocessing
 import shlex
 import subprocess
 import sys
 import time
 import traceback
+from collections.abc import Iterable
 from functools import partial
 
 import calls
@@ -17,6 +19,7 @@ import explanations
 import failover
 import failures
 import faults
+import lasting_failures
 import removals
 from calls import Store
 from drivers import PACKAGES, TRACED, Driver
@@ -44,35 +47,62 @@ BY_DRIVER: dict[str, list[Scenario]] = {
     **{name: also + failures.SCENARIOS for name, also in ALSO.items()},
     **{name: [*map(with_each, contextual.SCENARIOS)] for name in TRACED},
 }
+LASTING = {name: [] if name in TRACED else lasting_failures.scenarios_for(name) for name in BY_DRIVER}
+# By a scenario's name: the scenario, and the drivers that take part.
+Plan = dict[str, tuple[Scenario, set[str]]]
 
 
 def main() -> None:
     binary, *words = sys.argv[1:]
     commands = dict(word.split("=", 1) for word in words if "=" in word)
     wanted = [word for word in words if "=" not in word] or [""]
-    by_driver = {name: {it.__name__: it for it in BY_DRIVER[name]} for name in commands}
-    scenarios = {name: it for each in by_driver.values() for name, it in each.items()}
-    names = [name for name in scenarios if any(part in name for part in wanted)]
-    assert names, f"no scenario has the name {wanted}"
+    assert chosen(BY_DRIVER, commands, wanted) or chosen(LASTING, commands, wanted), f"no scenario has the name {wanted}"
     end_on_signals()
-    failed = 0
+    # These scenarios mostly wait, so they run beside the others, with drivers and nodes of their own.
+    lasting = multiprocessing.get_context("spawn").Process(target=run_lasting, args=[binary, commands, wanted], daemon=True)
+    lasting.start()
+    has_passed = run(binary, commands, chosen(BY_DRIVER, commands, wanted))
+    lasting.join()
+    sys.exit(0 if has_passed and lasting.exitcode == 0 else 1)
+
+
+def run_lasting(binary: str, commands: dict[str, str], wanted: list[str]) -> None:
+    end_on_signals()
+    sys.exit(0 if run(binary, commands, chosen(LASTING, commands, wanted)) else 1)
+
+
+def chosen(by_driver: dict[str, list[Scenario]], drivers: Iterable[str], wanted: list[str]) -> Plan:
+    plan: Plan = {}
+    for driver in drivers:
+        for scenario in by_driver[driver]:
+            if any(part in scenario.__name__ for part in wanted):
+                plan.setdefault(scenario.__name__, (scenario, set()))[1].add(driver)
+    return plan
+
+
+def run(binary: str, commands: dict[str, str], plan: Plan) -> bool:
+    """Whether all scenarios have passed."""
+    if not plan:
+        return True
+    failed, needed = 0, [name for name in commands if any(name in names for _, names in plan.values())]
     with scratch_folder(binary) as folder, Cluster(folder, binary) as cluster, Processes(folder, "driver") as started:
-        for name, command in commands.items():
-            started.spawn(name, shlex.split(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=folder)
-        drivers = [Driver(name, started.processes[name]) for name in commands]
+        for name in needed:
+            started.spawn(name, shlex.split(commands[name]), stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=folder)
+        drivers = [Driver(name, started.processes[name]) for name in needed]
         cluster.form()
-        for number, name in enumerate(names):
+        for number, (name, (scenario, names)) in enumerate(plan.items()):
             start, outcome = time.monotonic(), "ok"
             try:
-                taking_part = [driver for driver in drivers if name in by_driver[driver.name]]
-                scenarios[name](together(taking_part, partial(new_store, cluster, number)))
+                scenario(together([it for it in drivers if it.name in names], partial(new_store, cluster, number)))
                 together(drivers, Driver.close_clients)
             except Exception:  # noqa: BLE001 (the next scenarios still tell something)
                 traceback.print_exc()
                 failed, outcome = failed + 1, "FAILED"
             print(f"sdk: {name} ... {outcome} ({time.monotonic() - start:.1f} s)", flush=True)
         if failed:
-            sys.exit(f"sdk: {failed} of {len(names)} scenarios failed")
+            summary = f"sdk: {failed} of {len(plan)} scenarios failed"
+            print(started.log_tails(), cluster.log_tails(), summary, sep="\n", file=sys.stderr)
+    return not failed
 
 
 def new_store(cluster: Cluster, number: int, driver: Driver) -> Store:

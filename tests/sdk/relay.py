@@ -19,7 +19,8 @@ class Call:
     request: bytes
     metadata: dict[str, Any]
     context: Any
-    forward: Callable[[], Iterator[bytes]]
+    forward: Callable[..., Iterator[bytes]]
+    """Sends the call to the relay's node, or on the channel that it is given."""
     arrived_at: float
     authority: str
     headers: list[tuple[str, Any]]
@@ -35,6 +36,19 @@ Fault = Callable[[Call], Iterator[bytes]]
 
 def pass_on(call: Call) -> Iterator[bytes]:
     return call.forward()
+
+
+def channel_to(port: int) -> grpc.Channel:
+    return grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)])
+
+
+def divert_to(port: int) -> Fault:
+    def fault(call: Call) -> Iterator[bytes]:
+        with channel_to(port) as node:
+            call.context.add_callback(node.close)
+            yield from call.forward(node)
+
+    return fault
 
 
 def lose_request(call: Call) -> Iterator[bytes]:
@@ -104,7 +118,7 @@ class Relay(grpc.GenericRpcHandler):
     def __init__(self, node_port: int, address: str = "127.0.0.1:0", certificate: Path | None = None) -> None:
         self.calls: list[Call] = []
         self.faults: dict[str, Iterator[Fault]] = {}
-        self.node: Any = grpc.insecure_channel(f"127.0.0.1:{node_port}", [("grpc.enable_http_proxy", 0)])
+        self.node: Any = channel_to(node_port)
         self.server = grpc.server(ThreadPoolExecutor(16), [self])
         if certificate:
             identity = Path(f"{certificate}.key").read_bytes(), certificate.read_bytes()
@@ -142,8 +156,8 @@ class Relay(grpc.GenericRpcHandler):
         def handle(request: bytes, context: Any) -> Iterator[bytes]:
             headers = [(name, text) for name, text in context.invocation_metadata() if name != "user-agent"]
 
-            def forward() -> Iterator[bytes]:
-                responses: Any = self.node.unary_stream(details.method)(request, metadata=tuple(headers))
+            def forward(node: Any = self.node) -> Iterator[bytes]:
+                responses: Any = node.unary_stream(details.method)(request, metadata=tuple(headers))
                 try:
                     yield from responses
                 except grpc.RpcError:

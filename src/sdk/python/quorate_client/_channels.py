@@ -81,29 +81,41 @@ class Channel:
         return self._grpc.close()
 
 
+_Key: TypeAlias = tuple[Endpoint, Pems | None, int]
+
+
+def _key_of(endpoint: Endpoint) -> _Key:
+    return endpoint, endpoint.host.pems, endpoint.connection_number
+
+
+def _is_current(key: _Key) -> bool:
+    endpoint = key[0]
+    return endpoint in endpoint.host.endpoints and key == _key_of(endpoint)
+
+
 class Channels:
     """The channels of one process or one event loop, each opened when it is first needed."""
 
     def __init__(self, library: Any) -> None:
         self._library = library
-        self._open: dict[tuple[Endpoint, Pems | None], Channel] = {}
+        self._open: dict[_Key, Channel] = {}
         self._next_sweep_at = 0.0
 
     def to(self, endpoint: Endpoint, deadline: float = 0) -> Channel:
-        key = endpoint, endpoint.host.pems
+        key = _key_of(endpoint)
         channel = self._open.get(key) or self._open.setdefault(key, Channel(endpoint, self._library))
         channel.needed_until = max(channel.needed_until, deadline)
         return channel
 
     def pop_outdated(self) -> list[Channel]:
-        """The channels with a former address or former certificates, once their calls have ended."""
+        """The channels with a former address, former certificates or a successor, once their calls have ended."""
         if time.monotonic() < self._next_sweep_at:
             return []
         self._next_sweep_at = time.monotonic() + _SWEEP_SECONDS
         outdated = [
-            (endpoint, pems)
-            for (endpoint, pems), channel in self._open.copy().items()
-            if (endpoint not in endpoint.host.endpoints or pems != endpoint.host.pems) and channel.needed_until < time.monotonic()
+            key
+            for key, channel in self._open.copy().items()
+            if not _is_current(key) and channel.needed_until < time.monotonic()
         ]
         return [channel for key in outdated if (channel := self._open.pop(key, None))]
 

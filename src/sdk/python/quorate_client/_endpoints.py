@@ -57,6 +57,8 @@ class Endpoint:
         self.failed_at = -math.inf
         # The process whose last call here got a quick answer. A fork may break gRPC.
         self.quick_pid: int | None = None
+        # Raising it gives further calls a new connection.
+        self.connection_number = 0
         self._late_after: dict[str, float] = {}
 
     def __str__(self) -> str:

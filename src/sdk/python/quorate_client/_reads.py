@@ -32,6 +32,11 @@ _CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE = 2, 1, 3
 _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
 # A watch that a node has accepted, and that has lasted this long, was no failed attempt.
 _SERVED_SECONDS = 1
+# A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five.
+_STALLED_SECONDS = 4
+# A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout.
+_ZOOKIE_SECONDS = 10
+_STALLED = "two streams of the watch have ended without the next change, which may be too large for the link or a proxy's timeout"
 _DIALECTS = ("postgresql", "mysql", "sqlite", "elasticsearch")
 
 
@@ -318,10 +323,11 @@ def watch(
     request = called.request(optional_object_types=[types] if isinstance(types, str) else types, optional_update_kinds=kinds)
     if not after and not existing:
         # Without a zookie, a watch that broke before its first message could not resume.
-        after = (yield from self._read("GetFloors", {}, limit)).read_at.token
+        after = yield from _latest_zookie(self, limit)
         yield Emit(Change((), after))
     yield from await_addresses(self._nodes, None, limit)
     history_hash, has_emitted, backoff, deadline = "", False, Backoff(self._nodes), None
+    has_stalled = False
     while True:
         node, metadata = self._nodes.best(), [*self._metadata, ("x-quorate-watch-history-hash", history_hash)]
         if node is None:
@@ -331,7 +337,7 @@ def watch(
             request.optional_start_cursor.token = after
         else:
             metadata.append(("quorate-watch-snapshot", "true"))
-        headers, accepted_at = (), time.monotonic()
+        headers, accepted_at, checkpoint, is_silent = (), time.monotonic(), after, True
         try:
             headers = yield Subscribe(node, called, request, metadata)
             accepted_at = time.monotonic()
@@ -340,13 +346,22 @@ def watch(
                     after = received.changes_through.token
                     entries = received.full_revision_metadata
                     history_hash = entries[2]["history_hash"] if len(entries) > 2 and "history_hash" in entries[2] else ""
-                has_emitted, backoff, deadline = True, Backoff(self._nodes), None
+                has_emitted, is_silent, has_stalled, backoff, deadline = True, False, False, Backoff(self._nodes), None
                 yield Emit(Change(tuple(_update(self, it) for it in received.updates), received.changes_through.token or None))
+                if received.is_checkpoint:
+                    # A node that is cut off repeats its checkpoint, as the node of a quiet cluster does.
+                    if checkpoint == after and (yield from _is_behind(self, after)):
+                        raise unavailable(f"{node} repeats its checkpoint, but the cluster has a newer state")
+                    checkpoint = after
             raise unavailable(f"{node} has ended the watch")
         except QuorateError as error:
             # A proxy may end each stream before the first checkpoint, so an idle watch cannot wait for a message.
-            was_reset = is_reset(error.code, error.reason)
-            if was_served := (headers or was_reset) and time.monotonic() - accepted_at >= _SERVED_SECONDS:
+            was_reset, lasted = is_reset(error.code, error.reason), time.monotonic() - accepted_at
+            if headers and is_silent and lasted >= _STALLED_SECONDS and error.reason is None:
+                if has_stalled:
+                    raise unavailable(f"{_STALLED} ({error})") from error
+                has_stalled = yield from _is_behind(self, after)
+            if was_served := (headers or was_reset) and lasted >= _SERVED_SECONDS:
                 backoff, deadline = Backoff(self._nodes), None
             pause, deadline = backoff.after(error), deadline or time.monotonic() + limit
             if pause is None or has_emitted and not after or time.monotonic() + pause >= deadline:
@@ -355,6 +370,19 @@ def watch(
                 node.record_failure(str(error))
             LOG.info("resuming a watch after: %s", str(error))
         yield Wait(pause)
+
+
+def _latest_zookie(client: BaseClient, timeout: float) -> Flow[str]:
+    return str((yield from client._read("GetFloors", {}, timeout)).read_at.token)
+
+
+def _is_behind(client: BaseClient, zookie: str | None) -> Flow[bool]:
+    """Whether the cluster has a state after a watch's zookie. False if no node can tell, as without a quorum."""
+    try:
+        # The read is linearizable, so another zookie is a newer one.
+        return (yield from _latest_zookie(client, _ZOOKIE_SECONDS)) != zookie
+    except QuorateError:
+        return False
 
 
 def _update(client: BaseClient, update: Any) -> Update[Reference]:

@@ -13,7 +13,7 @@ import { StoreService } from '../generated/quorate/v1/store_pb.js';
 import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
 import { AbortError, AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
 import { Explanation } from './explanations.js';
-import { type Call, IDEMPOTENCY_KEY } from './failover.js';
+import { AWAIT, type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { Failure } from './failure.js';
 import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
 import { type Description, describe, requireAwait, toQueryPlan } from './filters.js';
@@ -28,7 +28,7 @@ import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships
 import { type Decision, type DeletedObject, List, type Resumed, type Suspended, type Written } from './results.js';
 import { Session } from './session.js';
 import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
-import { AWAIT, MAY_SHORTEN, type Method } from './transport.js';
+import { MAY_SHORTEN, type Method } from './transport.js';
 import { type Change, type WatchOptions, watch } from './watch.js';
 
 export type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];

@@ -12,6 +12,7 @@ import { AbortError, type Effect, type QuorateError } from './errors.js';
 import { Failure } from './failure.js';
 import { onAbort } from './signals.js';
 
+export const AWAIT = 'quorate-await';
 export const IDEMPOTENCY_KEY = 'quorate-idempotency-key';
 
 /** The share of the deadline after which the first attempt is hedged. The delay then doubles. */
@@ -157,6 +158,8 @@ export class Failover<T> {
     }
     const endpoint = this.#choose();
     if (endpoint) {
+      // Behind a balancer of connections, the old one may lead to a leader that is cut off.
+      if (slow?.endpoint === endpoint && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
       this.#next = this.#hedgeOf(this.#start(endpoint, this.#needsProbe ? 'probe' : 'send'));
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };

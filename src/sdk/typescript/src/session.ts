@@ -6,13 +6,13 @@ import { Metadata } from '@grpc/grpc-js';
 import type { ConsistencySchema } from '../generated/authzed/api/v1/permission_service_pb.js';
 import { Host } from './endpoint.js';
 import { InvalidRequest } from './errors.js';
-import { type Call, IDEMPOTENCY_KEY } from './failover.js';
+import { AWAIT, type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { type CheckOptions, type ReadOptions, type WriteOptions, type Zookie } from './options.js';
 import { invalid, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
 import { Names } from './references.js';
 import { toContextual } from './relationships.js';
 import { SETTINGS, type Settings } from './settings.js';
-import { AWAIT, type Method, Transport } from './transport.js';
+import { type Method, Transport } from './transport.js';
 
 type WireConsistency = MessageInitShape<typeof ConsistencySchema>;
 

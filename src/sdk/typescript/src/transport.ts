@@ -13,7 +13,6 @@ import { Failure } from './failure.js';
 import { invalid } from './options.js';
 import type { Settings } from './settings.js';
 
-export const AWAIT = 'quorate-await';
 export const MAY_SHORTEN = 'quorate-may-shorten';
 
 /** The metadata that nodes may refuse below feature level 16, by method. The call is then sent once, without a key. */

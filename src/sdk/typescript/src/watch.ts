@@ -39,6 +39,12 @@ export interface Change {
 
 const HISTORY_HASH = 'x-quorate-watch-history-hash';
 const RESUME_PAUSE_MS = 100;
+/** A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five. */
+const STALLED_MS = 4_000;
+/** A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout. */
+const ZOOKIE_MS = 10_000;
+const STALLED = "two streams of the watch ended without the next change, which may be too large for the link or a proxy's timeout";
+const LEFT_BEHIND = new Failure(Code.UNAVAILABLE, 'the node repeats its checkpoint, but the cluster has a newer state');
 const WATCH = WatchService.method.watch;
 
 /** @internal `closing` is the session's signal from the time when the application asked for the watch. */
@@ -61,7 +67,7 @@ export async function* watch(
   try {
     if (!existing && !after) {
       // A node sends no zookie until something changes. Without one, a watch that broke early would resume with a gap.
-      after = (await session.unary(ConsistencyService.method.getFloors, {}, call)).response.readAt?.token ?? '';
+      after = await latestZookie(session, call);
       yield { updates: [], zookie: after };
     }
     yield* follow(session, call, types, after);
@@ -72,17 +78,32 @@ export async function* watch(
   }
 }
 
+async function latestZookie(session: Session, call: Call): Promise<string> {
+  return (await session.unary(ConsistencyService.method.getFloors, {}, call)).response.readAt?.token ?? '';
+}
+
 /** The changes after a zookie, from one stream after another. Without a zookie, the existing relationships come first. */
 async function* follow(
-  { transport, names }: Session,
+  session: Session,
   call: Call & { signal: AbortSignal },
   types: string[],
   after: string | undefined,
 ): AsyncGenerator<Change, void, undefined> {
+  const { transport, names } = session;
   const { signal } = call;
   // With the hash, a node refuses to resume if the cluster was rolled back meanwhile.
   let historyHash = '';
   let isInSnapshot = false;
+  let hasStalled = false;
+
+  /** Whether the cluster has a state after the watch's zookie. False if no node can tell, as without a quorum. */
+  function isBehind(): Promise<boolean> {
+    // The read is linearizable, so another zookie is a newer one.
+    return latestZookie(session, { ...call, timeoutMs: ZOOKIE_MS }).then(
+      (latest) => latest !== after,
+      () => false,
+    );
+  }
 
   function open(endpoint: Endpoint): Stream {
     const headers = call.metadata.clone();
@@ -98,8 +119,13 @@ async function* follow(
 
   for (;;) {
     const stream = await transport.retry(WATCH, call, open);
+    const acceptedAt = performance.now();
+    let checkpoint = after;
+    let isSilent = true;
+    let isLeftBehind = false;
     for await (const response of stream.responses(signal)) {
       if (signal.aborted) return;
+      isSilent = hasStalled = false;
       const zookie = response.changesThrough?.token;
       isInSnapshot = zookie === undefined;
       after = zookie ?? after;
@@ -109,14 +135,25 @@ async function* follow(
         relationship: toRelationship(relationship, names),
       }));
       yield { updates, zookie };
+      if (!response.isCheckpoint) continue;
+      // A node that is cut off repeats its checkpoint, as the node of a quiet cluster does.
+      isLeftBehind = checkpoint === after && (await isBehind());
+      if (isLeftBehind) break;
+      checkpoint = after;
     }
     if (signal.aborted) return;
-    const { endpoint, failure } = stream;
+    const { endpoint } = stream;
+    const failure = isLeftBehind ? LEFT_BEHIND : stream.failure;
+    if (isLeftBehind) endpoint.noteFailure();
     if (isInSnapshot) {
       const message = `the existing relationships broke off (${failure.message}): discard them, and start again`;
       throw new Failure(Code.UNAVAILABLE, message).toError();
     }
     if (!failure.isTransient) throw failure.toError();
+    if (isSilent && performance.now() - acceptedAt >= STALLED_MS && failure.reason === undefined) {
+      if (hasStalled) throw new Failure(Code.UNAVAILABLE, `${STALLED} (${failure.message})`).toError();
+      hasStalled = await isBehind();
+    }
     transport.report(WATCH, endpoint, failure);
     await sleep(RESUME_PAUSE_MS);
   }

@@ -1,0 +1,183 @@
+"""The part of the table of failures that waits for the timers of clients and nodes. main.py runs it beside the other scenarios."""
+
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from secrets import token_urlsafe
+from typing import Any
+
+from balancer import Balancer
+from calls import ANN, Store, next_updates
+from drivers import LACKS, Failure, Handle
+from failures import VIEWER, await_not_ready, partitioned
+from faults import Scenario, together, with_each
+from harness import Cluster, free_ports, wait_for
+from relay import Relay, divert_to
+
+# A driver that waits for a change takes no other call.
+REVOKE = "relationship", "delete", "note:1#viewer@user:ann"
+GRANTED, REVOKED = ["touch note:1#viewer@user:ann"], ["delete note:1#viewer@user:ann"]
+
+
+@contextmanager
+def started(steps: Sequence[Callable[[], Any]]) -> Iterator[list[Future[Any]]]:
+    """Runs the steps during the block, and waits for them at its end."""
+    with ThreadPoolExecutor(len(steps)) as threads:
+        yield [threads.submit(step) for step in steps]
+
+
+def unfinished(stores: list[Store], steps: list[Future[Any]], seconds: float) -> list[str]:
+    """The drivers whose step has not ended after this time."""
+    wait(steps, seconds)
+    return [store.driver.name for store, step in zip(stores, steps, strict=True) if not step.done()]
+
+
+def running_watches(store: Store, *endpoints: list[int]) -> list[Handle]:
+    """For each list of ports, a watch with the default timeouts that has received Ann's grant."""
+    start = store.client.grant("note:start", "viewer", "user:ann")["zookie"]
+    watches = [store.connect(*ports, timeouts={}).watch(after=start) for ports in endpoints]
+    store.client.grant(*VIEWER)
+    assert next_of_each(watches) == [GRANTED] * len(watches)
+    return watches
+
+
+def next_of_each(watches: list[Handle]) -> list[list[str]]:
+    return [next_updates(changes, 1) for changes in watches]
+
+
+def first_ready(cluster: Cluster, number: int, otherwise: int) -> int:
+    """The port of this node while it is ready."""
+    return cluster.clients[number] if cluster.figures(number).get("quorate_ready") else otherwise
+
+
+def a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off(shared: list[Store]) -> None:
+    """The node keeps the stream open, and repeats its checkpoint. One balancer routes connections, and one routes calls."""
+    with partitioned(shared) as (cluster, follower, stores):
+        healthy, [later] = (follower + 1) % 3, free_ports(1)
+        route = partial(first_ready, cluster, follower, cluster.clients[healthy])
+
+        def watches_of(store: Store) -> list[Handle]:
+            # Also without a balancer. The connection files need health checks for that: see connection_files.py.
+            listed = [[cluster.clients[follower], later]] if store.driver.has("floors") else []
+            return running_watches(store, [of_connections.port], [of_calls.port], *listed)
+
+        with Balancer(route) as of_connections, Relay(cluster.clients[healthy]) as of_calls, ExitStack() as reading:
+            of_calls.script("Watch", then=lambda call: divert_to(route())(call))
+            watches = together(stores, watches_of)
+            reading.enter_context(Balancer(lambda: cluster.clients[healthy], later))
+            with cluster.cut_off(follower):
+                deadline = time.monotonic() + 60
+                steps = reading.enter_context(started([partial(next_of_each, each) for each in watches]))
+                for store in stores:
+                    cluster.command(healthy, *REVOKE, "--store", store.name, "--timeout", "60s")
+                assert not (stuck := unfinished(stores, steps, deadline - time.monotonic())), f"no revocation for {stuck}"
+        for each, step in zip(watches, steps, strict=True):
+            assert step.result() == [REVOKED] * len(each)
+            for changes in each:
+                changes.close()
+
+
+def a_quiet_watch_keeps_its_stream_also_without_a_quorum(shared: list[Store]) -> None:
+    """Each new stream would be a line in the audit log."""
+    with partitioned(shared) as (cluster, follower, stores), ExitStack() as stack:
+        relays = {store.name: stack.enter_context(Relay(cluster.clients[follower])) for store in stores}
+        watches = together(stores, lambda store: running_watches(store, [relays[store.name].port])[0])
+
+        def calls_of(store: Store, method: str) -> int:
+            return sum(it.method == method for it in relays[store.name].calls)
+
+        def assert_quiet(asking: list[Store], seconds: float) -> None:
+            """Until these drivers have asked for the cluster's zookie once more, and for some time after that."""
+            asked = [(store, calls_of(store, "GetFloors")) for store in asking]
+            wait_for("GetFloors", lambda: all(calls_of(store, "GetFloors") > before for store, before in asked))
+            assert len(unfinished(stores, steps, seconds)) == len(stores), "a watch has failed, or has repeated a change"
+            streams = {store.driver.name: calls_of(store, "Watch") for store in asking}
+            assert all(count == 1 for count in streams.values()), streams
+
+        with started([partial(next_updates, changes, 1) for changes in watches]) as steps:
+            try:
+                assert_quiet(stores, 3)
+                with cluster.cut_off(*cluster.numbers):
+                    await_not_ready(cluster, follower)
+                    # A client gives up on GetFloors after ten seconds. The Rust client also leaves a node that is not ready.
+                    assert_quiet([store for store in stores if store.driver.is_package], 12)
+            finally:
+                for store in stores:
+                    store.command(*REVOKE)
+        assert [step.result() for step in steps] == [REVOKED] * len(stores)
+        for changes in watches:
+            changes.close()
+
+
+def a_suspension_gets_past_a_leader_that_is_cut_off(shared: list[Store]) -> None:
+    """The leader holds the call. A client has its default timeouts, and either two endpoints or one balancer."""
+    with partitioned(shared) as (cluster, _, stores):
+        together(stores, lambda store: store.client.grant(*VIEWER))
+        for is_balanced in False, True:
+            leader = wait_for("a leader", cluster.leader)[0]
+            with ExitStack() as stack:
+                suspensions = [prepare_suspension(stack, store, leader, is_balanced) for store in stores]
+                with cluster.cut_off(leader):
+                    together(suspensions, lambda suspend: suspend())
+            cluster.await_ready(leader)
+            together(stores, lambda store: store.client.resume("user:ann"))
+
+
+def prepare_suspension(stack: ExitStack, store: Store, leader: int, is_balanced: bool) -> Callable[[], None]:
+    """Connects a client whose first attempt of a suspension will reach the leader."""
+    cluster = store.cluster
+    healthy = cluster.clients[(leader + 1) % 3]
+    one, other = (stack.enter_context(Relay(healthy)) for _ in range(2))
+    if is_balanced:
+        ports = [stack.enter_context(Balancer(partial(first_ready, cluster, leader, one.port))).port]
+    else:
+        ports = [one.port, other.port]
+        one.script("Suspend", divert_to(cluster.clients[leader]))
+        other.script_like(one)
+    client = store.connect(*ports, timeouts={})
+    assert client.check(*ANN) is True
+
+    def suspend() -> None:
+        start = time.monotonic()
+        client.suspend("user:ann", reason="token stolen")
+        arrivals = sorted(it.arrived_at - start for it in one.calls + other.calls if it.method == "Suspend")
+        # The healthy nodes have a leader by then. How soon they deny depends on the machine, not on the client.
+        assert arrivals[0 if is_balanced else 1] < 19, (store.driver.name, arrivals)
+        assert store.connect(healthy, consistency="fast").check(*ANN) is False
+
+    return suspend
+
+
+@with_each
+def a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails(store: Store) -> None:
+    """The change needs a minute, and the answers to a client's pings wait behind it."""
+    count = 120
+    with Balancer(lambda: store.cluster.clients[0]) as link:
+        [changes] = running_watches(store, [link.port])
+        link.bytes_per_second = 4000
+        # Random ids, since a node compresses its responses.
+        viewers = [f"note:{token_urlsafe(750)}#viewer@user:{token_urlsafe(750)}" for _ in range(count)]
+        store.command("relationship", "touch", *viewers)
+        with started([partial(next_updates, changes, 1)]) as [step]:
+            stuck, link.bytes_per_second = unfinished([store], [step], 240), math.inf
+        assert not stuck, "neither the change nor an error"
+        try:
+            assert len(step.result()) == count
+        except Failure as failure:
+            assert failure.fields["type"] == "Unavailable", failure
+        changes.close()
+
+
+def scenarios_for(driver: str) -> list[Scenario]:
+    lacking = LACKS.get(driver, set())
+    if "lasting" in lacking:
+        return []
+    return [
+        a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
+        a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off,
+        *([] if "floors" in lacking else [a_quiet_watch_keeps_its_stream_also_without_a_quorum]),
+        *([] if "suspend" in lacking else [a_suspension_gets_past_a_leader_that_is_cut_off]),
+    ]
