@@ -17,6 +17,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::util::MapResponse;
@@ -27,13 +28,18 @@ use crate::certificate::Certificate;
 use crate::listener::{HandshakeError, ServerStream, TlsListener};
 use crate::public_address::PublicAddress;
 use crate::timed_stream::TimedStream;
-use crate::{BoxError, http2_limits};
+use crate::{BoxError, http2_limits, open_files};
 
 /// The name by which filters of the log know this module.
 const LOG_TARGET: &str = "quorate_edge::server::listener";
 
 /// Further connections wait in the system's queue.
 const MAX_CONNECTIONS: usize = 10_000;
+/// A port accepts this many even if descriptors are scarce, so that probes reach it while clients fill another port.
+const MIN_CONNECTIONS: usize = 4;
+/// While descriptors are scarce: the time between two looks at them, and between two warnings.
+const DESCRIPTOR_POLL: Duration = Duration::from_millis(50);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HEAD_BYTES: u32 = 64 << 10;
 /// The time between two pings of HTTP/2, and the time limit for each.
@@ -108,9 +114,11 @@ impl HttpListener {
     pub async fn serve_peers<S: HttpService>(self, services: impl Fn(SocketAddr) -> S, stop: CancellationToken) {
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let connections = TaskTracker::new();
+        let mut warned_at = None;
         loop {
             let accept = async {
                 let slot = Arc::clone(&slots).acquire_owned().await.expect("nobody closes the semaphore");
+                self.wait_for_descriptor(&connections, &mut warned_at).await;
                 (slot, self.listener.accept(log_accept_error).await)
             };
             let (slot, connection) = tokio::select! {
@@ -135,6 +143,23 @@ impl HttpListener {
         }
         connections.close();
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, connections.wait()).await;
+    }
+
+    /// Returns once one more connection leaves the process the descriptors for its own calls.
+    async fn wait_for_descriptor(&self, connections: &TaskTracker, warned_at: &mut Option<Instant>) {
+        while connections.len() >= MIN_CONNECTIONS && open_files::only_spare_ones_are_free(&self.listener) {
+            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                *warned_at = Some(Instant::now());
+                tracing::event!(
+                    target: LOG_TARGET,
+                    Level::WARN,
+                    files = open_files::limit(),
+                    connections = connections.len(),
+                    "new connections wait, since the limit of open files is nearly reached; raise it (`ulimit -n`, LimitNOFILE)"
+                );
+            }
+            tokio::time::sleep(DESCRIPTOR_POLL).await;
+        }
     }
 }
 

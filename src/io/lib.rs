@@ -5,6 +5,7 @@
 
 pub mod atomic_file;
 pub mod http2_limits;
+pub mod open_files;
 
 mod certificate;
 mod certificate_check;

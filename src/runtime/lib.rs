@@ -8,4 +8,5 @@ pub mod config;
 pub mod request_attributes;
 pub mod security;
 pub mod sharing;
+pub mod startup;
 pub mod telemetry;

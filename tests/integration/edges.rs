@@ -13,6 +13,7 @@ mod downstream;
 mod floors;
 mod key_bindings;
 mod lost_history;
+mod open_files;
 mod openfga;
 mod pages;
 mod pauses;

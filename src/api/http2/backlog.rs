@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::Request;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
-use quorate_runtime::config::buffer_size;
+use quorate_runtime::config::{buffer_size, usable_cpus};
 use quorate_runtime::sharing::{Claim, FairLimit};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::{Dequeued, Turns};
@@ -52,7 +52,7 @@ impl<H: Handler> Backlog<H> {
             state: Mutex::new(State { calls: Turns::default(), runners: 0 }),
             has_calls: AtomicBool::new(false),
             memory: FairLimit::new(buffer_size(MEMORY_BYTES)).with_gauge("waiting_calls", 1),
-            max_runners: std::thread::available_parallelism().map_or(1, usize::from),
+            max_runners: usable_cpus(),
         })
     }
 

@@ -1,10 +1,10 @@
 //! The section `[limits]` of a node's configuration: bounds on the work that the node accepts.
 
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use super::section::section;
-use super::{ConfigError, invalid};
+use super::{ConfigError, invalid, usable_cpus};
 use crate::security::RateLimits;
 
 section! {
@@ -61,8 +61,7 @@ section! {
 /// More concurrent evaluations than processors help while some wait for the disk. Many more only delay each other: if
 /// all miss their clients' deadlines, all of the work is wasted.
 fn default_evaluations() -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    (4 * processors).clamp(8, 256)
+    (4 * usable_cpus()).clamp(8, 256)
 }
 
 impl LimitsSection {

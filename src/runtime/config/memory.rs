@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::str::FromStr;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, fs};
 
@@ -39,6 +40,8 @@ const MAX_PERCENT: u8 = 80;
 const WORKING_BYTES: u64 = 192 << 20;
 /// From this much memory on, nothing is made smaller.
 const AMPLE_MIB: u64 = 1_024;
+/// Each CPU brings five or six threads, and each busy thread keeps a heap of its own.
+const MIB_PER_CPU: u64 = 32;
 
 fn share(percent: u8, usable_bytes: u64) -> u64 {
     usable_bytes.saturating_sub(WORKING_BYTES) * u64::from(percent) / 100
@@ -135,10 +138,28 @@ fn machine_memory() -> Option<u64> {
     })
 }
 
-/// Whether the process has less than 1 GiB of memory, as far as that is known before flags and files are read.
-pub fn is_memory_scarce() -> bool {
+/// The memory of the process in MiB, as far as that is known before flags and files are read.
+fn usable_mib_at_start() -> u64 {
     let stated = std::env::var("QUORATE_MEMORY_MIB").ok().and_then(|mib| mib.parse().ok());
-    usable_with(stated.unwrap_or(0)) >> 20 < AMPLE_MIB
+    usable_with(stated.unwrap_or(0)) >> 20
+}
+
+/// Whether the process has less than 1 GiB of memory, as far as that is known before flags and files are read.
+pub(crate) fn is_memory_scarce() -> bool {
+    usable_mib_at_start() < AMPLE_MIB
+}
+
+/// The number of CPUs that sizes threads and queues: those of the process, but no more than its memory can feed. For example,
+/// a container of 256 MiB on a machine with 64 CPUs counts 8.
+pub fn usable_cpus() -> usize {
+    static CPUS: LazyLock<usize> = LazyLock::new(|| {
+        cpus_within(std::thread::available_parallelism().map_or(1, usize::from), usable_mib_at_start())
+    });
+    *CPUS
+}
+
+fn cpus_within(cpus: usize, memory_mib: u64) -> usize {
+    usize::try_from(memory_mib / MIB_PER_CPU).map_or(cpus, |fed| cpus.min(fed)).max(1)
 }
 
 /// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
@@ -281,6 +302,15 @@ mod tests {
     fn buffers_shrink_with_the_memory() {
         assert_eq!([16, 256, 512, 1_024, 65_536].map(|mib: u64| shrunk(64, mib << 20)), [4, 16, 32, 64, 64]);
         assert_eq!([128, 256, 512, 65_536].map(|mib: u64| share(25, mib << 20) >> 20), [0, 16, 80, 16_336]);
+    }
+
+    #[test]
+    fn little_memory_limits_the_cpus_that_count() {
+        assert_eq!(
+            [0, 31, 256, 1_024, 2_047, 2_048, 65_536].map(|mib| cpus_within(64, mib)),
+            [1, 1, 8, 32, 63, 64, 64]
+        );
+        assert_eq!([1, 2, 8].map(|cpus| cpus_within(cpus, 256)), [1, 2, 8]);
     }
 
     #[test]

@@ -32,8 +32,9 @@ pub use gateway::{
 };
 pub use history::{HistoryOverrides, HistorySection};
 pub use limits::{LimitsOverrides, LimitsSection};
+pub(crate) use memory::is_memory_scarce;
 pub use memory::{
-    CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size, is_memory_scarce, limit_memory,
+    CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size, limit_memory, usable_cpus,
 };
 pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, without_empty_variables};
 pub use openfga::{OpenfgaOverrides, OpenfgaSection};

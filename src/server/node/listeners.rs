@@ -82,7 +82,7 @@ impl BoundListeners {
         };
         let listeners = 1 + usize::from(self.gateway.is_some()) + usize::from(self.console.is_some());
         let of_clients = ConnectionLimits {
-            max_total: open_files::connections(self.limits.connections, listeners, open_files::raise()),
+            max_total: open_files::connections(self.limits.connections, listeners, quorate_io::open_files::limit()),
             max_per_address: self.limits.connections_per_address(),
         };
         let gateway =

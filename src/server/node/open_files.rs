@@ -1,8 +1,7 @@
-//! Raises this process's limit of open files, and caps the connections by it: a node whose clients use up the file
-//! descriptors could not open the files of its database.
+//! Caps the connections by this process's limit of open files: a node whose clients use up the file descriptors could not
+//! open the files of its database.
 
 use quorate_runtime::security::ConnectionLimits;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::peer_listener;
 
@@ -11,35 +10,8 @@ pub(super) const METRICS_CONNECTIONS: ConnectionLimits = ConnectionLimits { max_
 /// One file in `RESERVED_PART` is reserved for other uses than connections, and at least `MIN_RESERVED`.
 const RESERVED_PART: u64 = 4;
 const MIN_RESERVED: u64 = 128;
-/// The limits to try if the system names no maximum, or refuses it. On macOS there is none by default, the limit in force
-/// is 256, and the kernel refuses more than a number of its own, which is normally no less than the last one of these.
-const SENSIBLE: [u64; 2] = [1 << 16, 10_240];
 /// The minimum number of connections for a client listener, whatever the system allows.
 const MIN_CONNECTIONS: usize = 16;
-
-/// Raises the limit of open files as far as the system allows, and returns it.
-pub(super) fn raise() -> u64 {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let Some(soft) = current else { return u64::MAX };
-    let mut refused = None;
-    for wanted in higher(soft, maximum) {
-        match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
-            // Read again, since a system may silently set less.
-            Ok(()) => return getrlimit(Resource::Nofile).current.unwrap_or(wanted),
-            Err(error) => refused = Some(error),
-        }
-    }
-    if let Some(error) = refused {
-        tracing::warn!(%error, soft, "the limit of open files cannot be raised");
-    }
-    soft
-}
-
-/// The limits above `soft` to try, the highest first.
-fn higher(soft: u64, maximum: Option<u64>) -> Vec<u64> {
-    let is_allowed = |wanted: &u64| *wanted > soft && maximum.is_none_or(|maximum| *wanted <= maximum);
-    maximum.into_iter().chain(SENSIBLE).filter(is_allowed).collect()
-}
 
 /// The connections that each of the client `listeners` may have, if `wanted` are configured and `files` may be open.
 pub(super) fn connections(wanted: usize, listeners: usize, files: u64) -> usize {
@@ -68,15 +40,6 @@ fn max_share(files: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_low_limit_is_raised_even_if_the_system_names_no_maximum() {
-        assert_eq!(higher(256, None), SENSIBLE);
-        assert_eq!(higher(20_000, None), [1 << 16]);
-        assert_eq!(higher(1_024, Some(4_096)), [4_096], "never above the maximum");
-        assert_eq!(higher(1_024, Some(1 << 20)), [1 << 20, 1 << 16, 10_240]);
-        assert!(higher(4_096, Some(4_096)).is_empty() && higher(1 << 20, None).is_empty());
-    }
 
     #[test]
     fn connections_leave_room_for_the_database() {

@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use quorate_runtime::config::usable_cpus;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Time limit for tasks that still run at the end.
@@ -19,7 +20,7 @@ impl RaftRuntime {
         // idle: with two threads on two processors, a write costs more processor time, whether one client writes or a thousand.
         // Also with one thread this runtime is not the single-threaded kind, which would keep its other tasks waiting behind
         // work on the disk.
-        let threads = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+        let threads = usable_cpus().div_ceil(2);
         let runtime = Builder::new_multi_thread().enable_all().worker_threads(threads).thread_name("raft").build()?;
         Ok(Self(Some(runtime)))
     }

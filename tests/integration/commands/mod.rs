@@ -7,6 +7,7 @@ mod gateway;
 mod import;
 mod migrate;
 mod restrictions;
+mod startup;
 mod terminal_output;
 mod test_runners;
 mod unusable_input;

@@ -125,6 +125,10 @@ impl Edge {
         answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or_else(|| panic!("{answer}"))
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     pub(crate) fn inflict(&self, fault: Fault) {
         fault.inflict(self.process.id());
     }

@@ -95,7 +95,7 @@ async fn run(server: TestServer, openfga: OpenfgaSection, shutdown: Cancellation
     let nobody = ApiServices { services, cluster: Arc::new(StoreAdmin::nobody(address.to_string())), audit: None };
 
     let listeners = usize::from(gateway.is_some()) + 1;
-    let max_total = open_files::connections(CONNECTIONS, listeners, open_files::raise());
+    let max_total = open_files::connections(CONNECTIONS, listeners, quorate_io::open_files::limit());
     let connections = ConnectionLimits { max_total, max_per_address: None };
     let start = |bound: TcpListener, name, protocol| -> Result<Listener, ServeError> {
         start_listener(bound, name, protocol, connections, &None)
