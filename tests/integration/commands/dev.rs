@@ -87,6 +87,12 @@ async fn a_development_cluster_serves_stops_and_keeps_its_data() {
     let directory = home.path().join("dev").display().to_string();
     assert!(said.contains(&directory), "it does not name the directory of its data:\n{said}");
 
+    // The default reserve would refuse the example on a large disk with less than 5 GiB free.
+    let node =
+        said.split_once("kill -9 ").and_then(|(_, rest)| rest.split(' ').next()).expect("it names a node's process");
+    let flags = fs::read_to_string(format!("/proc/{node}/cmdline")).unwrap();
+    assert!(flags.contains("\0--disk-reserve-percent\x001\0"), "{flags:?}");
+
     // The example schema is there; the data written now outlives a restart.
     let schema = "definition user {}\ndefinition note { relation reader: user\n permission read = reader }";
     let both = format!("{}\n{schema}", current_schema(&clients[0]).await.replace("definition user {}", ""));

@@ -27,6 +27,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const TAIL_BYTES: u64 = 4096;
 const TAIL_LINES: usize = 12;
 const TAIL_LINE_CHARS: usize = 300;
+/// At most 1 GiB, so that 2 GiB of free space are enough on a disk of any size. The default is up to 5 GiB.
+const DISK_RESERVE_PERCENT: &str = "1";
 /// openraft logs its whole state at every start, which would hide the messages of this product.
 const QUIET_LOG: &str = "info,openraft=warn";
 
@@ -114,6 +116,7 @@ fn spawn(node_layout: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Res
     command
         .arg("serve")
         .arg("--exit-with-parent")
+        .args(["--disk-reserve-percent", DISK_RESERVE_PERCENT])
         .args(flags)
         .arg("--data-dir")
         .arg(&node_layout.data)
