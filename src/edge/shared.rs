@@ -6,7 +6,7 @@
 //! A query takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
 //! consists of a few numbers.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -340,7 +340,7 @@ impl Shared {
 
     /// Stops answering from the current state, here, in the followers, and in the next process.
     pub(crate) fn discard(&self) {
-        self.discarded.store(true, Relaxed);
+        self.discarded.store(true, Release);
         self.point.load().fenced();
         self.staleness.forget();
         self.downstream.discard();
@@ -349,12 +349,12 @@ impl Shared {
 
     /// Whether the state must not be answered from.
     pub(crate) fn is_discarded(&self) -> bool {
-        self.discarded.load(Relaxed)
+        self.discarded.load(Acquire)
     }
 
-    /// Notes that everything was loaded again.
+    /// Notes that everything was loaded again. Whoever sees that also sees the new state, which was stored before.
     pub(crate) fn clear_discarded(&self) {
-        self.discarded.store(false, Relaxed);
+        self.discarded.store(false, Release);
     }
 
     /// Discards the state, and all that is known of its indexes: those of the next one may be lower. Its modes stay in force
