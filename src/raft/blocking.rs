@@ -2,7 +2,6 @@
 
 use std::io;
 
-use quorate_runtime::log_debug;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs `work` on this thread, and lets another thread take over this thread's other tasks: a heartbeat must not wait
@@ -31,7 +30,7 @@ pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T
         // On other systems the call affects the whole process (nice(2), "C library/kernel differences").
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::process::nice(NICE) {
-            log_debug!(%error, "a thread cannot give way to others");
+            quorate_runtime::log_debug!(%error, "a thread cannot give way to others");
         }
         // The caller may be gone.
         let _ = done.send(work());
