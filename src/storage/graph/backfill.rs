@@ -33,9 +33,21 @@ impl Graphs {
     pub fn fill_next(&self, state: &dyn StateStore, goes_on: &dyn Fn() -> bool) -> Result<bool, StoreError> {
         drop(self.take_removed());
         let Some(store) = self.next_wanted() else { return Ok(false) };
+        self.fill_what_fits(state, store, None, goes_on)
+    }
+
+    /// Fills the graph of `store` with as many relations as fit. `replaces` is the size of the graph that was just removed
+    /// for its unused ids, if any.
+    fn fill_what_fits(
+        &self,
+        state: &dyn StateStore,
+        store: StoreId,
+        replaces: Option<usize>,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<bool, StoreError> {
         let mut scope = RelationSet::all();
         loop {
-            match self.fill(state, store, scope, goes_on) {
+            match self.fill(state, store, scope, replaces, goes_on) {
                 Ok(BackfillResult::Done | BackfillResult::Never) => return Ok(true),
                 Ok(BackfillResult::TooLarge(less)) => scope = less,
                 Ok(BackfillResult::Outdated) => {
@@ -62,6 +74,7 @@ impl Graphs {
         state: &dyn StateStore,
         store: StoreId,
         scope: RelationSet,
+        replaces: Option<usize>,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<BackfillResult, StoreError> {
         let begin = Instant::now();
@@ -80,11 +93,17 @@ impl Graphs {
             if let Err(full) = taken {
                 return Ok(never(store, full));
             }
-            if !self.fits(&writer) {
-                return Ok(self.too_large(store, &writer));
-            }
+            let own = writer.size().bytes;
+            // A graph that was removed to make room keeps its own place, and has no further graph filled again.
+            let fits = match replaces {
+                Some(replaced) => own <= replaced || self.fits(own),
+                None => self.fits(own) || self.fits_without_unused_ids(state, own, goes_on)?,
+            };
             if !goes_on() {
                 return Ok(BackfillResult::Outdated);
+            }
+            if !fits {
+                return Ok(self.too_large(store, &writer));
             }
             if after.is_none() {
                 break;
@@ -127,16 +146,18 @@ impl Graphs {
         Ok(BackfillResult::Done)
     }
 
-    /// Whether there is room for the graph, if necessary by removing idle ones. One store gets at most three quarters
-    /// of the budget, so that something is left for others; an eighth is left for growth.
-    fn fits(&self, writer: &GraphWriter) -> bool {
-        let budget = self.budget();
-        let own = writer.size().bytes;
-        let has_room = || own + self.bytes() <= budget / 8 * 7;
-        if own > budget / 4 * 3 {
+    /// One store gets at most three quarters of the budget, so that something is left for others.
+    fn exceeds_share(&self, bytes: usize) -> bool {
+        bytes > self.budget() / 4 * 3
+    }
+
+    /// Whether there is room for a graph of `bytes`, if necessary by removing idle ones. An eighth of the budget is left
+    /// for growth.
+    fn fits(&self, bytes: usize) -> bool {
+        if self.exceeds_share(bytes) {
             return false;
         }
-        while !has_room() {
+        while bytes + self.bytes() > self.budget() / 8 * 7 {
             if !self.make_room() {
                 return false;
             }
@@ -144,6 +165,33 @@ impl Graphs {
             drop(self.take_removed());
         }
         true
+    }
+
+    /// Fills graphs again that hold many ids of deleted objects, one at a time, until a graph of `bytes` fits. Otherwise
+    /// the dead ids of busy stores would keep every other store out of memory.
+    fn fits_without_unused_ids(
+        &self,
+        state: &dyn StateStore,
+        bytes: usize,
+        goes_on: &dyn Fn() -> bool,
+    ) -> Result<bool, StoreError> {
+        if self.exceeds_share(bytes) {
+            return Ok(false);
+        }
+        let mut after = None;
+        while goes_on()
+            && let Some(store) = self.next_to_count(after)
+        {
+            after = Some(store);
+            let Some(replaced) = self.remove_if_wasteful(store) else { continue };
+            log_info!(%store, "the graph in memory is filled again without the ids of deleted objects, to make room");
+            drop(self.take_removed());
+            self.fill_what_fits(state, store, Some(replaced), goes_on)?;
+            if self.fits(bytes) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn too_large(&self, store: StoreId, writer: &GraphWriter) -> BackfillResult {

@@ -5,14 +5,15 @@
 //! a lock, which the latter holds for moments. The filling thread also drops removed graphs: freeing millions of
 //! relationships takes a while.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
-use quorate_core::graph::{Graph, GraphRevision, GraphView, GraphWriter};
+use quorate_core::graph::{Graph, GraphRevision, GraphView, GraphWriter, UsedIds};
 use quorate_core::model::{Revision, StoreId};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::{log_info, log_warn};
@@ -29,8 +30,12 @@ const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 600
 /// reads that a write has overtaken. Each change keeps a few kilobytes alive, which the budget does not count.
 pub(super) const MAX_OLD_STATES: usize = 256;
 const MAX_OLD_CHANGES: usize = 2_000;
-/// A graph is filled again to free the ids of deleted objects only if it has at least this many.
+/// When the graphs outgrow the budget, one with at least this many ids of deleted objects is filled again first.
 const MIN_UNUSED_IDS: usize = 1_000;
+/// Counting a graph's unused ids visits all its relationships. So that is due only after one change for this many.
+const RELATIONSHIPS_PER_CHANGE: usize = 32;
+/// A graph is filled again to make room for another if unused ids take one in this many of its bytes.
+const BYTES_PER_UNUSED_BYTE: usize = 8;
 
 /// The graph of a store, for readers.
 struct StoreGraph {
@@ -47,6 +52,8 @@ struct MaintainedGraph {
     writer: GraphWriter,
     /// Its memory use when last counted.
     bytes: usize,
+    /// The changes since it was filled, or since its unused ids were counted.
+    uncounted_changes: usize,
 }
 
 /// All graphs that are kept up to date.
@@ -64,6 +71,8 @@ pub(super) struct MaintainedGraphs {
     old_changes: usize,
     /// The last second in which a search found no idle graph.
     none_idle_at: Option<u64>,
+    /// The stores whose graphs are due for a count of their unused ids.
+    to_count: BTreeSet<StoreId>,
 }
 
 impl MaintainedGraphs {
@@ -213,13 +222,14 @@ impl Graphs {
         let graph = writer.graph();
         let bytes = writer.size().bytes;
         self.drop_graph(maintained, store);
-        maintained.stores.insert(store, MaintainedGraph { writer, bytes });
+        maintained.stores.insert(store, MaintainedGraph { writer, bytes, uncounted_changes: 0 });
         maintained.bytes += bytes;
         self.publish(store, Some(graph));
     }
 
     fn drop_graph(&self, maintained: &mut MaintainedGraphs, store: StoreId) {
-        if let Some(MaintainedGraph { writer, bytes }) = maintained.stores.remove(&store) {
+        if let Some(MaintainedGraph { writer, bytes, .. }) = maintained.stores.remove(&store) {
+            maintained.to_count.remove(&store);
             writer.end();
             maintained.bytes = maintained.bytes.saturating_sub(bytes);
             maintained.gone.push(writer);
@@ -251,6 +261,33 @@ impl Graphs {
         }
         maintained.none_idle_at = idle.is_none().then_some(now);
         idle.is_some()
+    }
+
+    /// The next store, in the order of ids, whose graph is due for [`Graphs::remove_if_wasteful`].
+    pub(super) fn next_to_count(&self, after: Option<StoreId>) -> Option<StoreId> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.maintained.lock().to_count.range((from, Bound::Unbounded)).next().copied()
+    }
+
+    /// Removes the graph of `store` if the ids of deleted objects take much of it, and returns the bytes that it took. The
+    /// caller must fill it again. Slow, but counts without the lock.
+    pub(super) fn remove_if_wasteful(&self, store: StoreId) -> Option<usize> {
+        let view = {
+            let mut maintained = self.maintained.lock();
+            maintained.to_count.remove(&store);
+            let kept = maintained.stores.get_mut(&store)?;
+            kept.uncounted_changes = 0;
+            kept.writer.graph().view(self.reached.revision()).ok()?
+        };
+        let unused = UsedIds::of(&view).unused_bytes();
+        let mut maintained = self.maintained.lock();
+        let bytes = maintained.stores.get(&store)?.bytes;
+        if unused < bytes / BYTES_PER_UNUSED_BYTE {
+            return None;
+        }
+        self.drop_graph(&mut maintained, store);
+        self.publish(store, None);
+        Some(bytes)
     }
 
     /// The bytes that all graphs take.
@@ -308,11 +345,16 @@ impl CommitObserver for Graphs {
             }
         }
         for store in changed {
-            let MaintainedGraphs { stores, bytes, .. } = &mut *maintained;
+            let MaintainedGraphs { stores, bytes, to_count, .. } = &mut *maintained;
             let Some(kept) = stores.get_mut(&store) else { continue };
             let changes = kept.writer.unpublished_changes();
             kept.writer.publish(applied);
-            let before = std::mem::replace(&mut kept.bytes, kept.writer.size().bytes);
+            let size = kept.writer.size();
+            kept.uncounted_changes += changes;
+            if kept.uncounted_changes > size.relationships / RELATIONSHIPS_PER_CHANGE {
+                to_count.insert(store);
+            }
+            let before = std::mem::replace(&mut kept.bytes, size.bytes);
             *bytes = (*bytes + kept.bytes).saturating_sub(before);
             maintained.limit_old_states(store, applied, changes);
             while maintained.bytes > self.budget && maintained.stores.contains_key(&store) {
