@@ -43,6 +43,7 @@ def run_cycle(servers: Servers, workload: Workload, size: Size, restarting: int 
         if (size.rounds - 1 - number) % size.rounds_per_sample == 0:
             figures.sample()
         time.sleep(max(0, began + size.round_seconds - time.monotonic()))
+    workload.await_all_in_memory()
     servers.collect()
     figures.end()
     return figures

@@ -1,5 +1,6 @@
 """The churn: each round brings new ids, attribute values, suspensions, rows and a store, and ends those of an earlier
 round. So the live data stays the same. Every process must answer from the newest round before the next one begins.
+Ids also churn in lasting stores beside the default one, whose dead ids must not push any store out of memory.
 """
 
 import hashlib
@@ -9,11 +10,14 @@ from typing import Any
 from figures import Figures
 from harness import wait_for
 from harness.processes import Key
-from servers import STEADY_NODE, TABLES, TIMEOUT_SECONDS, Servers
+from servers import SCHEMA, STEADY_NODE, TABLES, TIMEOUT_SECONDS, Servers
 
 # Sessions of a round, each with a user of its own, except those of Ada. Those of two rounds are live.
 SESSIONS, ADAS_SESSIONS, LIVE_ROUNDS = 250, 10, 2
 ACCOUNTS, SUSPENSIONS, GUESTS = 20, 5, 10
+# The lasting stores take turns to replace all their sessions. Each is far smaller than the eighth of `cache.graph` that a
+# node keeps free, so dropping the graph of one makes no room to load it again.
+LASTING_STORES, LASTING_STORES_PER_ROUND, LASTING_SESSIONS = 16, 4, 60
 # Long ids let a leak exceed the slack within minutes.
 ID_LENGTH = 500
 
@@ -63,10 +67,19 @@ class Workload:
     def __init__(self, servers: Servers) -> None:
         self.servers = servers
         self.number = -1
+        # The live sessions of each lasting store.
+        self.lasting: dict[str, list[dict[str, str]]] = {f"lasting-{at}": [] for at in range(LASTING_STORES)}
+        for store in self.lasting:
+            self.call("/quorate/v1/stores/create", {"name": store}, done_before=409)
+            self.call("/v1/schema/write", {"schema": SCHEMA}, store=store)
+            self.replace_sessions(store)
 
     def run_round(self, figures: Figures) -> None:
         self.number += 1
         self.replace_store()
+        for at in range(LASTING_STORES_PER_ROUND):
+            self.replace_sessions(f"lasting-{(self.number * LASTING_STORES_PER_ROUND + at) % LASTING_STORES}")
+        self.check_lasting_stores()
         self.replace_suspensions()
         self.replace_rows()
         with figures.cpu_time(STEADY_NODE, "a write"):
@@ -94,6 +107,29 @@ class Workload:
         self.call("/v1/permissions/check", {"resource": team, "permission": relation, "subject": {"object": user}}, store=store)
         if self.number > 0:
             self.call("/quorate/v1/stores/delete", {"store": f"tenant-{self.number - 1}"}, done_before=404)
+
+    def replace_sessions(self, store: str) -> None:
+        ended, ada = self.lasting[store], reference("user", "ada")
+        self.lasting[store] = [reference("session", new_id(store, self.number, at)) for at in range(LASTING_SESSIONS)]
+        changes = [("TOUCH", it) for it in self.lasting[store]] + [("DELETE", it) for it in ended]
+        self.write((update(operation, session, "owner", ada) for operation, session in changes), store=store)
+
+    def check_lasting_stores(self) -> None:
+        """A node keeps only stores in memory that somebody asks."""
+        for store, live in self.lasting.items():
+            query = {"resource": live[0], "permission": "use", "subject": {"object": reference("user", "ada")}}
+            answer = self.call("/v1/permissions/check", query | {"consistency": {"fullyConsistent": True}}, store=store)
+            expect(f"round {self.number}, in {store}", answer["permissionship"], "PERMISSIONSHIP_HAS_PERMISSION")
+
+    def await_all_in_memory(self) -> None:
+        """All other relationships together are fewer than those of one lasting store, so they cannot hide a missing one."""
+        live = LIVE_ROUNDS * SESSIONS + LASTING_STORES * LASTING_SESSIONS
+
+        def are_in_memory() -> bool:
+            self.check_lasting_stores()
+            return self.servers.metrics_of(STEADY_NODE)["quorate_graph_relationships"] >= live
+
+        wait_for(f"the node has all {live} live sessions in memory", are_in_memory, TIMEOUT_SECONDS, pause=0.5)
 
     def replace_suspensions(self) -> None:
         self.call("/quorate/v1/subjects/suspend", {"subjects": suspended(self.number), "reason": "churn"})
