@@ -5,7 +5,6 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
 use futures::future::{BoxFuture, TryFutureExt as _};
@@ -21,8 +20,6 @@ use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::RequestPermit;
 use crate::to_status;
 
-/// Time limit for the message of a request to arrive.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A compressed message is assumed to grow by this factor.
 const COMPRESSION_RATIO: usize = 8;
 
@@ -113,7 +110,7 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
             return Poll::Ready(Some(frame.map_err(exhausted)));
         }
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            let late = this.late.get_or_insert_with(|| Box::pin(sleep(MESSAGE_TIMEOUT)));
+            let late = this.late.get_or_insert_with(|| Box::pin(sleep(limits::MESSAGE_TIMEOUT)));
             ready!(late.as_mut().poll(context));
             const LATE: &str = "this request did not arrive completely in time";
             return Poll::Ready(Some(Err(to_status(Error::new(ErrorCode::DeadlineExceeded, LATE)))));
@@ -150,6 +147,7 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::time::Duration;
 
     use futures::StreamExt as _;
     use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -240,7 +238,8 @@ mod tests {
     async fn a_message_that_never_comes_is_not_waited_for() {
         let never = futures::stream::pending::<Result<Frame<Bytes>, Infallible>>().boxed();
         let arriving = RequestBody::new(Body::new(StreamBody::new(never)), admitted(&Quotas::default()));
-        let arrived = tokio::time::timeout(2 * MESSAGE_TIMEOUT, arriving.collect()).await.expect("not for ever");
+        let arrived =
+            tokio::time::timeout(2 * limits::MESSAGE_TIMEOUT, arriving.collect()).await.expect("not for ever");
         assert_eq!(arrived.expect_err("late").code(), Code::DeadlineExceeded);
     }
 }

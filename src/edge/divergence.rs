@@ -20,8 +20,8 @@ use crate::state::State;
 
 /// The time limit for one answer of the cluster.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit for the cluster to hash everything that the edge holds.
-const DIGEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time limit for the cluster to hash everything that an edge holds.
+pub(crate) const DIGEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Compares until the edge stops.
 pub(crate) async fn run(shared: Arc<Shared>, mut samples: mpsc::Receiver<SampledAnswer>) {

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_core::engine::CancelToken;
+use quorate_core::engine::{CancelToken, STACK_BYTES};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::answer::NoAnswer;
 
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_edge::queries";
-/// The stack for the deepest check below the deepest explanation, as at a node. Untouched stack costs no memory.
-const STACK_BYTES: usize = 24 << 20;
 
 pub(crate) struct ThreadPool {
     permits: Arc<Semaphore>,

@@ -81,8 +81,6 @@ impl RemovalThrottle {
 // that took: the busier the cluster is, the slower it works. Its proposals do not affect tuples that were replaced
 // meanwhile, and have no effect when repeated, so their outcome does not matter: the next search finds what is left.
 
-/// Time limit for one proposal: a leader without a majority must not accumulate them.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds of the time between two searches.
 const SEARCH_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
 /// The number of searches in the grace period.
@@ -225,9 +223,8 @@ impl ExpirationTask {
 
     /// Proposes a removal; returns whether it was applied.
     async fn propose(&self, remove: RemoveExpired) -> bool {
-        let proposal = self.proposer.propose_here(rand::random(), CommandBody::RemoveExpired(remove));
-        match tokio::time::timeout(PROPOSAL_TIMEOUT, proposal).await {
-            Ok(Attempt::Applied(Applied { outcome: Outcome::Deleted { count, .. }, .. })) => {
+        match self.proposer.propose_housekeeping(CommandBody::RemoveExpired(remove)).await {
+            Some(Attempt::Applied(Applied { outcome: Outcome::Deleted { count, .. }, .. })) => {
                 METRICS.expired_removed.inc_by(count);
                 true
             }

@@ -48,6 +48,8 @@ const PAUSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a new leader may take to apply what is committed, before a proposal that depends on it is rejected, to be
 /// tried again.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for a proposal of the leader's own tasks: a leader without a quorum must not accumulate them.
+pub(crate) const HOUSEKEEPING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The permits of a node: more than it ever admits proposals. A pause takes all of them.
 const PERMITS: u32 = 1 << 24;
 /// Largest command: an append must hold at least one with its envelope.
@@ -137,6 +139,11 @@ impl Proposer {
     /// Proposes on this node, which must lead. Waits for no holder of a read lease.
     pub(crate) async fn propose_here(&self, op_id: u128, body: impl Into<Arc<CommandBody>>) -> Attempt {
         self.propose_until(op_id, body.into(), None).await
+    }
+
+    /// [`Self::propose_here`] for one of the leader's own tasks, which tries again later. `None` after [`HOUSEKEEPING_TIMEOUT`].
+    pub(crate) async fn propose_housekeeping(&self, body: CommandBody) -> Option<Attempt> {
+        tokio::time::timeout(HOUSEKEEPING_TIMEOUT, self.propose_here(rand::random(), body)).await.ok()
     }
 
     async fn propose_until(&self, op_id: u128, body: Arc<CommandBody>, deadline: Option<Instant>) -> Attempt {

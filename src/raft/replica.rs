@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use openraft::errors::{ErrorSource as _, Fatal, RaftError};
 use openraft::storage::RaftLogStorage;
-use quorate_core::model::{Lineage, NodeId, NodeIdentity, StoreName};
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, StoreName, data_directory};
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
@@ -147,7 +147,8 @@ impl Replica {
     ) -> Result<Arc<Self>, ReplicaError> {
         let node_id = options.membership.node_id;
         identity::check(&log, &*state, options.membership)?;
-        let directory = SnapshotDirectory::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
+        let directory =
+            SnapshotDirectory::open(&options.dir.join(data_directory::SNAPSHOTS)).map_err(ReplicaError::Snapshots)?;
         let directory = Arc::new(directory);
         let (graphs, wanted) = graph_loader::graphs_of(&*state, options.graph_bytes);
         let recent_changes = RecentChanges::follow(&*state, Some(Arc::clone(&graphs) as _));
@@ -568,10 +569,10 @@ async fn cover_state(
 
 /// The directory of the log of the node in `dir`.
 pub(crate) fn log_dir(dir: &Path) -> PathBuf {
-    dir.join("log")
+    dir.join(data_directory::LOG)
 }
 
 /// The directory of its state.
 pub(crate) fn state_dir(dir: &Path) -> PathBuf {
-    dir.join("state")
+    dir.join(data_directory::STATE)
 }

@@ -13,12 +13,12 @@ use quorate_storage::store::{StateStore, StoreError};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::LeaderWatch;
+use crate::propose::HOUSEKEEPING_TIMEOUT;
 use crate::state_machine::AppliedTables;
 use crate::{Propose as _, Proposer, blocking};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The task. It ends when all stores are counted.
 pub(crate) struct CountingTask {
@@ -59,7 +59,7 @@ impl CountingTask {
             let counting = move || earlier(&*state, store, &stopping).map_err(std::io::Error::other);
             let Some(earlier) = blocking::run_blocking(counting).await? else { break };
             let count = AlterStore { store, change: StoreAlteration::Count { earlier } };
-            if self.proposer.propose(count.into(), monotonic() + PROPOSAL_TIMEOUT).await.is_err() {
+            if self.proposer.propose(count.into(), monotonic() + HOUSEKEEPING_TIMEOUT).await.is_err() {
                 break;
             }
         }

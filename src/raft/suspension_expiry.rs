@@ -24,8 +24,6 @@ use crate::propose::Proposer;
 
 /// The time between two checks of the clocks, while some suspension has an end time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Time limit for one proposal: a leader without a majority must not accumulate them.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether only the clock that the process began with says that `end` has passed. That clock showed `started` then, `age` ago.
 fn awaits_ntp(end: TimestampMs, started: TimestampMs, age: Duration, now: TimestampMs) -> bool {
@@ -46,9 +44,8 @@ pub(crate) async fn run(
         let now = now.filter(|now| !first_end.is_some_and(|end| awaits_ntp(end, started, begun.age(), *now)));
         let due = now.and_then(|now| ChangeSuspensions::due(&history.borrow(), now));
         if let Some(due) = due {
-            let proposal = proposer.propose_here(rand::random(), CommandBody::from(due));
-            match tokio::time::timeout(PROPOSAL_TIMEOUT, proposal).await {
-                Ok(Attempt::Applied(applied)) if applied.outcome.refusal().is_none() => {
+            match proposer.propose_housekeeping(CommandBody::from(due)).await {
+                Some(Attempt::Applied(applied)) if applied.outcome.refusal().is_none() => {
                     log_info!(revision = %applied.revision, "suspensions have ended, because their time is over");
                     continue;
                 }

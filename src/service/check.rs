@@ -27,8 +27,6 @@ const ITEMS_AT_ONCE: usize = 256;
 /// Parts of one bulk check that are evaluated at the same time.
 const PARTS_AT_ONCE: usize = 4;
 
-/// Limit for the explanation of one check. A larger one is cut, and marked as such: the answer must fit a message.
-const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
 /// Nodes of all explanations of a bulk check together.
 const EXPLAINED_NODES_OF_BULK: usize = 20_000;
 
@@ -148,7 +146,7 @@ impl CheckService {
             let budget = Budget::on_behalf_of(cancel_token.clone());
             let ready = part.ready(part.version(&item))?;
             match explain {
-                Explain::Yes => part.explained(&ready, &item, EXPLANATION_LIMITS, &budget),
+                Explain::Yes => part.explained(&ready, &item, ExplanationLimits::OF_ONE_CHECK, &budget),
                 Explain::No => {
                     let decision = part.decided(&ready, &item, StorageTier::Disk, &budget)?;
                     Ok(ItemAnswer { decision, explained: None })
@@ -216,8 +214,8 @@ impl CheckService {
             Explain::Yes => {
                 self.check_explained_schema(call, &read_context, count).await?;
                 Some(ExplanationLimits {
-                    nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, EXPLANATION_LIMITS.nodes),
-                    bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(EXPLANATION_LIMITS.bytes),
+                    nodes: (EXPLAINED_NODES_OF_BULK / count.max(1)).clamp(1, ExplanationLimits::OF_ONE_CHECK.nodes),
+                    bytes: (limits::EXPLAIN_BULK_BYTES / count.max(1)).min(ExplanationLimits::OF_ONE_CHECK.bytes),
                 })
             }
         };

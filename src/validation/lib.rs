@@ -2,7 +2,7 @@
 //! validate`, for the console's playground, and for the data of `quorate serve-testing`.
 //!
 //! Opens no file and starts no thread. Files that a text names come from [`Files`]; the caller provides a
-//! stack of [`STACK_BYTES`].
+//! stack of [`STACK_BYTES`](quorate_core::engine::STACK_BYTES).
 
 mod assertions;
 mod checks;
@@ -44,9 +44,6 @@ pub use validation_file::{checks_of, relationships_of};
 
 use crate::text_format::file_kind::FileKind;
 use crate::text_format::plain_values::spell_tuple;
-
-/// The stack that a validation needs, since checks may nest deeply.
-pub const STACK_BYTES: usize = 24 << 20;
 
 /// The result of validating one file.
 #[derive(Debug, Default)]

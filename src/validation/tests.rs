@@ -93,7 +93,8 @@ fn a_long_chain_under_validation_is_refused_before_the_stack_ends() {
          relationships: |-\n  folder:0#banned@folder:0\n{chain}validation:\n  folder:0#view: []\n"
     );
     let work = move || report(&[("a.yaml", &text)]).problems;
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(work).expect("a thread");
+    let thread =
+        std::thread::Builder::new().stack_size(quorate_core::engine::STACK_BYTES).spawn(work).expect("a thread");
     let problems = thread.join().expect("it ends");
     assert!(problems[0].message.contains("nested more than 2000 levels"), "{:?}", problems[0]);
 }

@@ -21,8 +21,6 @@ use crate::quotas::{MemoryBudget, MemoryShare};
 
 /// Time limit for the next piece of a body.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a message from its first piece to its last.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The length up to which parsing a text is faster than passing it to another thread.
 const SHORT_BYTES: usize = 16 << 10;
 
@@ -117,7 +115,7 @@ impl PartialBody {
             received: Vec::new(),
             ended: false,
             enough: 1,
-            message_deadline: Instant::now() + MESSAGE_TIMEOUT,
+            message_deadline: Instant::now() + limits::MESSAGE_TIMEOUT,
         }
     }
 
@@ -148,7 +146,7 @@ impl PartialBody {
 
     /// The next message, of the type `kind`, once it is complete.
     async fn next(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
-        self.message_deadline = Instant::now() + MESSAGE_TIMEOUT;
+        self.message_deadline = Instant::now() + limits::MESSAGE_TIMEOUT;
         loop {
             if self.ended || self.received.len() >= self.enough {
                 match self.next_complete(kind).await? {

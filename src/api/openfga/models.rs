@@ -5,6 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use quorate_audit::AdminRequest;
+use quorate_core::model::limits::ASSERTIONS_BYTES;
 use quorate_core::schema::openfga::Model;
 use quorate_runtime::log_error;
 use quorate_runtime::request_attributes::note_request;
@@ -78,9 +79,6 @@ fn broken(error: impl std::fmt::Display) -> Status {
 }
 
 // The assertions of a model: checks with their expected results.
-
-/// The maximum size of all assertions of a model together.
-const ASSERTIONS_BYTES: usize = 64_000;
 
 pub(super) async fn write(
     services: &Arc<Services>,

@@ -6,6 +6,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::{fs, io};
 
+use quorate_core::model::data_directory::{IDENTITY, LOCK, LOG, SNAPSHOTS, STATE};
+
 use quorate_io::atomic_file::{self, Access, Durability};
 
 const OWNER_ONLY: u32 = 0o600;
@@ -44,7 +46,7 @@ pub fn denied_user(message: &str) -> Option<String> {
 
 const ROOT: u32 = 0;
 /// What a node keeps in its data directory. A volume has files of its own, which belong to root.
-const DATA_DIR_ENTRIES: [&str; 5] = ["identity", "lock", "log", "snapshots", "state"];
+const DATA_DIR_ENTRIES: [&str; 5] = [IDENTITY, LOCK, LOG, SNAPSHOTS, STATE];
 
 /// What to do about files of root in a data directory of another user; `None` if there are none.
 pub fn advice(data_dir: &Path) -> Option<String> {

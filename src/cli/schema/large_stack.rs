@@ -3,7 +3,7 @@
 use std::thread;
 
 use quorate_cli_common::failure::Failure;
-use quorate_validation::STACK_BYTES;
+use quorate_core::engine::STACK_BYTES;
 
 /// Runs `work` on a thread of its own, and waits for it.
 pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {

@@ -161,13 +161,10 @@ impl Binder<'_> {
         let expires = entry.expires.as_ref().and_then(|(column, quoted)| {
             let at = self.column(column, quoted, 0)?;
             if !matches!(self.columns[at].kind, ColumnKind::Timestamp | ColumnKind::Unknown) {
-                self.faults.push(quoted.fault(
-                    0,
-                    format!(
-                        "column {column:?} does not contain a time, so it cannot be \
-                                                          an expiration"
-                    ),
-                ));
+                self.faults.push(
+                    quoted
+                        .fault(0, format!("column {column:?} does not contain a time, so it cannot be an expiration")),
+                );
             }
             Some(at)
         });

@@ -256,10 +256,7 @@ impl Checker<'_> {
             other => {
                 return Err(CompileError::at(
                     fold.range.at,
-                    format!(
-                        "only lists and maps have elements to go through, not \
-                                                                    {other}"
-                    ),
+                    format!("only lists and maps have elements to go through, not {other}"),
                 ));
             }
         };

@@ -36,6 +36,11 @@ pub struct ExplanationLimits {
     pub bytes: usize,
 }
 
+impl ExplanationLimits {
+    /// For the explanation of one check, which must fit into a message.
+    pub const OF_ONE_CHECK: Self = Self { nodes: 1000, bytes: crate::model::limits::EXPLAIN_BYTES };
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub root: Proof,

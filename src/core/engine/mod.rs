@@ -22,7 +22,7 @@ mod testbed;
 #[cfg(test)]
 mod tests;
 
-pub use budget::{Budget, DEFAULT_MAX_CAVEAT_STEPS, DEFAULT_MAX_DEPTH, DEFAULT_MAX_STEPS};
+pub use budget::{Budget, DEFAULT_MAX_CAVEAT_STEPS, DEFAULT_MAX_DEPTH, DEFAULT_MAX_STEPS, STACK_BYTES};
 pub use cancel_token::CancelToken;
 pub use check::{CheckContext, CheckItem, CheckOutcome, check, check_bulk, check_call, explain, refuse_attribute};
 pub use error::CheckError;

@@ -1,8 +1,10 @@
-//! Every size, count and time limit of the public interface, in one place. The values are SpiceDB's defaults where it
-//! has one.
+//! The size, count and time limits of requests and of stored data. The values are SpiceDB's defaults where it has one. The budgets
+//! of evaluations and the bounds of queues stand beside their code.
 //!
 //! A *floor* is the minimum consistency level of an object type; a *source* is a database or topic that a connector
 //! reads; a *point* is an enforcement point, such as an edge.
+
+use std::time::Duration;
 
 /// Longest object type, prefixes included, in bytes.
 pub const TYPE_NAME_BYTES: usize = 128;
@@ -103,6 +105,12 @@ pub const BACKUP_LOCATIONS: usize = 8;
 pub const BACKUP_LOCATION_BYTES: usize = 1_024;
 /// Largest message of the public API, in bytes.
 pub const MESSAGE_BYTES: usize = 16 << 20;
+/// Time limit for one message of a request, from its first byte to its last.
+pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A list or another stream of answers ends if its client reads nothing for this long.
+pub const READER_TIMEOUT: Duration = Duration::from_secs(60);
+/// All assertions of one model of OpenFGA together, in bytes.
+pub const ASSERTIONS_BYTES: usize = 64_000;
 /// Longest name of a region or of a zone, in bytes.
 pub const LOCALITY_NAME_BYTES: usize = 63;
 /// Longest name of a store, in bytes.

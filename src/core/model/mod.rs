@@ -4,6 +4,7 @@
 mod backoff;
 mod clock_guard;
 mod consistency_floor;
+pub mod data_directory;
 mod decision;
 mod enforcement_mode;
 mod error;

@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 use crate::clock;
+use crate::divergence::DIGEST_TIMEOUT;
 use crate::keyring::Keyring;
 use crate::server::check_metadata;
 use crate::shared::Shared;
@@ -39,8 +40,6 @@ const MESSAGES_AHEAD: usize = 16;
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for the last message to a slow reader.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time limit for the cluster to hash everything that an edge holds.
-const DIGEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Serves other edges.
 pub(crate) struct DownstreamService {

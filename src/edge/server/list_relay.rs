@@ -3,12 +3,12 @@
 //! The server does not poll a stream whose client has no room. So a task reads the list, and keeps the time.
 
 use std::future::ready;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use prost::bytes::Bytes;
 use quorate_convert::to_status;
+use quorate_core::model::limits::READER_TIMEOUT;
 use quorate_core::model::{Error, ErrorCode};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -16,8 +16,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-/// A list ends if its client reads nothing for this long, as at a node.
-const READER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The results that the task hands over at once.
 const BATCH: usize = 32;
 
@@ -49,6 +47,7 @@ pub(super) fn relay(list: List) -> List {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use tokio::time::sleep;
     use tonic::Code;

@@ -37,13 +37,11 @@ impl MemberChanges {
             if self.is_known_elsewhere(&address) && !*self.peers.removed().borrow() && fence.borrow().is_none() {
                 match self.report_address(&address).await {
                     Ok(()) => {
-                        log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new \
-                                                                                        address")
+                        log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new address")
                     }
                     Err(why) if reported.as_ref() == Some(&why) => {}
                     Err(why) => {
-                        log_warn!(%why, peer = %address.peer, "the cluster does not know this node's new address \
-                                                                    yet");
+                        log_warn!(%why, peer = %address.peer, "the cluster does not know this node's new address yet");
                         reported = Some(why);
                     }
                 }

@@ -17,8 +17,6 @@ use crate::state_machine::AppliedTables;
 
 /// Interval of the checks that reported localities are replicated: a proposal may fail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for one proposal before the next check.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct LocalityTask {
     pub(crate) peers: Arc<Peers>,
@@ -78,17 +76,14 @@ impl LocalityTask {
 
     async fn record_locality(&self, node_id: NodeId, locality: Locality) {
         let body = CommandBody::SetLocality { node_id, locality };
-        match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
-            Ok(Attempt::Applied(Applied { outcome: Outcome::Done, .. })) => {
+        match self.proposer.propose_housekeeping(body).await {
+            Some(Attempt::Applied(Applied { outcome: Outcome::Done, .. })) => {
                 log_info!(member = node_id.0, "the region and zone of this member were replicated");
             }
             // The next check shows the outcome.
-            other => log_debug!(
-                member = node_id.0,
-                ?other,
-                "the region and zone of this member are not replicated \
-                                                                yet"
-            ),
+            other => {
+                log_debug!(member = node_id.0, ?other, "the region and zone of this member are not replicated yet")
+            }
         }
     }
 }

@@ -208,8 +208,10 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
         let answer = reply.map_err(|error| {
             // A stopped receiver is tried again every second, and the failed heartbeats have already reported it.
             if !matches!(error, CallError::NobodyListens { .. }) {
-                log_warn!(target_node = node_id.0, %error, bytes, "sending a snapshot was interrupted; the rest of it \
-                                                                 is sent again");
+                log_warn!(
+                    target_node = node_id.0, %error, bytes,
+                    "sending a snapshot was interrupted; the rest of it is sent again"
+                );
             }
             StreamingError::Unreachable(Unreachable::new(&error))
         });

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use openraft::EntryPayload;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
-use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision, data_directory};
 use quorate_state_machine::apply::{AppliedState, Applier, Apply, ApplyError};
 use quorate_state_machine::{FoundingKind, NodeAddress};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptions};
@@ -129,7 +129,7 @@ impl Survivor {
         let state = Arc::new(RocksStore::open(&state_dir(dir), options.clone())?);
         identity::check(&log, &*state, membership)?;
         let mut applied = Applier::open(Arc::clone(&state))?.state().clone();
-        let snapshot = SnapshotDirectory::open(&dir.join("snapshots"))?.current();
+        let snapshot = SnapshotDirectory::open(&dir.join(data_directory::SNAPSHOTS))?.current();
         if let Some(newer) = snapshot.filter(|snapshot| snapshot.meta.last_log_id > applied.last.map(log_id_at)) {
             // The installation of this snapshot was interrupted. The next start would also finish it.
             state.install(newer.snapshot.path())?;

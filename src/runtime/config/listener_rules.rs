@@ -67,11 +67,9 @@ impl TlsPaths<'_> {
         let missing = match (given(self.certificate), given(self.key), given(self.ca)) {
             (true, true, _) | (false, false, false) => return Ok(()),
             (true, false, _) => ("tls_key", "is missing; a certificate needs its private key"),
-            (false, true, _) | (false, false, true) => (
-                "tls_certificate",
-                "is missing; set it to the file of the \
-                                                                            certificate",
-            ),
+            (false, true, _) | (false, false, true) => {
+                ("tls_certificate", "is missing; set it to the file of the certificate")
+            }
         };
         Err(invalid(&format!("{}.{}", self.table, missing.0), missing.1))
     }

@@ -144,10 +144,10 @@ fn the_error_for_an_invalid_address_shows_the_expected_form() {
     assert!(problem(&[], "[client]\nlisten = 127.0.0.1:50051\n").contains("strings need quotes"));
     // As copied from a web page with typographic quotation marks.
     assert!(problem(&[], "[client]\nkeys = [\u{201c}a\u{201d}]\n").contains("a typographic quotation mark"));
-    assert!(problem(&[], "[client]\nlisten\u{a0}= \"127.0.0.1:50051\"\n").contains(
-        "line 2: this is not TOML: a special \
-                                                                                space"
-    ));
+    assert!(
+        problem(&[], "[client]\nlisten\u{a0}= \"127.0.0.1:50051\"\n")
+            .contains("line 2: this is not TOML: a special space")
+    );
     let command = NodeOverrides::augment_args(clap::Command::new("serve")).no_binary_name(true);
     for flag in ["--client-listen", "--peer-listen", "--console-listen"] {
         let error = command.clone().try_get_matches_from([flag, "52360"]).expect_err("no address");

@@ -14,13 +14,12 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use quorate_core::model::data_directory::{DATABASES, IDENTITY, SNAPSHOTS};
+
 use super::identity::{DataDir, Identity, IdentityError, failed, read_identity, write_identity};
 
 const PARTIAL_DIR: &str = "founding";
 const COMPLETE_DIR: &str = "founded";
-const DATABASES: [&str; 2] = ["log", "state"];
-const SNAPSHOTS: &str = "snapshots";
-const IDENTITY: &str = "identity";
 
 /// The steps of a founding, in order. A test stops at each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, data_directory};
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +96,7 @@ impl DataDir {
         if let Some(parent) = parent {
             File::open(&parent).and_then(|dir| dir.sync_all()).map_err(failed(&parent))?;
         }
-        let lock_path = path.join("lock");
+        let lock_path = path.join(data_directory::LOCK);
         let lock = File::create(&lock_path).map_err(failed(&lock_path))?;
         match lock.try_lock() {
             Ok(()) => {
@@ -112,7 +112,7 @@ impl DataDir {
     /// A directory as a crash left it.
     #[cfg(test)]
     pub(super) fn unfinished(path: &Path) -> Self {
-        Self { path: path.to_owned(), _lock: File::create(path.join("lock")).expect("writable") }
+        Self { path: path.to_owned(), _lock: File::create(path.join(data_directory::LOCK)).expect("writable") }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -121,7 +121,7 @@ impl DataDir {
 
     /// The identity of this node; `None` before it is a member.
     pub(super) fn identity(&self) -> Result<Option<Identity>, IdentityError> {
-        let databases = ["log", "state"].map(|name| self.path.join(name).exists());
+        let databases = data_directory::DATABASES.map(|name| self.path.join(name).exists());
         let Some(identity) = read_identity(&self.path)? else {
             return if databases.contains(&true) { Err(IdentityError::Leftover(self.path.clone())) } else { Ok(None) };
         };
@@ -149,7 +149,7 @@ fn create(path: &Path) -> io::Result<()> {
 
 /// Writes the identity file of a directory, durably and in one step.
 pub(super) fn write_identity(dir: &Path, identity: Identity) -> Result<(), IdentityError> {
-    let path = dir.join("identity");
+    let path = dir.join(data_directory::IDENTITY);
     let temporary = dir.join("identity.tmp");
     let Identity { membership: NodeIdentity { lineage, node_id }, origin } = identity;
     let record = Record { format: FORMAT, lineage: format!("{lineage:016x}"), node_id, origin };
@@ -161,7 +161,7 @@ pub(super) fn write_identity(dir: &Path, identity: Identity) -> Result<(), Ident
 
 /// Reads the identity file of a directory; `None` if there is none.
 pub(super) fn read_identity(dir: &Path) -> Result<Option<Identity>, IdentityError> {
-    let path = dir.join("identity");
+    let path = dir.join(data_directory::IDENTITY);
     match fs::read(&path) {
         Ok(bytes) => {
             parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|reason| IdentityError::Damaged { path, reason })

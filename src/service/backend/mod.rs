@@ -22,6 +22,7 @@ pub use idempotency::WriteReceipt;
 pub(crate) use idempotency::{Precheck, keyed, proposal_result};
 pub use query_state::QueryState;
 use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
+use quorate_core::model::limits::READER_TIMEOUT;
 use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId};
 pub use quorate_raft::with_author;
 use quorate_raft::{EnforcementPoints, Propose};
@@ -37,9 +38,6 @@ use crate::Call;
 use crate::overload::EvaluationPool;
 use crate::schema_cache::SchemaCache;
 use crate::stream_sender::StreamLimits;
-
-/// A stream ends if its reader reads nothing for this long.
-const READER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits of a node that an operator can set.
 #[derive(Debug, Clone, Copy)]

@@ -3,15 +3,13 @@
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
+use quorate_core::model::limits::ASSERTIONS_BYTES;
 use quorate_core::model::{Error, ErrorCode, ModelUlid};
 use quorate_state_machine::OpenfgaChange;
 
 use super::{CheckQuery, OpenfgaError, OpenfgaService, validation};
 use crate::Call;
 use crate::backend::proposal_result;
-
-/// Limit of the assertions of one model, in bytes.
-const ASSERTIONS_BYTES: usize = 64_000;
 
 impl OpenfgaService {
     /// Replaces the assertions of a model by `bytes`, which encode `asserted`.

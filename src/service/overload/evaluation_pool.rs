@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use quorate_core::engine::CancelToken;
+use quorate_core::engine::{CancelToken, STACK_BYTES};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::clock::{monotonic, thread_cpu_time};
 use quorate_runtime::config::buffer_size;
@@ -48,8 +48,6 @@ const MAX_DELAYED_REFUSALS: usize = 256;
 const RETRY_AFTER_DIVISOR: u32 = 10;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
 const NICE: i32 = 10;
-/// The engine's default budget fits 16 MiB; the rest is for what calls it. Untouched stack costs no memory.
-pub(crate) const STACK_BYTES: usize = 24 << 20;
 
 const LATE: &str = "the deadline passed before the evaluation was done; try again with a longer deadline";
 const BROKEN: &str = "an evaluation ended without an answer";

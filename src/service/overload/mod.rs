@@ -27,7 +27,7 @@ mod wait_queue;
 
 pub use admission_control::AdmissionControl;
 pub(crate) use concurrency_limit::List;
-pub(crate) use evaluation_pool::{EvaluationPool, STACK_BYTES};
+pub(crate) use evaluation_pool::EvaluationPool;
 pub(crate) use fair_queue::Work;
 pub use turns::{TURN_CALLS, Turns};
 pub use wait_queue::{Dequeued, Wait};

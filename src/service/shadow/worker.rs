@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use quorate_consistency::ViewSource;
-use quorate_core::engine::{Budget, CancelToken, CheckItem};
+use quorate_core::engine::{Budget, CancelToken, CheckItem, STACK_BYTES};
 use quorate_core::model::{Backoff, Decision, Error, ErrorCode, Revision, StoreId, limits};
 use quorate_runtime::log_warn;
 use quorate_state_machine::Shadow;
@@ -26,7 +26,6 @@ use super::stats::ShadowStats;
 use super::{DecisionChange, Difference};
 use crate::backend::ReadContext;
 use crate::evaluation::EvaluationContext;
-use crate::overload::STACK_BYTES;
 use crate::schema_cache::ReadySchema;
 
 /// Limit of waiting checks: as many as one request can bring.

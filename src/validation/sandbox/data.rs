@@ -12,13 +12,10 @@ use quorate_core::engine::{
 };
 use quorate_core::graph::GraphView;
 use quorate_core::model::{
-    Decision, Error, ErrorCode, ObjectId, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs, limits,
+    Decision, Error, ErrorCode, ObjectId, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimestampMs,
 };
 use quorate_core::schema::{Call, Member};
 use quorate_core::store::TupleReader as _;
-
-/// As for a check on a node.
-const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
 
 /// A schema and relationships at one time, for one query.
 pub(super) struct SandboxData<'a> {
@@ -49,7 +46,7 @@ impl SandboxData<'_> {
             self.now.into(),
             &SuspendedSubjects::NONE,
             &budget,
-            EXPLANATION_LIMITS,
+            ExplanationLimits::OF_ONE_CHECK,
         )?;
         Ok((outcome.decision, explanation))
     }

@@ -114,7 +114,7 @@ impl MembershipTrace {
     }
 }
 
-/// The maximum nesting of places and operators. A level takes under 4 KiB of [`STACK_BYTES`](crate::STACK_BYTES),
+/// The maximum nesting of places and operators. A level takes under 4 KiB of [`STACK_BYTES`](quorate_core::engine::STACK_BYTES),
 /// of which a check at the deepest one may take two thirds.
 const MAX_DEPTH: usize = 2_000;
 

@@ -28,8 +28,9 @@ Examples:
 
 The first endpoint that is a member lists the members; the command then asks each of them, also through that endpoint. \
 OLDEST is the oldest log index that exact reads and watches can use. LAG is the number of committed log entries that a member \
-has not applied yet, or - if no reachable node knows what is committed. HASH covers everything that a member has applied: \
-members at the same index must have the same hash. The exit code is 1 if hashes differ. \
+has not applied yet, or - if no reachable node knows what is committed. HASH covers the log entries that a member has applied, \
+and their outcomes, but not the stored data: members at the same index must have the same hash. The exit code is 1 if \
+hashes differ. \
 With --check, it is also 1 if there is no leader or no quorum, if losing \
 one more voter would lose the quorum, if the endpoints belong to two clusters, if a member is unresponsive, cannot be reached \
 from here, has lost its data, has not caught up since its start, or is ten seconds behind, if a node lacks its read lease, \

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread;
 
+use quorate_core::engine::STACK_BYTES;
 use quorate_core::model::{Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, SubjectRef, TupleKey, TypeName};
 use quorate_core::store::{StoreError, TupleReader as _};
 use quorate_edge::PartialReplicaState;
@@ -17,8 +18,6 @@ use super::sets::Sets;
 use super::subject_evaluation::SubjectEvaluator;
 use super::table_plan::{Node, TableKind, TablePlan, TablePlans};
 
-/// The stack for the deepest query.
-const STACK_BYTES: usize = 16 << 20;
 /// The most parts that wait to be written.
 const MAX_QUEUED_BATCHES: usize = 4;
 /// The number of objects, or of rows, that completes a part.
