@@ -79,50 +79,86 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReviewArgs) -> Re
     args.context.adapt(connection).await;
     let asked = args.consistency.to_wire_or_full()?;
     let is_named = connection.past().is_some() || matches!(asked.requirement, Some(Requirement::AtExactSnapshot(_)));
-    for attempt in 1.. {
-        let cluster = connection.open(TIMEOUT)?;
-        let request = ReflectSchemaRequest { consistency: Some(asked.clone()), ..ReflectSchemaRequest::default() };
-        let schema = cluster.read(async |node| node.schema().reflect_schema(request.clone()).await).await?;
-        let state = exactly(&schema.read_at.unwrap_or_default().token);
-        let review = async |connection: &ConnectionArgs, consistency: &Consistency| -> Result<Vec<Grant>, Failure> {
-            let review = Review {
-                cluster: connection.open(TIMEOUT)?,
-                consistency: consistency.clone(),
-                context: args.context.to_wire(),
-                definitions: schema.definitions.clone(),
-                permission: args.permission.clone(),
-                logged: Mutex::default(),
-                exclusions: DeletedExclusions::new(&schema.definitions),
-            };
-            let grants = review.grants(&args).await?;
-            if review.exclusions.is_incomplete() {
-                note(
-                    "note: not all deleted relationships could be tried, so the deletion of an exclusion may be missing",
-                );
-            }
-            Ok(grants)
-        };
-        let is_refused = |grants: &Result<Vec<Grant>, Failure>, reason: &str| {
-            !is_named && grants.as_ref().is_err_and(|failure| failure.reason() == Some(reason))
-        };
-        let mut grants = review(connection, &state).await;
-        let mut is_one_state = true;
-        // Floors let only queries about the past stay at one state, which needs the scope `audit`.
-        if is_refused(&grants, "BELOW_FLOOR") {
-            grants = review(&connection.clone().about_past(Arc::new(PastQuery::new(None, ()))), &state).await;
-            if is_refused(&grants, "SCOPE_MISSING") {
-                grants = review(connection, &asked).await;
-                is_one_state = false;
-            }
-        }
-        if !is_refused(&grants, "SUBJECT_SUSPENDED") || attempt == ATTEMPTS {
-            review_report::print(connection, args.format, grants?, is_one_state)?;
+    let query = ReviewQuery { connection, args: &args, asked, is_named };
+    let mut reviewed = query.attempt().await?;
+    // An earlier state has no answer about a subject that was suspended since. The next attempt reads a newer state.
+    for _ in 1..ATTEMPTS {
+        if !query.may_retry(&reviewed.grants, "SUBJECT_SUSPENDED") {
             break;
         }
+        reviewed = query.attempt().await?;
     }
+    review_report::print(connection, args.format, reviewed.grants?, reviewed.is_one_state)?;
     Ok(Exit::Done)
 }
 
+/// What the user has asked for.
+struct ReviewQuery<'a> {
+    connection: &'a ConnectionArgs,
+    args: &'a ReviewArgs,
+    asked: Consistency,
+    /// Whether the user has named a time or an exact state. Then no other state may answer.
+    is_named: bool,
+}
+
+struct Reviewed {
+    grants: Result<Vec<Grant>, Failure>,
+    is_one_state: bool,
+}
+
+impl ReviewQuery<'_> {
+    /// Reviews the state whose schema the cluster shows now, in the first of three ways that the cluster allows.
+    async fn attempt(&self) -> Result<Reviewed, Failure> {
+        let cluster = self.connection.open(TIMEOUT)?;
+        let request = ReflectSchemaRequest { consistency: Some(self.asked.clone()), ..ReflectSchemaRequest::default() };
+        let schema = cluster.read(async |node| node.schema().reflect_schema(request.clone()).await).await?;
+        let state = exactly(&schema.read_at.unwrap_or_default().token);
+        let grants = self.grants(self.connection, &state, &schema.definitions).await;
+        if !self.may_retry(&grants, "BELOW_FLOOR") {
+            return Ok(Reviewed { grants, is_one_state: true });
+        }
+        // Under a floor, only queries about the past can stay at one state. These need the scope `audit`.
+        let as_audit = self.connection.clone().about_past(Arc::new(PastQuery::new(None, ())));
+        let grants = self.grants(&as_audit, &state, &schema.definitions).await;
+        if !self.may_retry(&grants, "SCOPE_MISSING") {
+            return Ok(Reviewed { grants, is_one_state: true });
+        }
+        // Without that scope, each query reads the state of its own moment.
+        Ok(Reviewed {
+            grants: self.grants(self.connection, &self.asked, &schema.definitions).await,
+            is_one_state: false,
+        })
+    }
+
+    /// Whether the review was refused for `reason`, and may be tried in another way.
+    fn may_retry(&self, grants: &Result<Vec<Grant>, Failure>, reason: &str) -> bool {
+        !self.is_named && grants.as_ref().is_err_and(|failure| failure.reason() == Some(reason))
+    }
+
+    async fn grants(
+        &self,
+        connection: &ConnectionArgs,
+        consistency: &Consistency,
+        definitions: &[ReflectionDefinition],
+    ) -> Result<Vec<Grant>, Failure> {
+        let review = Review {
+            cluster: connection.open(TIMEOUT)?,
+            consistency: consistency.clone(),
+            context: self.args.context.to_wire(),
+            definitions: definitions.to_vec(),
+            permission: self.args.permission.clone(),
+            logged: Mutex::default(),
+            exclusions: DeletedExclusions::new(definitions),
+        };
+        let grants = review.grants(self.args).await?;
+        if review.exclusions.is_incomplete() {
+            note("note: not all deleted relationships could be tried, so the deletion of an exclusion may be missing");
+        }
+        Ok(grants)
+    }
+}
+
+/// The calls of one review, all with the same consistency.
 struct Review {
     cluster: Connection,
     consistency: Consistency,
