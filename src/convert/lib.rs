@@ -13,6 +13,7 @@ mod long_integers;
 mod lookups;
 mod proofs;
 mod reflection;
+mod relationship_count;
 mod relationships;
 mod revision_metadata;
 mod staleness;
@@ -36,6 +37,7 @@ pub use lookups::{
 };
 pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
 pub use reflection::{from_caveat, from_definition, from_planned, from_schema_change};
+pub use relationship_count::require_announced_relationships;
 pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,

@@ -42,6 +42,8 @@ MUTANTS = {
     "undo-keys-forgotten": ["relationships", "the answer to a repetition"],
     "suspension-keys-forgotten": ["suspensions", "the answer to a repetition"],
     "fixed-keys-remembered": ["suspensions"],
+    "contextual-relationship-dropped": ["checks with contextual relationships"],
+    "announced-count-ignored": ["a shortened list is answered"],
     "object-keeps-usersets": ["relationships"],
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],

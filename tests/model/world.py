@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from contextual import compare_contextual
 from harness import KEY
 from model import FOREVER, QUERIES, Account, Model, Query, Row, Version, matches, slot, unqualified
 from permission_tables import PermissionTables
@@ -137,6 +138,7 @@ class World:
         zookie = compare_state(self.cluster, self.model)
         freshness = {"quorate-zookie": zookie} if choice % 2 else {"quorate-consistency": "full"}
         compare_evaluations("edge, before it has confirmed", self.cluster.edge_port, freshness, self.model.allowed())
+        compare_contextual(self.cluster, self.model, choice)
         compare_versions(self.cluster, self.model)
         compare_listed_versions(self.cluster, self.model)
         compare_second_store(self.cluster, self.model)

@@ -299,7 +299,9 @@ pub(super) fn metadata(headers: &HeaderMap) -> MetadataMap {
             if let Ok(inner) = HeaderName::try_from(inner) {
                 passed.append(inner, value.clone());
             }
-        } else if (PASSED_ON.contains(&name) || name.starts_with(metadata::PREFIX))
+        } else if (PASSED_ON.contains(&name)
+            || name.starts_with(metadata::PREFIX)
+            || name == metadata::RELATIONSHIP_COUNT)
             && let Ok(name) = HeaderName::try_from(name)
         {
             passed.append(name, value.clone());
@@ -343,6 +345,8 @@ mod tests {
             ("traceparent", Some("traceparent")),
             ("quorate-max-lag", Some("quorate-max-lag")),
             ("grpc-metadata-io.spicedb.requestdebuginfo", Some("io.spicedb.requestdebuginfo")),
+            ("x-quorate-relationship-count", Some("x-quorate-relationship-count")),
+            ("grpc-metadata-x-quorate-relationship-count", Some("x-quorate-relationship-count")),
             ("grpc-metadata-authorization", None),
             ("grpc-metadata-grpc-encoding", None),
             ("grpc-metadata-", None),

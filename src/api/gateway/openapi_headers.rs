@@ -27,7 +27,7 @@ const OWN: [Header; 18] = [
     (
         metadata::RELATIONSHIP,
         &[],
-        "A contextual relationship: an `authzed.api.v1.Relationship` as protobuf, in Base64.",
+        "Contextual relationships, with commas: each an `authzed.api.v1.Relationship` as protobuf, in Base64.",
     ),
     (
         metadata::AWAIT,
@@ -45,7 +45,7 @@ const OWN: [Header; 18] = [
 
 type Applies = fn(&Method) -> bool;
 
-const OTHERS: [(Header, Applies); 5] = [
+const OTHERS: [(Header, Applies); 6] = [
     (("grpc-timeout", &[], "The deadline of the call, such as `500m` for milliseconds or `5S` for seconds."), |_| true),
     (("x-request-id", &[], "An id for the logs. The answer repeats it."), |_| true),
     (
@@ -55,6 +55,10 @@ const OTHERS: [(Header, Applies); 5] = [
             "With `withTracing`: the reasons as a `quorate.v1.Explanation`.",
         ),
         |call| call.checks.is_some() && call.has(Property::Contextual),
+    ),
+    (
+        (metadata::RELATIONSHIP_COUNT, &[], "The number of contextual relationships. If fewer arrive, the call fails."),
+        |call| call.has(Property::Contextual),
     ),
     (("grpc-metadata-x-quorate-watch-records", TRUTH, "Say who made each write, when and why."), is_watch),
     (

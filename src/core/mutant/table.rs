@@ -127,6 +127,10 @@ mutants! {
         RemoveToldTwice,
         /// A check is answered from the default store, even if it names another.
         ForeignStore,
+        /// A query loses its first contextual relationship.
+        ContextualRelationshipDropped,
+        /// A query is answered although fewer contextual relationships have arrived than its client has announced.
+        AnnouncedCountIgnored,
         /// During the rollout of a schema version, each client gets the version meant for the others.
         WrongVersion,
         /// A model that replaces a certain one is applied even if another came in between.

@@ -3,6 +3,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_audit::ACTOR;
+use quorate_convert::require_announced_relationships;
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_wire::metadata;
 
@@ -26,7 +27,8 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
             || (name == metadata::STORE && shared.follows(value.as_bytes()))
     };
     match headers.iter().find(|&(name, value)| !is_supported(name, value)) {
-        None => Ok(()),
+        // Any contextual relationship would have been refused.
+        None => require_announced_relationships(headers, 0),
         Some((name, _)) if name == metadata::STORE => {
             const MESSAGE: &str = "this edge follows another store than `quorate-store` names, or was started without \
                                    --store; send this query to a node";
@@ -88,6 +90,8 @@ mod tests {
             ("quorate-await", "required", true),
             ("quorate-max-staleness", "250ms", false),
             ("quorate-unknown", "1", false),
+            ("x-quorate-relationship-count", "0", true),
+            ("x-quorate-relationship-count", "1", false),
         ] {
             let headers = HeaderMap::from_iter([(HeaderName::from_static(name), HeaderValue::from_static(value))]);
             assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{name}");
