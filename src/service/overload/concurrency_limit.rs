@@ -22,6 +22,12 @@ const COMPLETIONS_PER_PERMIT: u32 = 2;
 /// a job of 400 workers that retry at once would never recover from an overload.
 const MAX_WAITING_LISTS: usize = 512;
 
+/// The floor of the limit: enough lists to keep the CPUs busy. With one list for each thread of the pool, every list would share its
+/// CPU with several others, which is an overload already for lists that need a tenth of their timeout.
+pub(super) fn min_limit(cpus: usize, concurrent_evaluations: usize) -> usize {
+    cpus.max(2).min(concurrent_evaluations)
+}
+
 /// One call that lists results: a whole list, or a page.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct List {

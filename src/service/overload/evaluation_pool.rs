@@ -24,13 +24,13 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_core::engine::{CancelToken, STACK_BYTES};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::clock::{monotonic, thread_cpu_time};
-use quorate_runtime::config::buffer_size;
-use quorate_runtime::log_debug;
+use quorate_runtime::config::{buffer_size, usable_cpus};
 use quorate_runtime::sharing::{Claim, Client, FairLimit, UnreadMemory, count_cpu, count_refusal};
 use quorate_runtime::telemetry::{METRICS, part_of_trace};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep_until, timeout_at};
 
+use super::concurrency_limit::min_limit;
 use super::fair_queue::{FairQueue, Work};
 use super::list_permits::ListPermits;
 use super::runtime_lag::RuntimeLag;
@@ -47,6 +47,7 @@ const MAX_DELAYED_REFUSALS: usize = 256;
 /// A client whose call is shed is told to retry after the longest wait divided by this number.
 const RETRY_AFTER_DIVISOR: u32 = 10;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
+#[cfg(target_os = "linux")]
 const NICE: i32 = 10;
 
 const LATE: &str = "the deadline passed before the evaluation was done; try again with a longer deadline";
@@ -133,11 +134,12 @@ impl EvaluationPool {
     /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. A read may wait
     /// for `max_wait`.
     pub(crate) fn new(concurrent: usize, max_wait: Duration) -> Self {
+        let min_lists = if concurrent == 0 { usize::MAX } else { min_limit(usable_cpus(), concurrent) };
         let inline = Self {
             admitted: FairLimit::new(concurrent + WAITING),
             unread: UnreadMemory::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES)),
             walks: WalkMemory::default(),
-            lists: ListPermits::new(if concurrent == 0 { usize::MAX } else { concurrent }, max_wait),
+            lists: ListPermits::new(min_lists, max_wait),
             queue: None,
             network: Arc::default(),
             delayed_refusals: Arc::new(Semaphore::new(MAX_DELAYED_REFUSALS)),
@@ -339,7 +341,7 @@ fn lower_priority() {
     // On other systems the call applies to the whole process (nice(2), "C library/kernel differences").
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICE) {
-        log_debug!(%error, "a thread that evaluates cannot give way to others");
+        quorate_runtime::log_debug!(%error, "a thread that evaluates cannot give way to others");
     }
 }
 

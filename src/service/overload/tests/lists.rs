@@ -91,6 +91,18 @@ fn the_rules_of_lists_hold() {
     assert_eq!(first_violation(), None);
 }
 
+/// If eight such lists shared the CPU, next to none would end in time.
+#[test]
+fn a_flood_of_lists_that_need_a_seventh_of_their_timeout_keeps_most_of_the_capacity() -> Result<(), Violation> {
+    let costly = ListShape { batches: 30, batch_time: SECOND / 100, ..LIST };
+    for part in [7, 9] {
+        let timeout = Kind::List(costly).work() * part;
+        let (share, _) = goodput(lists(costly, 2.0, timeout, timeout * 40), &mut StdRng::seed_from_u64(1))?;
+        assert!(share >= 0.7, "lists that need 1/{part} of their timeout get {share} of the capacity");
+    }
+    Ok(())
+}
+
 /// Without a bound on waiting lists, this flood keeps about 2,000 lists open.
 #[test]
 fn a_lasting_flood_leaves_streams_for_revocations() -> Result<(), Violation> {
