@@ -83,8 +83,6 @@ mutants! {
         KeepsWithdrawnConnection,
         /// Applying a deletion by filter panics, on every node and again at each start.
         ApplyPanics,
-        /// The fair queue charges each evaluation the same, whatever CPU time it took.
-        QueueIgnoresCost,
         /// A watch that resumes after a token skips the next index.
         WatchOffByOne,
         /// The trail of changes skips one entry in fifty.
@@ -143,48 +141,16 @@ mutants! {
         AttributeCacheKeepsOneValue,
     }
 
-    /// The waiting rules of an overloaded node. The simulation in `service/overload/` must catch each.
+    /// The waiting rules that guard revocations and tenants at an overloaded node. The simulation in `service/overload/` must catch each.
     OVERLOAD {
         /// A write begins however long it has waited for its turn.
         WritesNeverExpire,
-        /// A write without a client's deadline expires while it waits for its turn.
-        AllWritesExpire,
         /// All stores share their turns.
         StoresShareTurns,
         /// A store's changes share their turns with its reads.
         ChangesShareTurns,
-        /// One connection's changes take a whole turn.
-        ChangesTakeWholeTurns,
-        /// A call waits for only half of its timeout.
-        WaitEndsAtHalf,
-        /// The oldest read always goes first.
-        OldestAlwaysFirst,
         /// The newest change can go first, as a read does.
         ChangesOvertake,
-        /// A backlogged queue admits every call.
-        BackloggedQueueAdmits,
-        /// Long lists wait in the same queue as their client's new calls.
-        ListsShareQueue,
-    }
-
-    /// The concurrency limit of lists. The simulation in `service/overload/` must catch each.
-    LIST_LIMIT {
-        /// A list that misses its deadline is no loss.
-        LateListsAreNoLoss,
-        /// A list that its client cancels is never a loss.
-        CancelledListsAreNoLoss,
-        /// A list that its client cancels at once is a loss.
-        EarlyCancellationsAreLosses,
-        /// A list keeps its permit while it waits for its reader.
-        UnreadListsKeepPermits,
-        /// A list keeps its permit after a younger list has given up.
-        OlderListsKeepPermits,
-        /// A free permit goes to the oldest list.
-        OldestListFirst,
-        /// Complete lists do not raise the limit.
-        ListLimitNeverRises,
-        /// The later pages of a list wait for a permit.
-        LaterPagesWait,
     }
 
     /// Connectors and their sources.

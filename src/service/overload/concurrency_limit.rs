@@ -13,8 +13,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use quorate_core::mutant::Mutant;
-
 /// So many complete lists raise the limit by one. With 3, the oldest lists of a job that needs half of its timeout would still reach
 /// their deadlines long after an overload.
 const COMPLETIONS_PER_PERMIT: u32 = 2;
@@ -86,7 +84,7 @@ impl<T> ConcurrencyLimit<T> {
     }
 
     pub(super) fn enter(&mut self, list: List, waiter: T) -> Vec<T> {
-        if list.is_first_page || Mutant::LaterPagesWait.is_on() {
+        if list.is_first_page {
             self.waiting.insert(list.number, waiter);
             return self.grant_free_permits(Vec::new());
         }
@@ -96,9 +94,6 @@ impl<T> ConcurrencyLimit<T> {
 
     /// Takes back the permit of a list that waits for its reader or for memory, and so needs no CPU.
     pub(super) fn pause(&mut self, list: List) -> Vec<T> {
-        if Mutant::UnreadListsKeepPermits.is_on() {
-            return Vec::new();
-        }
         self.running.remove(&list.number);
         self.grant_free_permits(Vec::new())
     }
@@ -113,9 +108,6 @@ impl<T> ConcurrencyLimit<T> {
         let had_permit = self.running.remove(&list.number);
         let was_waiting = self.waiting.remove(&list.number).is_some();
         let has_given_up = match ending {
-            Ending::Late if Mutant::LateListsAreNoLoss.is_on() => false,
-            Ending::Cancelled if Mutant::CancelledListsAreNoLoss.is_on() => false,
-            Ending::Cancelled if Mutant::EarlyCancellationsAreLosses.is_on() => true,
             Ending::Late => true,
             Ending::Cancelled => now.saturating_duration_since(list.began) > self.max_wait,
             Ending::Complete | Ending::Failed => false,
@@ -132,16 +124,13 @@ impl<T> ConcurrencyLimit<T> {
 
     /// Lists that have outlasted a younger one have more time. They continue without permits, or a few huge lists could hold all.
     fn exempt_lists_older_than(&mut self, list: List) {
-        if Mutant::OlderListsKeepPermits.is_on() {
-            return;
-        }
         self.running = self.running.split_off(&list.number);
     }
 
     /// Returns the waiter of the oldest list, if the limit rises.
     fn count_completion(&mut self) -> Option<T> {
         self.completions = (self.completions + 1) % COMPLETIONS_PER_PERMIT;
-        if self.completions > 0 || Mutant::ListLimitNeverRises.is_on() {
+        if self.completions > 0 {
             return None;
         }
         self.limit = self.limit.saturating_add(1);
@@ -152,8 +141,7 @@ impl<T> ConcurrencyLimit<T> {
 
     fn grant_free_permits(&mut self, mut granted: Vec<T>) -> Vec<T> {
         while self.running.len() < self.limit
-            && let Some((number, waiter)) =
-                if Mutant::OldestListFirst.is_on() { self.waiting.pop_first() } else { self.waiting.pop_last() }
+            && let Some((number, waiter)) = self.waiting.pop_last()
         {
             self.running.insert(number);
             granted.push(waiter);

@@ -16,7 +16,6 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::mutant::Mutant;
 use quorate_runtime::sharing::Client;
 
 use super::wait_queue::{Dequeued, Wait, WaitQueue};
@@ -139,7 +138,6 @@ impl<J> FairQueue<J> {
     }
 
     pub(crate) fn finish(&mut self, Running { group, key, charged }: Running, cpu: Duration) {
-        let cpu = if Mutant::QueueIgnoresCost.is_on() { charged } else { cpu };
         let own = self.stores.end(&group, charged, cpu).end(&key, charged, cpu);
         own.estimate = (own.estimate * (ESTIMATE_JOBS - 1) + cpu) / ESTIMATE_JOBS;
         self.running -= 1;
@@ -151,7 +149,7 @@ fn group_of(client: &Client) -> Group {
 }
 
 fn queue_name(client: &Client, work: Work) -> QueueName {
-    (Arc::clone(&client.key), if Mutant::ListsShareQueue.is_on() { Work::Call } else { work })
+    (Arc::clone(&client.key), work)
 }
 
 /// A virtual time, and a number that orders equal times by arrival.

@@ -52,7 +52,6 @@ impl<T> Turns<T> {
         let (mut calls, mut cost) = (Vec::with_capacity(TURN_CALLS), 0);
         while cost < TURN_COST && !self.is_empty() {
             cost += self.stores.take_turn(Rotation::is_empty, |(_, is_change), keys| {
-                let is_change = if Mutant::ChangesTakeWholeTurns.is_on() { false } else { is_change };
                 let connections = if is_change { TURN_CALLS } else { 1 };
                 (0..connections).map(|_| take_from_connection(keys, TURN_COST / connections, now, &mut calls)).sum()
             });

@@ -39,14 +39,12 @@ impl Wait {
 
     /// The wait for a turn. Without a `timeout` of its client, a read has the `default`, and a change has no limit.
     pub fn for_turn(arrived: Instant, timeout: Option<Duration>, default: Duration, is_change: bool) -> Self {
-        let percent = if Mutant::WaitEndsAtHalf.is_on() { 50 } else { WAIT_PERCENT };
-        let read = Self::of_read(arrived, timeout.unwrap_or(default) * percent / 100);
+        let read = Self::of_read(arrived, timeout.unwrap_or(default) * WAIT_PERCENT / 100);
         match timeout {
             _ if !is_change => read,
             Some(_) if Mutant::WritesNeverExpire.is_on() => Self::UNLIMITED,
             Some(_) if Mutant::ChangesOvertake.is_on() => read,
             Some(_) => Self { lifo_from: None, ..read },
-            None if Mutant::AllWritesExpire.is_on() => Self { lifo_from: None, ..read },
             None => Self::UNLIMITED,
         }
     }
@@ -111,7 +109,6 @@ impl<T> WaitQueue<T> {
     pub(crate) fn pop(&mut self, now: Instant) -> Option<Dequeued<T>> {
         let oldest = self.items.front()?.0;
         let is_lifo = oldest.lifo_from.is_some_and(|from| from <= now) && !oldest.is_over(now);
-        let is_lifo = if Mutant::OldestAlwaysFirst.is_on() { false } else { is_lifo };
         let (wait, item) = if is_lifo { self.items.pop_back() } else { self.items.pop_front() }?;
         self.nonempty_since = self.nonempty_since.filter(|_| !self.items.is_empty());
         Some(Dequeued { item, is_late: wait.is_over(now) })
@@ -127,9 +124,6 @@ impl<T> WaitQueue<T> {
     /// Whether a new call may begin. A backlogged queue admits a call only if the expected wait, which is the queue's length divided by
     /// its service rate, is at most `target`.
     pub(crate) fn admits(&mut self, now: Instant, max_wait: Duration, target: Duration) -> bool {
-        if Mutant::BackloggedQueueAdmits.is_on() {
-            return true;
-        }
         if !self.is_backlogged(now, max_wait) {
             self.refused_at = None;
             return true;

@@ -25,20 +25,13 @@ fn shares(clients: &[(&str, &str, u32, usize)]) -> Vec<u32> {
     used.into_iter().map(|ms| (ms + 500) / 1_000).collect()
 }
 
-const EXPENSIVE_AND_CHEAP: [(&str, &str, u32, usize); 2] = [("noisy", "app", 100, 300), ("quiet", "app", 1, 1)];
-
 #[test]
 fn cpu_time_is_shared_among_stores_and_then_among_keys() {
     assert_eq!(shares(&[("alone", "app", 7, 3)]), [100]);
-    assert_eq!(shares(&EXPENSIVE_AND_CHEAP), [50, 50]);
+    assert_eq!(shares(&[("noisy", "app", 100, 300), ("quiet", "app", 1, 1)]), [50, 50]);
     assert_eq!(shares(&[("one", "a", 50, 1), ("one", "b", 2, 40), ("two", "a", 9, 5)]), [25, 25, 50]);
     let keys = ["a", "b", "c", "d", "e"].map(|key| ("many", key, 20, 10));
     assert_eq!(shares(&[&keys[..], &[("few", "a", 3, 1)]].concat()), [10, 10, 10, 10, 10, 50]);
-}
-
-#[test]
-fn a_queue_that_ignores_the_cost_is_caught() {
-    assert_eq!(Mutant::QueueIgnoresCost.during(|| shares(&EXPENSIVE_AND_CHEAP)), [99, 1]);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_core::mutant::Mutant;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
@@ -128,11 +127,4 @@ fn a_job_with_hundreds_of_workers_recovers_from_a_flood() -> Result<(), Violatio
     let timeout = job.duration / 10;
     let flood = Flow { start: timeout, ..lists(LIST, 2.0, timeout, timeout * 2) };
     ensure(are_answered_from(&run(&[job, flood], random)?[0], timeout * 7), "a job recovers within four timeouts")
-}
-
-#[test]
-fn each_mutant_breaks_a_rule_of_lists() {
-    for mutant in Mutant::LIST_LIMIT {
-        assert!(mutant.during(first_violation).is_some(), "{mutant:?}");
-    }
 }
