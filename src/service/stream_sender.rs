@@ -111,7 +111,7 @@ impl<T: StreamItem> StreamSender<T> {
     }
 
     /// Waits until there is room for one more item. What is computed after that is as fresh as it can be.
-    pub(crate) async fn reserve(&self) -> Result<SendPermit<'_, T>, StreamError> {
+    pub(crate) async fn reserve(&self) -> Result<SendSlot<'_, T>, StreamError> {
         let mut permit = self.reserve_slot().await?;
         if !permit.memory.try_read_ahead(T::EXPECTED_BYTES.max(self.last_bytes.load(Ordering::Relaxed))) {
             self.await_backlog(0).await?;
@@ -121,16 +121,16 @@ impl<T: StreamItem> StreamSender<T> {
     }
 
     /// The same for an item whose memory the writer has already.
-    pub(crate) async fn reserve_slot(&self) -> Result<SendPermit<'_, T>, StreamError> {
+    pub(crate) async fn reserve_slot(&self) -> Result<SendSlot<'_, T>, StreamError> {
         let slot = match self.items.try_reserve() {
             Ok(slot) => slot,
             Err(_) => self.await_reader(self.items.reserve()).await?.map_err(|_| None)?,
         };
-        Ok(self.permit(slot))
+        Ok(self.slot(slot))
     }
 
-    fn permit<'a>(&'a self, slot: mpsc::Permit<'a, Queued<T>>) -> SendPermit<'a, T> {
-        SendPermit { slot, memory: self.no_memory(), is_memory_short: false, last_bytes: &self.last_bytes }
+    fn slot<'a>(&'a self, slot: mpsc::Permit<'a, Queued<T>>) -> SendSlot<'a, T> {
+        SendSlot { slot, memory: self.no_memory(), is_memory_short: false, last_bytes: &self.last_bytes }
     }
 
     /// A charge of nothing, for what the writer holds before it makes items of that.
@@ -194,7 +194,7 @@ impl<T: StreamItem> StreamSender<T> {
 
     /// Sends the first item, which is made already.
     pub(crate) fn send_first(&self, item: T) {
-        self.permit(self.items.try_reserve().expect("a new stream has a reader, and room")).send(item);
+        self.slot(self.items.try_reserve().expect("a new stream has a reader, and room")).send(item);
     }
 
     fn memory_error(&self) -> Error {
@@ -263,7 +263,7 @@ impl<T> Drop for StreamSender<T> {
     }
 }
 
-pub(crate) struct SendPermit<'a, T> {
+pub(crate) struct SendSlot<'a, T> {
     slot: mpsc::Permit<'a, Queued<T>>,
     memory: UnreadBytes,
     /// Whether the item should take no more than about [`FREE_BYTES`], if the writer has a choice.
@@ -271,7 +271,7 @@ pub(crate) struct SendPermit<'a, T> {
     last_bytes: &'a AtomicUsize,
 }
 
-impl<T: StreamItem> SendPermit<'_, T> {
+impl<T: StreamItem> SendSlot<'_, T> {
     pub(crate) fn send(mut self, item: T) {
         let bytes = item.bytes();
         self.memory.resize(bytes);

@@ -8,7 +8,7 @@
 //! which goes to the newest, since that has the most time left. Every second complete list raises the limit by one, for the oldest
 //! waiting list. That list is a cheap probe: under overload it is soon lost, and the limit falls again.
 //!
-//! Invariant: a list waits only while others run. The limit reads no clock, and is generic over its waiters.
+//! Invariant: a list waits only while others have permits. The limit reads no clock, and is generic over its waiters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -57,20 +57,20 @@ pub(super) struct ConcurrencyLimit<T> {
     max_wait: Duration,
     /// Since the limit last rose.
     completions: u32,
-    /// The numbers of the lists with a permit.
-    running: BTreeSet<u64>,
+    /// The numbers of the lists with a permit. Paused and exempt lists have none.
+    permit_holders: BTreeSet<u64>,
     waiting: BTreeMap<u64, T>,
 }
 
 impl<T> ConcurrencyLimit<T> {
     pub(super) fn new(min_limit: usize, max_wait: Duration) -> Self {
-        let (running, waiting) = (BTreeSet::new(), BTreeMap::new());
-        Self { limit: usize::MAX, min_limit, max_wait, completions: 0, running, waiting }
+        let (permit_holders, waiting) = (BTreeSet::new(), BTreeMap::new());
+        Self { limit: usize::MAX, min_limit, max_wait, completions: 0, permit_holders, waiting }
     }
 
-    /// Whether no list runs or waits. The overload is then over, and the owner drops the limit.
+    /// Whether no list has a permit, and so none waits. The overload is then over, and the owner drops the limit.
     pub(super) fn is_idle(&self) -> bool {
-        self.running.is_empty()
+        self.permit_holders.is_empty()
     }
 
     #[cfg(test)]
@@ -88,32 +88,30 @@ impl<T> ConcurrencyLimit<T> {
             self.waiting.insert(list.number, waiter);
             return self.grant_free_permits(Vec::new());
         }
-        self.running.insert(list.number);
+        self.permit_holders.insert(list.number);
         vec![waiter]
     }
 
     /// Takes back the permit of a list that waits for its reader or for memory, and so needs no CPU.
     pub(super) fn pause(&mut self, list: List) -> Vec<T> {
-        self.running.remove(&list.number);
+        self.permit_holders.remove(&list.number);
         self.grant_free_permits(Vec::new())
     }
 
-    /// A list that has sent results continues at once, even above the limit.
+    /// A list that has sent results continues at once, even above the limit. It has a permit then, even if it was exempt before.
     pub(super) fn resume(&mut self, list: List) -> Vec<T> {
-        self.running.insert(list.number);
+        self.permit_holders.insert(list.number);
         Vec::new()
     }
 
+    /// Ends a list. If its client has given up, older lists become exempt; if the list also had a permit, the limit falls. A complete
+    /// list may raise the limit.
     pub(super) fn leave(&mut self, list: List, ending: Ending, now: Instant) -> Vec<T> {
-        let had_permit = self.running.remove(&list.number);
+        let had_permit = self.permit_holders.remove(&list.number);
         let was_waiting = self.waiting.remove(&list.number).is_some();
-        let has_given_up = match ending {
-            Ending::Late => true,
-            Ending::Cancelled => now.saturating_duration_since(list.began) > self.max_wait,
-            Ending::Complete | Ending::Failed => false,
-        };
+        let has_given_up = self.has_given_up(list, ending, now);
         if has_given_up && had_permit {
-            self.limit = (self.limit - 1).min(self.running.len()).max(self.min_limit);
+            self.limit = (self.limit - 1).min(self.permit_holders.len()).max(self.min_limit);
         }
         if has_given_up && (had_permit || was_waiting) {
             self.exempt_lists_older_than(list);
@@ -122,9 +120,18 @@ impl<T> ConcurrencyLimit<T> {
         self.grant_free_permits(Vec::from_iter(probe))
     }
 
+    /// Whether the list's client has run out of time or patience.
+    fn has_given_up(&self, list: List, ending: Ending, now: Instant) -> bool {
+        match ending {
+            Ending::Late => true,
+            Ending::Cancelled => now.saturating_duration_since(list.began) > self.max_wait,
+            Ending::Complete | Ending::Failed => false,
+        }
+    }
+
     /// Lists that have outlasted a younger one have more time. They continue without permits, or a few huge lists could hold all.
     fn exempt_lists_older_than(&mut self, list: List) {
-        self.running = self.running.split_off(&list.number);
+        self.permit_holders = self.permit_holders.split_off(&list.number);
     }
 
     /// Returns the waiter of the oldest list, if the limit rises.
@@ -135,15 +142,15 @@ impl<T> ConcurrencyLimit<T> {
         }
         self.limit = self.limit.saturating_add(1);
         let (oldest, waiter) = self.waiting.pop_first()?;
-        self.running.insert(oldest);
+        self.permit_holders.insert(oldest);
         Some(waiter)
     }
 
     fn grant_free_permits(&mut self, mut granted: Vec<T>) -> Vec<T> {
-        while self.running.len() < self.limit
+        while self.permit_holders.len() < self.limit
             && let Some((number, waiter)) = self.waiting.pop_last()
         {
-            self.running.insert(number);
+            self.permit_holders.insert(number);
             granted.push(waiter);
         }
         granted

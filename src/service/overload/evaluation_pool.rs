@@ -237,14 +237,14 @@ impl EvaluationPool {
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
         let client = Client::current();
-        let Some(permit) = self.admitted.try_claim(&client, 1) else {
+        let Some(claim) = self.admitted.try_claim(&client, 1) else {
             METRICS.evaluations_refused.inc();
             return Err(overloaded(&client));
         };
         let of_read = self.queue.as_ref().filter(|_| !client.is_change);
         let wait =
             of_read.map_or(Wait::UNLIMITED, |queue| Wait::for_thread(Instant::now(), deadline, queue.0.max_wait));
-        self.answer(permit, deadline, Work::Call, wait, work).await
+        self.answer(claim, deadline, Work::Call, wait, work).await
     }
 
     /// Runs the next step of a stream that was admitted before. That is never refused: a stream takes one step at a time, and the
@@ -254,11 +254,11 @@ impl EvaluationPool {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        let permit = self.admitted.force_claim(Client::current(), 1);
-        self.answer(permit, deadline, kind, Wait::UNLIMITED, work).await
+        let claim = self.admitted.force_claim(Client::current(), 1);
+        self.answer(claim, deadline, kind, Wait::UNLIMITED, work).await
     }
 
-    async fn answer<T, W>(&self, permit: Claim, deadline: Instant, kind: Work, wait: Wait, work: W) -> Result<T, Error>
+    async fn answer<T, W>(&self, claim: Claim, deadline: Instant, kind: Work, wait: Wait, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
@@ -274,7 +274,7 @@ impl EvaluationPool {
         let waiting = CallerGuard(CancelToken::until(deadline));
         let cancel_token = waiting.0.clone();
         let (answer, mut answered) = oneshot::channel();
-        let client = permit.client().clone();
+        let client = claim.client().clone();
         // Whoever takes this first decides: a thread begins the job, or its caller sheds it.
         let undecided = Arc::new(AtomicBool::new(true));
         let turn = Arc::clone(&undecided);
@@ -290,7 +290,7 @@ impl EvaluationPool {
                     let _ = answer.send(result); // The caller may have gone.
                 }
             }
-            drop((permit, counted, span));
+            drop((claim, counted, span));
         });
         queue.push(&client, kind, Job { client: client.clone(), run }, wait, began);
         // If all threads are busy for long, only the caller sees that its wait is over.

@@ -2,7 +2,7 @@
 //!
 //! A client has one limit for each kind of list ([`Work`]), so that too many long lists delay no short one.
 //!
-//! Invariant: a limit exists only while one of its lists runs.
+//! Invariant: a limit exists only while one of its lists has a permit.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -66,6 +66,7 @@ impl ListPermits {
         let (permits, name) = (Arc::clone(self), (Client::current(), work));
         let mut permit = ListPermit { permits, name, list, deadline, is_waiting: true, ending: Ending::Cancelled };
         let (waiter, granted) = oneshot::channel();
+        // Without room, the waiter is dropped, which ends the wait below at once, with a refusal.
         permit.update(|limit| if limit.has_room_for(list) { limit.enter(list, waiter) } else { Vec::new() });
         let is_granted = match deadline {
             Some(deadline) => timeout_at(deadline.into(), granted).await.is_ok_and(|granted| granted.is_ok()),

@@ -3,7 +3,7 @@
 //! Example: the way of one list through a busy node. A *client* is one API key in one store.
 //!
 //! 1. The request arrives. `runtime_lag.rs` notices that the network threads are behind, so the call waits for its *turn* to be
-//!    decoded: `turns.rs`. Stores, keys and connections take turns.
+//!    decoded. Stores, keys and connections take turns: `turns.rs` has the order, and `src/api/http2/backlog.rs` holds the calls.
 //! 2. Before the request is decoded, `admission_control.rs` refuses the list if its client's calls already wait too long for threads.
 //! 3. Each batch of the list runs on a thread of `evaluation_pool.rs`. `fair_queue.rs` shares these threads among clients by CPU time.
 //! 4. The first batch has not completed the list, so the list takes a permit for its other batches: `list_permits.rs`. The list
