@@ -44,6 +44,7 @@ mod leader_confirmation;
 mod log;
 mod log_retention;
 mod members;
+mod mutants;
 mod replication_lag;
 
 mod network;

@@ -26,7 +26,6 @@ use quorate_state_machine::{Applied, Command, CommandBody, FeatureLevel, codec};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
 
-use crate::DiskShortage;
 use crate::attempt::Attempt;
 use crate::cluster_clock::ClusterClock;
 use crate::flow_control::{FlowControl, bulk_tuples};
@@ -40,6 +39,7 @@ use crate::proposal::{Propose, ProposeError};
 use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
 use crate::tasks::Unattended;
+use crate::{DiskShortage, mutants};
 
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -71,9 +71,6 @@ pub struct Proposer {
     paused: watch::Sender<bool>,
     settings: watch::Receiver<Arc<ClusterSettings>>,
     stable: Arc<StableIndex>,
-    /// The results of requests, for a deliberate bug: other nodes do not know them.
-    #[cfg(feature = "testing")]
-    answered: parking_lot::Mutex<std::collections::HashMap<quorate_core::model::IdempotencyKey, Applied>>,
 }
 
 /// While this value lives, this node accepts no proposal, and none is in progress.
@@ -114,8 +111,6 @@ impl Proposer {
             paused: watch::Sender::new(false),
             settings,
             stable,
-            #[cfg(feature = "testing")]
-            answered: parking_lot::Mutex::default(),
         }
     }
 
@@ -127,6 +122,10 @@ impl Proposer {
         body: Arc<CommandBody>,
         deadline: Option<Instant>,
     ) -> Attempt {
+        if Mutant::DedupeInMemory.is_on() {
+            return Box::pin(mutants::dedupe_in_memory(&body, self.propose_until(op_id, Arc::clone(&body), deadline)))
+                .await;
+        }
         let awaits_holders = if Mutant::WriteSkipsHolders.is_on() { false } else { body.awaits_holders() };
         match self.propose_until(op_id, body, deadline).await {
             Attempt::Applied(applied) if awaits_holders && self.stable.get() < applied.revision => {
@@ -172,12 +171,6 @@ impl Proposer {
         if deadline.is_some_and(|deadline| deadline <= monotonic()) {
             return Attempt::Abandoned(ProposeError::Expired);
         }
-        #[cfg(feature = "testing")]
-        let key = body.keyed().filter(|_| Mutant::DedupeInMemory.is_on()).map(|(_, request)| request.key.clone());
-        #[cfg(feature = "testing")]
-        if let Some(first) = key.as_ref().and_then(|key| self.answered.lock().get(key).cloned()) {
-            return Attempt::Applied(Applied { repeated: true, ..first });
-        }
         let command = Command::new(op_id, self.clock.command_time(), body);
         let raft = self.raft.clone();
         let flow = Arc::clone(&self.flow);
@@ -196,12 +189,6 @@ impl Proposer {
             written
         })
         .await;
-        #[cfg(feature = "testing")]
-        if let (Some(key), Ok(response)) = (key, &written)
-            && !matches!(response.data.outcome, quorate_state_machine::Outcome::Refused(_))
-        {
-            self.answered.lock().insert(key, response.data.clone());
-        }
         match written {
             Ok(response) => Attempt::Applied(response.data),
             // Refused before it was appended.

@@ -13,6 +13,7 @@ use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::StorageTier;
 
 use crate::backend::{ReadContext, SchemaChoice};
+use crate::mutants;
 use crate::schema_cache::ReadySchema;
 
 /// Budget of a check on a network thread: some hundred microseconds, and a small part of its stack.
@@ -47,9 +48,8 @@ impl EvaluationContext {
     }
 
     pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
-        #[cfg(feature = "testing")]
         if Mutant::StaleSchema.is_on()
-            && let Some(last) = self.0.last_schema()
+            && let Some(last) = mutants::last_schema()
         {
             return Ok(last);
         }
@@ -97,20 +97,13 @@ impl EvaluationContext {
         reach: StorageTier,
         budget: &Budget,
     ) -> Result<Decision, Error> {
-        #[cfg(feature = "testing")]
-        if Mutant::CacheWithoutIndex.is_on()
-            && let Some(known) = ready.decisions.lock().get(item)
-        {
-            return Ok(known.clone());
-        }
         self.admit(ready, item)?;
         let CheckItem { resource, permission, subject, context } = item;
         let check_context = self.0.check_context(context.clone());
         let tuples = self.0.view.reader(reach);
         let outcome = engine::check(&ready.plan, &*tuples, resource, permission, subject, &check_context, budget)?;
-        #[cfg(feature = "testing")]
         if Mutant::CacheWithoutIndex.is_on() {
-            ready.decisions.lock().insert(item.clone(), outcome.decision.clone());
+            return Ok(mutants::first_decision(ready, item, outcome.decision));
         }
         Ok(outcome.decision)
     }

@@ -27,6 +27,7 @@ mod floors;
 mod history;
 mod inline_tries;
 mod lookup;
+mod mutants;
 pub mod openfga;
 mod overload;
 mod playground;

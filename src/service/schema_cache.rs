@@ -46,10 +46,6 @@ pub(crate) struct ReadySchema {
     plan_key: Option<PlanKey>,
     /// Whether the data of recent checks was in memory.
     pub(crate) inline_tries: InlineTries,
-    /// The decisions made with it, for a deliberate bug: a decision also depends on the state.
-    #[cfg(feature = "testing")]
-    pub(crate) decisions:
-        Mutex<std::collections::HashMap<quorate_core::engine::CheckItem, quorate_core::model::Decision>>,
 }
 
 impl ReadySchema {
@@ -74,8 +70,6 @@ impl ReadySchema {
             plan,
             plan_key: None,
             inline_tries: InlineTries::default(),
-            #[cfg(feature = "testing")]
-            decisions: Mutex::default(),
         }
     }
 
@@ -334,18 +328,6 @@ impl SchemaCache {
         kept_at: Revision,
     ) -> Option<Arc<ReadySchema>> {
         self.lookup(Key::kept(store, view, kept_at).ok()?)
-    }
-
-    /// The version that was used last, for a deliberate bug: another one may be in force.
-    #[cfg(feature = "testing")]
-    pub(crate) fn last_used(&self) -> Option<Arc<ReadySchema>> {
-        self.entries
-            .lock()
-            .by_store
-            .values()
-            .flatten()
-            .max_by_key(|entry| entry.last_use)
-            .map(|entry| Arc::clone(&entry.ready))
     }
 
     fn lookup(&self, key: Key) -> Option<Arc<ReadySchema>> {

@@ -106,11 +106,15 @@ impl ReadContext {
 
     /// A version, ready for use: see [`ReadContext::schema`].
     pub(crate) fn ready(&self, version: SchemaChoice) -> Result<Arc<ReadySchema>, Error> {
-        match version {
+        let ready = match version {
             SchemaChoice::Active => self.schemas.active(self.store, self.view.as_ref()),
             SchemaChoice::Kept(kept_at) => self.schemas.kept(self.store, self.view.as_ref(), kept_at),
             SchemaChoice::Model(at) => self.schemas.model(self.store, self.view.as_ref(), at),
+        }?;
+        if Mutant::StaleSchema.is_on() {
+            crate::mutants::note_schema(&ready);
         }
+        Ok(ready)
     }
 
     /// A version, if it is ready already. Neither compiles nor waits for a compilation.
@@ -185,12 +189,6 @@ impl ReadContext {
     pub(crate) fn validation_revision(&self, schema: Option<Revision>) -> Option<Revision> {
         let stricter_since = self.releases.as_ref().map(|releases| releases.stricter_since);
         schema.map(|schema| schema.max(stricter_since.unwrap_or_default()))
-    }
-
-    /// The schema that was used last, for a deliberate bug: another one may be in force.
-    #[cfg(feature = "testing")]
-    pub(crate) fn last_schema(&self) -> Option<Arc<ReadySchema>> {
-        self.schemas.last_used()
     }
 }
 

@@ -120,27 +120,8 @@ pub(super) fn already_exists(key: &TupleKey) -> Error {
         .with("subject_relation", key.subject.relation.as_ref().map_or("", |relation| relation.as_str()))
 }
 
-/// Verifies preconditions against the state of `view`, whatever the log changes later: a deliberate bug.
-#[cfg(feature = "testing")]
-pub(super) fn verify_preconditions(
-    view: &dyn quorate_storage::store::ReadView,
-    preconditions: &[Precondition],
-) -> Result<(), Error> {
-    for (position, precondition) in (0..).zip(preconditions) {
-        let mut is_matched = false;
-        view.tuples().scan(&precondition.filter, None, &mut |_| {
-            is_matched = true;
-            std::ops::ControlFlow::Break(())
-        })?;
-        if is_matched != (precondition.kind == PreconditionKind::MustMatch) {
-            return Err(precondition_failed(position, preconditions));
-        }
-    }
-    Ok(())
-}
-
 /// The error for the precondition at `position`, which did not hold.
-pub(super) fn precondition_failed(position: u32, preconditions: &[Precondition]) -> Error {
+pub(crate) fn precondition_failed(position: u32, preconditions: &[Precondition]) -> Error {
     let found = usize::try_from(position).ok().and_then(|position| preconditions.get(position));
     let Some(Precondition { kind, filter }) = found else {
         return Error::new(ErrorCode::Internal, format!("there is no precondition at position {position}"));

@@ -23,7 +23,7 @@ use super::{TupleService, attributes, validation};
 use crate::backend::{Precheck, ReadContext, keyed};
 use crate::request_digest::RepeatableWrite;
 use crate::schema_cache::ReadySchema;
-use crate::{Call, WriteReceipt};
+use crate::{Call, WriteReceipt, mutants};
 
 /// How often a write is validated at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -175,10 +175,9 @@ impl TupleService {
                     let message = format!("{unknown}there is no schema yet; write one first");
                     return Ok(Precheck::Refused(Error::new(ErrorCode::UnknownDefinition, message)));
                 };
-                #[cfg(feature = "testing")]
                 if Mutant::ValidatedAtPropose.is_on()
                     && let Err(refused) =
-                        validation::verify_preconditions(read_context.view.as_ref(), &request.preconditions)
+                        mutants::verify_preconditions(read_context.view.as_ref(), &request.preconditions)
                 {
                     return Ok(Precheck::Refused(refused));
                 }
