@@ -9,6 +9,10 @@ mod crates;
 mod layers;
 #[path = "tidy/lexer.rs"]
 mod lexer;
+#[path = "tidy/manual.rs"]
+mod manual;
+#[path = "tidy/mutants.rs"]
+mod mutants;
 #[path = "tidy/paths.rs"]
 mod paths;
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
+use proptest::strategy::ValueTree as _;
+use proptest::test_runner::{RngSeed, TestRunner};
 
 use super::property::{
     OBJECTS, QueriedSchema, RawCase, RawContext, RawQualifiers, compare, compare_lookups, compare_scoped, failed,
@@ -16,6 +17,7 @@ use super::property::{
 use crate::engine::reference_evaluator::{FAILED, TupleVerdict};
 use crate::engine::testbed::{minus, tuple};
 use crate::model::{ObjectRef, SubjectRef, TupleKey};
+use crate::mutant::Mutant;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, Call, Member, Rewrite, Schema, spicedb};
 
 /// Groups lack `open`, so some subjects cannot have it. The defaults are those of [`default`].
@@ -206,6 +208,19 @@ pub(super) fn config(cases: u32) -> ProptestConfig {
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { given.cases } else { cases };
     let rng_seed = if given.rng_seed == RngSeed::Random { RngSeed::Fixed(1) } else { given.rng_seed };
     ProptestConfig { cases, rng_seed, ..given }
+}
+
+#[test]
+fn the_reference_catches_a_default_for_an_unusable_value() {
+    let mut runner = TestRunner::deterministic();
+    let is_caught = (0..200).any(|_| {
+        let (case, choices) = (raw_case(), choices()).new_tree(&mut runner).expect("a case").current();
+        let (schema, tuples) = world(&case, &choices);
+        let (asked, [(_, view), _]) = (QueriedSchema::in_force(schema), views(&tuples));
+        let agrees = || compare(&asked, &tuples, &*view, case.context).is_ok();
+        !Mutant::DefaultForUnknown.during(agrees) && agrees()
+    });
+    assert!(is_caught);
 }
 
 proptest! {
