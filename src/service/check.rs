@@ -82,16 +82,6 @@ impl CheckService {
     pub fn check<'a>(
         &'a self,
         call: Call,
-        state: impl Into<QueryState<'a>>,
-        item: CheckItem,
-        explain: Explain,
-    ) -> BoxFuture<'a, Result<CheckAnswer, Error>> {
-        self.check_boxed(call, state.into(), item, explain)
-    }
-
-    fn check_boxed<'a>(
-        &'a self,
-        call: Call,
         state: QueryState<'a>,
         item: CheckItem,
         explain: Explain,
@@ -99,12 +89,12 @@ impl CheckService {
         Box::pin(async move {
             let call = if Mutant::ForeignStore.is_on() { Call { store: StoreId::DEFAULT, ..call } } else { call };
             let pending = PendingCheck::default();
-            let answer = self.check_by(call, state, item, explain, ReadPath::Check(&pending)).await;
+            let answer = self.read_and_evaluate(call, state, item, explain, ReadPath::Check(&pending)).await;
             self.backend.when_stable(call, pending, answer).await
         })
     }
 
-    async fn check_by(
+    async fn read_and_evaluate(
         &self,
         call: Call,
         state: QueryState<'_>,
@@ -113,12 +103,12 @@ impl CheckService {
         path: ReadPath<'_>,
     ) -> Result<CheckAnswer, Error> {
         let types = AnswerTypes::Type(&item.resource.object_type);
-        let read_context = self.backend.read_context_of_query(call, state, types, path).await?;
-        self.check_from(call, read_context, item, explain).await
+        let read_context = self.backend.context_for_permissions(call, state, types, path).await?;
+        self.evaluate(call, read_context, item, explain).await
     }
 
     /// Answers one query from a given read context.
-    pub(crate) async fn check_from(
+    pub(crate) async fn evaluate(
         &self,
         call: Call,
         read_context: ReadContext,
@@ -168,21 +158,17 @@ impl CheckService {
     ///
     /// It trusts no read lease, and its zookie is stable: no later linearizable read is older than the content.
     pub fn check_content_change(&self, call: Call, item: CheckItem) -> BoxFuture<'_, Result<CheckAnswer, Error>> {
-        Box::pin(self.check_by(call, (&Consistency::FullyConsistent).into(), item, Explain::No, ReadPath::Leader))
+        Box::pin(self.read_and_evaluate(
+            call,
+            (&Consistency::FullyConsistent).into(),
+            item,
+            Explain::No,
+            ReadPath::Leader,
+        ))
     }
 
     /// Answers many queries.
     pub fn check_bulk<'a>(
-        &'a self,
-        call: Call,
-        state: impl Into<QueryState<'a>>,
-        items: Vec<CheckItem>,
-        explain: Explain,
-    ) -> BoxFuture<'a, Result<BulkCheckAnswer, Error>> {
-        self.check_bulk_boxed(call, state.into(), items, explain)
-    }
-
-    fn check_bulk_boxed<'a>(
         &'a self,
         call: Call,
         state: QueryState<'a>,
@@ -191,12 +177,12 @@ impl CheckService {
     ) -> BoxFuture<'a, Result<BulkCheckAnswer, Error>> {
         Box::pin(async move {
             let pending = PendingCheck::default();
-            let answer = self.check_bulk_by(call, state, items, explain, ReadPath::Check(&pending)).await;
+            let answer = self.read_and_evaluate_bulk(call, state, items, explain, ReadPath::Check(&pending)).await;
             self.backend.when_stable(call, pending, answer).await
         })
     }
 
-    async fn check_bulk_by(
+    async fn read_and_evaluate_bulk(
         &self,
         call: Call,
         state: QueryState<'_>,
@@ -208,7 +194,7 @@ impl CheckService {
         check_count(count)?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
-        let read_context = self.backend.read_context_of_query(call, state, scope, path).await?;
+        let read_context = self.backend.context_for_permissions(call, state, scope, path).await?;
         let explanation_limits = match explain {
             Explain::No => None,
             Explain::Yes => {
@@ -230,7 +216,7 @@ impl CheckService {
             .map(|indexes| async move {
                 let mut part = EvaluationContext(read_context.clone());
                 if Mutant::MixedSnapshots.is_on() {
-                    part.0 = self.backend.read_context_as_asked(call, state.consistency).await?;
+                    part.0 = self.backend.context_without_floors(call, state.consistency).await?;
                 }
                 let items = Arc::clone(items);
                 let answer =

@@ -207,23 +207,13 @@ impl LookupService {
     pub fn expand<'a>(
         &'a self,
         call: Call,
-        state: impl Into<QueryState<'a>>,
-        resource: ObjectRef,
-        permission: RelationName,
-    ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
-        self.expand_boxed(call, state.into(), resource, permission)
-    }
-
-    fn expand_boxed<'a>(
-        &'a self,
-        call: Call,
         state: QueryState<'a>,
         resource: ObjectRef,
         permission: RelationName,
     ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
         Box::pin(async move {
             let types = AnswerTypes::Type(&resource.object_type);
-            let read_context = self.backend.read_context_of_query(call, state, types, ReadPath::Local).await?;
+            let read_context = self.backend.context_for_permissions(call, state, types, ReadPath::Local).await?;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let expand = move |cancel_token: &CancelToken| {
@@ -390,7 +380,7 @@ mod tests {
         };
         services
             .checks
-            .check(call(), &Consistency::FullyConsistent, item, Explain::No)
+            .check(call(), (&Consistency::FullyConsistent).into(), item, Explain::No)
             .await
             .expect("a thread is free");
         for stream in slow {
@@ -458,7 +448,8 @@ mod tests {
         let exactly = Consistency::AtExactSnapshot(before.encode());
         for (consistency, subjects) in [(exactly, 0), (Consistency::FullyConsistent, 2)] {
             let viewer = RelationName::new("viewer").expect("valid");
-            let answer = services.lookups.expand(call(), &consistency, resource(), viewer).await.expect("valid");
+            let answer =
+                services.lookups.expand(call(), (&consistency).into(), resource(), viewer).await.expect("valid");
             let quorate_core::engine::ExpandedBody::Subjects(found) = answer.tree.body else { panic!("a leaf") };
             assert_eq!(found.len(), subjects);
         }

@@ -240,7 +240,7 @@ impl SchemaService {
     pub fn read_schema(&self, call: Call) -> BoxFuture<'_, Result<SchemaAnswer, Error>> {
         Box::pin(async move {
             let ReadContext { view, zookie, .. } =
-                self.backend.read_context_as_asked(call, &Consistency::FullyConsistent).await?;
+                self.backend.context_without_floors(call, &Consistency::FullyConsistent).await?;
             let read = move || Ok(view.metadata().schema()?.map(|stored| shown(stored.language, stored.text)));
             let text = self.backend.pool.run(call.deadline, read).await?;
             match text {

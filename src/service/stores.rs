@@ -272,7 +272,12 @@ mod tests {
         let permission = key.relation;
         let context = quorate_core::caveat::CaveatContext::new();
         let item = CheckItem { resource: key.resource, permission, subject: key.subject, context };
-        Ok(services.checks.check(call, &Consistency::FullyConsistent, item, Explain::No).await?.answer.decision)
+        Ok(services
+            .checks
+            .check(call, (&Consistency::FullyConsistent).into(), item, Explain::No)
+            .await?
+            .answer
+            .decision)
     }
 
     #[tokio::test]

@@ -285,7 +285,7 @@ impl Clients {
         let request: Request = Box::new(move |services| {
             async move {
                 let call = Call { deadline: monotonic() + deadline, ..call(store, staleness) };
-                let answer = services.checks.check(call, &consistency, item, Explain::No).await?;
+                let answer = services.checks.check(call, (&consistency).into(), item, Explain::No).await?;
                 let verdict = match answer.answer.decision {
                     Decision::Allowed => Verdict::Allowed,
                     Decision::Denied => Verdict::Denied,

@@ -170,9 +170,9 @@ impl User {
         let asked = if has_floor { Consistency::MinimizeLatency } else { Consistency::FullyConsistent };
         let checks = &services.checks;
         let answer = match by {
-            Reading::Check => checks.check(call, &asked, self.item(), Explain::No).await?.answer,
+            Reading::Check => checks.check(call, (&asked).into(), self.item(), Explain::No).await?.answer,
             Reading::BulkCheck => {
-                checks.check_bulk(call, &asked, vec![self.item()], Explain::No).await?.answers.remove(0)?
+                checks.check_bulk(call, (&asked).into(), vec![self.item()], Explain::No).await?.answers.remove(0)?
             }
             Reading::ContentCheck => checks.check_content_change(call, self.item()).await?.answer,
             Reading::Listing => {

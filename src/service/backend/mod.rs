@@ -1,10 +1,11 @@
 //! The `Backend` that all services share: the node's views (read-only snapshots of a store), its Raft log and
 //! changelog, the compiled schemas, and the thread pool for evaluations.
 //!
-//! A service reads through a [`ReadContext`] (`read_context`, `past`, `query_state`, `stability`), and writes by
+//! A service reads through a [`ReadContext`] (`contexts`, `past`, `query_state`, `stability`), and writes by
 //! proposing a command (`authors`, `disk_reserve`, `idempotency`). This module does not depend on any service.
 
 mod authors;
+mod contexts;
 mod disk_reserve;
 mod freshness;
 mod idempotency;

@@ -1,4 +1,4 @@
-//! Builds the read context (snapshot, time and schema) of a check, lookup or expansion.
+//! Completes the read context (snapshot, time and schema) of a check, lookup or expansion.
 //!
 //! Beyond the snapshot, the context includes suspensions (blocks that deny a subject everything) made after that
 //! snapshot, the connectors' sources that are *silent* (not known to be current for too long), and the contextual
@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use quorate_consistency::{AnswerTypes, Requirement};
+use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, RelationName, Revision, Tuple, TupleKey, TypeName};
 use quorate_core::schema::{Schema, SilentSources};
 use quorate_runtime::request_attributes::with_decisions;
 use quorate_state_machine::FeatureLevel;
 use quorate_storage::store::Overlay;
 
-use super::{Backend, ReadContext, ReadPath, SchemaChoice};
+use super::{Backend, ReadContext, SchemaChoice};
 use crate::{Call, Consistency};
 
 /// The state that a query about permissions is asked in.
@@ -31,19 +31,6 @@ impl<'a> From<&'a Consistency> for QueryState<'a> {
 }
 
 impl Backend {
-    /// The read context of a query about objects of these types.
-    pub(crate) async fn read_context_of_query(
-        &self,
-        call: Call,
-        QueryState { consistency, contextual }: QueryState<'_>,
-        types: AnswerTypes<'_>,
-        path: ReadPath<'_>,
-    ) -> Result<ReadContext, Error> {
-        let read_context = self.read_context_about(call, consistency, types, path).await?;
-        let read_context = self.with_later_suspensions(call, read_context).await?;
-        self.with_contextual(call, read_context, contextual).await
-    }
-
     /// Keeps a query about permissions from getting around suspensions by naming an earlier state: it has no answer
     /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its
     /// own state here, too. A call that is declared to be about the past lets nobody in, and is exempt.

@@ -40,12 +40,13 @@ async fn an_answer_is_about_the_state_that_it_names() {
     for (index, expected) in [(granted, Decision::Allowed), (granted - 1, Decision::Denied)] {
         let answer = services
             .checks
-            .check(call(), &at(index), item("document:a#view@user:b"), Explain::No)
+            .check(call(), (&at(index)).into(), item("document:a#view@user:b"), Explain::No)
             .await
             .expect("answers");
         assert_eq!((answer.answer.decision, answer.zookie.revision.index()), (expected, index));
     }
-    let future = services.checks.check(call(), &at(granted + 1), item("document:a#view@user:b"), Explain::No).await;
+    let future =
+        services.checks.check(call(), (&at(granted + 1)).into(), item("document:a#view@user:b"), Explain::No).await;
     assert_eq!(future.expect_err("not there yet").code, ErrorCode::ZookieFromFuture);
 }
 
@@ -71,8 +72,11 @@ async fn a_bulk_check_keeps_order_and_errors_apart() {
     // More than one part.
     let rounds = ITEMS_AT_ONCE / items.len() + 2;
     items = items.iter().cycle().take(rounds * expected.len()).cloned().collect();
-    let answer =
-        services.checks.check_bulk(call(), &Consistency::FullyConsistent, items, Explain::No).await.expect("answers");
+    let answer = services
+        .checks
+        .check_bulk(call(), (&Consistency::FullyConsistent).into(), items, Explain::No)
+        .await
+        .expect("answers");
     let found: Vec<_> =
         answer.answers.into_iter().map(|it| it.map(|it| it.decision).map_err(|error| error.code)).collect();
     assert_eq!(found, expected.iter().cycle().take(rounds * expected.len()).cloned().collect::<Vec<_>>());
@@ -82,12 +86,15 @@ async fn a_bulk_check_keeps_order_and_errors_apart() {
 async fn a_bulk_check_is_bounded() {
     let (_, services) = with_tuples(&[]).await;
     let items = vec![item("document:a#view@user:b"); limits::CHECKS_PER_BULK + 1];
-    let error =
-        services.checks.check_bulk(call(), &Consistency::default(), items, Explain::No).await.expect_err("too many");
+    let error = services
+        .checks
+        .check_bulk(call(), (&Consistency::default()).into(), items, Explain::No)
+        .await
+        .expect_err("too many");
     assert_eq!(error.code, ErrorCode::TooManyChecks);
     let none = services
         .checks
-        .check_bulk(call(), &Consistency::default(), Vec::new(), Explain::No)
+        .check_bulk(call(), (&Consistency::default()).into(), Vec::new(), Explain::No)
         .await
         .expect("nothing to answer");
     assert!(none.answers.is_empty());
@@ -96,8 +103,10 @@ async fn a_bulk_check_is_bounded() {
 #[tokio::test]
 async fn a_node_that_is_no_member_answers_nothing() {
     let services = Services::new(testing::limits());
-    let error =
-        services.checks.check(call(), &Consistency::default(), item("document:a#view@user:b"), Explain::No).await;
+    let error = services
+        .checks
+        .check(call(), (&Consistency::default()).into(), item("document:a#view@user:b"), Explain::No)
+        .await;
     assert_eq!(error.expect_err("no member").code, ErrorCode::Unavailable);
     assert!(!*services.readiness().borrow());
 }
@@ -105,8 +114,10 @@ async fn a_node_that_is_no_member_answers_nothing() {
 #[tokio::test]
 async fn a_check_needs_a_name_that_the_schema_has() {
     let (_, services) = TestNode::start();
-    let error =
-        services.checks.check(call(), &Consistency::default(), item("document:a#view@user:b"), Explain::No).await;
+    let error = services
+        .checks
+        .check(call(), (&Consistency::default()).into(), item("document:a#view@user:b"), Explain::No)
+        .await;
     assert_eq!(error.expect_err("no schema").code, ErrorCode::UnknownDefinition);
 }
 
@@ -123,9 +134,12 @@ async fn a_relationship_ends_when_either_clock_says_so() {
     for (cluster_time, subject) in [(0, "b"), (ages.0 - 1, "b"), (ages.0, "b"), (0, "c")] {
         *node.cluster_time.lock() = TimestampMs(cluster_time);
         let item = item(&format!("document:a#view@user:{subject}"));
-        let one =
-            services.checks.check(call(), &Consistency::default(), item.clone(), Explain::No).await.expect("answers");
-        let many = services.checks.check_bulk(call(), &Consistency::default(), vec![item], Explain::No).await;
+        let one = services
+            .checks
+            .check(call(), (&Consistency::default()).into(), item.clone(), Explain::No)
+            .await
+            .expect("answers");
+        let many = services.checks.check_bulk(call(), (&Consistency::default()).into(), vec![item], Explain::No).await;
         let many = many.expect("answers").answers.remove(0).expect("answers");
         assert_eq!(one.answer.decision, many.decision);
         decisions.push(one.answer.decision);
@@ -139,7 +153,7 @@ async fn an_explanation_names_the_relationships_and_the_schema() {
     let (node, services) = with_tuples(&["document:a#viewer@user:b"]).await;
     let written_at = node.applied();
     let consistency = Consistency::FullyConsistent;
-    let one = services.checks.check(call(), &consistency, item("document:a#view@user:b"), Explain::Yes).await;
+    let one = services.checks.check(call(), (&consistency).into(), item("document:a#view@user:b"), Explain::Yes).await;
     let one = one.expect("answers").answer;
     assert_eq!(one.decision, Decision::Allowed);
     let explained = one.explained.expect("asked for");
@@ -147,7 +161,8 @@ async fn an_explanation_names_the_relationships_and_the_schema() {
     let viewer = explained.explanation.root.steps[0].proof.as_ref().expect("the relation");
     assert_eq!(viewer.steps[0].tuple.as_ref().expect("the tuple").written_at, written_at);
     let items = vec![item("document:a#view@user:b"), item("document:a#gone@user:b")];
-    let many = services.checks.check_bulk(call(), &consistency, items, Explain::Yes).await.expect("answers").answers;
+    let many =
+        services.checks.check_bulk(call(), (&consistency).into(), items, Explain::Yes).await.expect("answers").answers;
     assert!(many[0].as_ref().expect("answered").explained.is_some());
     assert_eq!(many[1].as_ref().expect_err("no such").code, ErrorCode::UnknownRelation);
 }
@@ -160,7 +175,7 @@ async fn explanations_share_the_schema_and_are_bounded_by_it() {
     let consistency = Consistency::FullyConsistent;
     let ask = |count| {
         let items = vec![item("document:a#view@user:b"); count];
-        services.checks.check_bulk(call(), &consistency, items, Explain::Yes)
+        services.checks.check_bulk(call(), (&consistency).into(), items, Explain::Yes)
     };
     let answers = ask(7).await.expect("answers").answers;
     let texts: Vec<_> = answers.into_iter().map(|it| it.expect("answered").explained.expect("asked").schema).collect();
@@ -195,11 +210,13 @@ async fn a_caveat_is_evaluated_in_the_context_of_its_item() {
         Ok(Decision::Denied),
         Err(ErrorCode::CaveatParameterType),
     ];
-    let many = services.checks.check_bulk(call(), &Consistency::FullyConsistent, items.clone(), Explain::No).await;
+    let many =
+        services.checks.check_bulk(call(), (&Consistency::FullyConsistent).into(), items.clone(), Explain::No).await;
     for ((item, expected), many) in items.into_iter().zip(expected).zip(many.expect("answers").answers) {
         assert_eq!(many.map(|it| it.decision).map_err(|error| error.code), expected);
         for explain in [Explain::No, Explain::Yes] {
-            let one = services.checks.check(call(), &Consistency::FullyConsistent, item.clone(), explain).await;
+            let one =
+                services.checks.check(call(), (&Consistency::FullyConsistent).into(), item.clone(), explain).await;
             assert_eq!(one.map(|it| it.answer.decision).map_err(|error| error.code), expected);
         }
     }

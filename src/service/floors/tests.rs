@@ -75,10 +75,12 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
     let read = |filter| ReadTuples { consistency: consistency.clone(), filter, limit: 0, cursor: None };
     let export = |filter| ExportTuples { consistency: consistency.clone(), filter, page_tuples: 0, cursor: None };
     Ok(match what {
-        "check" => services.checks.check(call(), &consistency, view(), Explain::No).await?.raised,
-        "explained check" => services.checks.check(call(), &consistency, view(), Explain::Yes).await?.raised,
-        "bulk" => services.checks.check_bulk(call(), &consistency, vec![member(), view()], Explain::No).await?.raised,
-        "expand" => services.lookups.expand(call(), &consistency, document(), permission()).await?.raised,
+        "check" => services.checks.check(call(), (&consistency).into(), view(), Explain::No).await?.raised,
+        "explained check" => services.checks.check(call(), (&consistency).into(), view(), Explain::Yes).await?.raised,
+        "bulk" => {
+            services.checks.check_bulk(call(), (&consistency).into(), vec![member(), view()], Explain::No).await?.raised
+        }
+        "expand" => services.lookups.expand(call(), (&consistency).into(), document(), permission()).await?.raised,
         "resources" => {
             let resource_type = name("document");
             let subject = view().subject;
@@ -210,8 +212,10 @@ async fn a_local_request_is_raised_locally_or_not_at_all() {
     let check = async || {
         node.asked.lock().clear();
         let call = Call { staleness: bound, ..call() };
-        let answer =
-            services.checks.check(call, &Consistency::default(), item("document:a#view@user:b"), Explain::No).await;
+        let answer = services
+            .checks
+            .check(call, (&Consistency::default()).into(), item("document:a#view@user:b"), Explain::No)
+            .await;
         answer.map(|answer| answer.raised.is_some()).map_err(|error| error.code)
     };
     let last = || node.asked.lock().last().copied();

@@ -59,7 +59,7 @@ impl HistoryService {
             let resource = named_resource(&filter)?;
             let objects = denying.iter().map(|check| &check.resource).chain([&resource]);
             let types = AnswerTypes::Types(objects.map(|object| &object.object_type).collect());
-            let read_context = self.backend.read_context_about(call, &consistency, types, ReadPath::Local).await?;
+            let read_context = self.backend.context_with_floors(call, &consistency, types, ReadPath::Local).await?;
             let read = move |cancel_token: &CancelToken| -> Result<DeletionLog, Error> {
                 let metadata = read_context.view.metadata();
                 let DeletedTuples { mut rows, is_truncated } = metadata.deleted_tuples(&resource, MAX_VERSIONS)?;

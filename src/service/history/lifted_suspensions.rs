@@ -39,7 +39,7 @@ impl HistoryService {
         Box::pin(async move {
             let subject = named_resource(&filter)?;
             let types = AnswerTypes::Types([&subject.object_type].into_iter().collect());
-            let read_context = self.backend.read_context_about(call, &consistency, types, ReadPath::Local).await?;
+            let read_context = self.backend.context_with_floors(call, &consistency, types, ReadPath::Local).await?;
             let views = Arc::clone(self.backend.views()?);
             let list = move || {
                 let history = views.suspensions();

@@ -98,8 +98,12 @@ impl World {
             subject: asked.subject,
             context: CaveatContext::new(),
         };
-        let answer =
-            self.services.checks.check(call, consistency, item, Explain::No).await.map_err(|error| error.code)?;
+        let answer = self
+            .services
+            .checks
+            .check(call, consistency.into(), item, Explain::No)
+            .await
+            .map_err(|error| error.code)?;
         Ok(answer.answer.decision == Decision::Allowed)
     }
 

@@ -63,7 +63,7 @@ impl LookupService {
             let mut types = BTreeSet::from([query.resources.resource_type.clone()]);
             for _ in 0..ATTEMPTS {
                 let scope = AnswerTypes::Types(types.iter().collect());
-                let read_context = self.backend.read_context_of_query(call, state, scope, ReadPath::Local).await?;
+                let read_context = self.backend.context_for_permissions(call, state, scope, ReadPath::Local).await?;
                 let (context, query) = (read_context.clone(), query.clone());
                 let listed = self.backend.pool.run(call.deadline, move || listed_types(&context, &query)).await?;
                 binding.require_all(&listed)?;

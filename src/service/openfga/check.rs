@@ -35,12 +35,12 @@ impl OpenfgaService {
     ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
         Box::pin(async move {
             let pending = PendingCheck::default();
-            let answer = self.check_by(call, options, key, ReadPath::Check(&pending)).await;
+            let answer = self.read_and_evaluate(call, options, key, ReadPath::Check(&pending)).await;
             self.backend.when_stable(call, pending, answer).await
         })
     }
 
-    async fn check_by(
+    async fn read_and_evaluate(
         &self,
         call: Call,
         options: QueryOptions,
@@ -56,7 +56,7 @@ impl OpenfgaService {
         let model_context = model_context.with(contextual)?;
         let item = item(CheckQuery { key, contextual: Vec::new(), context });
         let ModelContext { read_context, model, .. } = model_context;
-        let answer = self.checks.check_from(call, read_context, item.clone(), Explain::No).await?;
+        let answer = self.checks.evaluate(call, read_context, item.clone(), Explain::No).await?;
         Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
     }
 

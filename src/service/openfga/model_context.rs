@@ -64,7 +64,7 @@ impl OpenfgaService {
         named: Option<ModelUlid>,
         path: ReadPath<'_>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let read_context = self.backend.read_context_about(call, consistency, scope, path).await?;
+        let read_context = self.backend.context_with_floors(call, consistency, scope, path).await?;
         let read_context = self.backend.with_later_suspensions(call, read_context).await?;
         let is_newest = matches!(consistency, Consistency::FullyConsistent | Consistency::AtExactSnapshot(_));
         self.under_model(call, read_context, is_newest, named).await

@@ -39,7 +39,7 @@ impl OpenfgaService {
             let (read_context, after) = match cursor.as_str() {
                 "" => {
                     let scope = filter.resource_type.as_ref().map_or(AnswerTypes::Everything, AnswerTypes::Type);
-                    (self.backend.read_context_about(call, &consistency, scope, ReadPath::Local).await?, None)
+                    (self.backend.context_with_floors(call, &consistency, scope, ReadPath::Local).await?, None)
                 }
                 token => {
                     let cursor = Cursor::decode(token)?;

@@ -91,7 +91,7 @@ impl SchemaService {
         consistency: &Consistency,
         answer: impl FnOnce(&Schema) -> Result<T, Error> + Send + 'static,
     ) -> Result<ReflectionAnswer<T>, Error> {
-        let read_context = self.backend.read_context_as_asked(call, consistency).await?;
+        let read_context = self.backend.context_without_floors(call, consistency).await?;
         let zookie = read_context.zookie;
         let answer = self.backend.pool.run(call.deadline, move || answer(read_context.schema()?.schema())).await?;
         Ok(ReflectionAnswer { answer, zookie })

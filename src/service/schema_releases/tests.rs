@@ -30,9 +30,11 @@ fn item(text: &str) -> CheckItem {
 }
 
 async fn views(services: &Services, call: Call, text: &str) -> Result<bool, Error> {
-    let answer = services.checks.check(call, &Consistency::FullyConsistent, item(text), Explain::No).await?;
-    let bulk =
-        services.checks.check_bulk(call, &Consistency::FullyConsistent, vec![item(text); 2], Explain::No).await?;
+    let answer = services.checks.check(call, (&Consistency::FullyConsistent).into(), item(text), Explain::No).await?;
+    let bulk = services
+        .checks
+        .check_bulk(call, (&Consistency::FullyConsistent).into(), vec![item(text); 2], Explain::No)
+        .await?;
     let decisions: Vec<_> = bulk.answers.into_iter().map(|it| it.expect("answers").decision).collect();
     assert_eq!(decisions, vec![answer.answer.decision.clone(); 2]);
     Ok(answer.answer.decision == quorate_core::model::Decision::Allowed)
@@ -64,12 +66,12 @@ async fn a_candidate_decides_no_check_until_it_is_released() {
     // It is not released in an earlier state, and a node that lags asks for the latest one.
     let before = Revision::new(released.zookie.revision.index() - 1);
     let exact = Consistency::AtExactSnapshot(Zookie { revision: before, ..released.zookie }.encode());
-    let early = services.checks.check(naming(kept), &exact, item(view), Explain::No).await;
+    let early = services.checks.check(naming(kept), (&exact).into(), item(view), Explain::No).await;
     assert_eq!(early.expect_err("later").code, ErrorCode::UnknownSchemaVersion);
     *node.lags_at.lock() = Some(before);
     services
         .checks
-        .check(naming(kept), &Consistency::MinimizeLatency, item(view), Explain::No)
+        .check(naming(kept), (&Consistency::MinimizeLatency).into(), item(view), Explain::No)
         .await
         .expect("released");
     *node.lags_at.lock() = None;
@@ -126,8 +128,11 @@ async fn a_rollout_divides_checks_and_lists_and_is_taken_back_by_one_entry() {
     assert_eq!((rollout.version, rollout.share, rollout.started_at), (version, half, started.zookie.revision));
     let has = |user: &str| rollout.has(&ObjectRef::new("user", user).expect("valid"));
     let items: Vec<CheckItem> = users.iter().map(|user| item(&format!("document:a#view@user:{user}"))).collect();
-    let bulk =
-        services.checks.check_bulk(call(), &Consistency::FullyConsistent, items, Explain::Yes).await.expect("answers");
+    let bulk = services
+        .checks
+        .check_bulk(call(), (&Consistency::FullyConsistent).into(), items, Explain::Yes)
+        .await
+        .expect("answers");
     for (user, answer) in users.iter().zip(bulk.answers) {
         let answer = answer.expect("answers");
         assert_eq!(answer.decision == quorate_core::model::Decision::Allowed, !has(user), "{user}");

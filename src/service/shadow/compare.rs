@@ -48,7 +48,7 @@ impl ShadowService {
             let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
             let scope = AnswerTypes::Types(types.into_iter().collect());
             let read_context =
-                self.backend.read_context_of_query(call, consistency.into(), scope, ReadPath::Local).await?;
+                self.backend.context_for_permissions(call, consistency.into(), scope, ReadPath::Local).await?;
             let mut compared = Comparison { name, differences: Vec::new(), unanswered: 0, zookie: read_context.zookie };
             for (number, items) in items.chunks(AT_ONCE).enumerate() {
                 let read_context = read_context.clone();

@@ -59,7 +59,7 @@ async fn found(services: &Services, asked: &[&str], least: u64, with_difference:
 }
 
 async fn decide(services: &Services, text: &str) -> Decision {
-    let answer = services.checks.check(call(), &Consistency::FullyConsistent, item(text), Explain::No).await;
+    let answer = services.checks.check(call(), (&Consistency::FullyConsistent).into(), item(text), Explain::No).await;
     answer.expect("it answers").answer.decision
 }
 
@@ -101,7 +101,10 @@ async fn a_shadow_tries_each_item_of_a_bulk_check_except_failed_ones() {
     let asked = ["document:a#view@user:tom", "document:a#absent@user:tom", "document:b#view@user:tom"];
     let items = asked.map(item).to_vec();
     loop {
-        let bulk = services.checks.check_bulk(call(), &Consistency::FullyConsistent, items.clone(), Explain::No).await;
+        let bulk = services
+            .checks
+            .check_bulk(call(), (&Consistency::FullyConsistent).into(), items.clone(), Explain::No)
+            .await;
         assert_eq!(bulk.expect("it answers").answers.iter().filter(|answer| answer.is_ok()).count(), 2);
         tokio::time::sleep(Duration::from_millis(20)).await;
         let report = services.shadows.shadow_report(call()).await.expect("it answers");

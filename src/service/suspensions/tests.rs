@@ -51,7 +51,7 @@ async fn check(services: &Services, at: Option<Zookie>, text: &str) -> Result<De
         context: CaveatContext::new(),
     };
     let consistency = at.map_or(Consistency::FullyConsistent, |at| Consistency::AtExactSnapshot(at.encode()));
-    let answer = services.checks.check(call(), &consistency, item, Explain::No).await;
+    let answer = services.checks.check(call(), (&consistency).into(), item, Explain::No).await;
     answer.map(|answer| answer.answer.decision).map_err(|error| error.code)
 }
 

@@ -56,7 +56,7 @@ fn item(text: &str) -> CheckItem {
 }
 
 async fn check(services: &Services, consistency: &Consistency, text: &str) -> Result<Decision, Error> {
-    Ok(services.checks.check(call(), consistency, item(text), Explain::No).await?.answer.decision)
+    Ok(services.checks.check(call(), consistency.into(), item(text), Explain::No).await?.answer.decision)
 }
 
 async fn suspend(services: &Services, user: &str) {
@@ -79,10 +79,11 @@ async fn a_check_waits_only_for_the_last_change_of_what_it_has_read() {
     let (node, services) = with_plan().await;
     let other = touch(&services, "document:other#viewer@user:tom").await;
     for explain in [Explain::No, Explain::Yes] {
-        let answer = services.checks.check(call(), FULL, item(TOM), explain).await.expect("it need not wait");
+        let answer = services.checks.check(call(), FULL.into(), item(TOM), explain).await.expect("it need not wait");
         assert_eq!((answer.answer.decision, answer.zookie.revision), (Decision::Allowed, other));
     }
-    let bulk = |texts: [&str; 2]| services.checks.check_bulk(call(), FULL, texts.map(item).to_vec(), Explain::No);
+    let bulk =
+        |texts: [&str; 2]| services.checks.check_bulk(call(), FULL.into(), texts.map(item).to_vec(), Explain::No);
     bulk([TOM, "document:third#view@user:tom"]).await.expect("it need not wait");
     assert!(waits(bulk([TOM, "document:other#view@user:amy"]).await));
 
@@ -155,7 +156,7 @@ async fn other_reads(services: &Services) -> [bool; 7] {
     [
         waits(services.lookups.lookup_resources(call(), resources).await),
         waits(services.lookups.lookup_subjects(call(), subjects).await),
-        waits(services.lookups.expand(call(), FULL, resource, permission).await),
+        waits(services.lookups.expand(call(), FULL.into(), resource, permission).await),
         waits(services.tuples.read_tuples(call(), read).await),
         waits(services.tuples.export_tuples(call(), export).await),
         waits(services.schemas.read_schema(call()).await),
@@ -208,7 +209,7 @@ async fn a_deleted_store_is_not_reported_before_its_deletion_is_stable() {
     assert!(waits(services.stores.list_stores(call(), None, 0).await));
     let call = Call { store: store.id, ..call() };
     for consistency in [FULL, &Consistency::MinimizeLatency] {
-        assert!(waits(services.checks.check(call, consistency, item(TOM), Explain::No).await));
+        assert!(waits(services.checks.check(call, consistency.into(), item(TOM), Explain::No).await));
     }
 }
 

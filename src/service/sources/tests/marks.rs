@@ -82,7 +82,8 @@ impl Photos {
         let asked = key("photo:a#view@user:ann");
         let context = CaveatContext::new();
         let item = CheckItem { resource: asked.resource, permission: asked.relation, subject: asked.subject, context };
-        let answer = self.services.checks.check(call(), &Consistency::FullyConsistent, item, Explain::No).await;
+        let answer =
+            self.services.checks.check(call(), (&Consistency::FullyConsistent).into(), item, Explain::No).await;
         answer.expect("an answer").answer.decision == Decision::Allowed
     }
 }

@@ -141,9 +141,13 @@ async fn run(seed: u64, counts: &mut Counts) -> Result<(), String> {
             let asked = format!("document:d{document}#view@user:u{user}");
             let early = match generator.below(3) {
                 0 => check(&services, FULL, &asked).await,
-                1 => services.checks.check(call(), FULL, item(&asked), Explain::Yes).await.map(|it| it.answer.decision),
+                1 => services
+                    .checks
+                    .check(call(), FULL.into(), item(&asked), Explain::Yes)
+                    .await
+                    .map(|it| it.answer.decision),
                 _ => {
-                    let bulk = services.checks.check_bulk(call(), FULL, vec![item(&asked)], Explain::No).await;
+                    let bulk = services.checks.check_bulk(call(), FULL.into(), vec![item(&asked)], Explain::No).await;
                     bulk.and_then(|mut bulk| bulk.answers.remove(0)).map(|answer| answer.decision)
                 }
             };
