@@ -26,6 +26,7 @@ mod connection_auth;
 mod console;
 mod deadline;
 mod decompression;
+mod direct_routes;
 mod gateway;
 mod headers;
 mod history_metadata;
@@ -47,7 +48,6 @@ mod request_id;
 mod response;
 mod s2;
 mod server;
-mod shortcut;
 mod store_selector;
 #[cfg(test)]
 mod tests;

@@ -16,12 +16,13 @@
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
 //! | encoding of lists, and of streams with large messages | needs a key | needs a key | `quorate_io::detach_stream` |
 //!
-//! Calls on the short path (`shortcut.rs`) pass the same functions as all others. The gateway calls the services in this
+//! Calls on the short path (`direct_routes.rs`) pass the same functions as all others. The gateway calls the services in this
 //! process, so it shares the later steps. Each group of steps is one
 //! middleware, because every call pays for each future and each body that is boxed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use futures::future::Either;
@@ -40,15 +41,16 @@ use crate::auth::RequireKey;
 use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::note_request;
+use crate::deadline::MAX_TIMEOUT;
 use crate::decompression::Decompression;
+use crate::direct_routes::DirectRoutes;
 use crate::headers::{awaits, ensure_operation, has_own_names, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
-use crate::http2::{Handler, Queued, Shed};
+use crate::http2::{CallClass, Handler, Queued, Shed};
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::RequestId;
 use crate::response::{ResponseMeta, ResponseTrailers, STATUS, follow};
-use crate::shortcut::Shortcut;
 use crate::{openfga, quotas, to_status};
 
 /// What all gRPC connections share.
@@ -56,8 +58,8 @@ pub(crate) struct GrpcServer {
     pub(crate) key: RequireKey,
     pub(crate) meta: ResponseMeta,
     pub(crate) routes: Routes,
-    /// Without it, the routes get all calls.
-    pub(crate) shortcut: Option<Shortcut>,
+    /// Without these, `routes` gets all calls.
+    pub(crate) direct_routes: Option<DirectRoutes>,
 }
 
 /// The steps of every gRPC call on one connection.
@@ -79,13 +81,15 @@ impl Handler for ClientCalls {
         self.connection.is_proved()
     }
 
-    /// A short call waits for its body before any limit counts it, so its client must have authenticated.
-    fn is_short<B>(&self, request: &mut Request<B>) -> bool {
-        self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)
-    }
-
-    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool {
-        self.connection.is_proved() && Method::from_request(request).is_some_and(Method::takes_turns)
+    fn classify<B>(&self, request: &mut Request<B>, timeout: Option<Duration>) -> CallClass {
+        // The other classes wait for their bodies before any limit counts them, so their clients must have authenticated.
+        let method = self.connection.is_proved().then(|| Method::from_request(request)).flatten();
+        let Some(method) = method.filter(|method| method.takes_turns()) else { return CallClass::Other };
+        // A client that allows more time than one answer can get expects a long stream.
+        let is_short = timeout.is_none_or(|timeout| timeout <= MAX_TIMEOUT)
+            && self.server.direct_routes.is_some()
+            && DirectRoutes::is_short(method, request.headers());
+        if is_short { CallClass::Short } else { CallClass::Queueable }
     }
 
     fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
@@ -125,8 +129,10 @@ impl Handler for ClientCalls {
 
 impl GrpcServer {
     fn route(&self, mut request: Request<Body>, whole: Option<Bytes>) -> AnswerFuture<Infallible> {
-        match (&self.shortcut, Method::from_request(&mut request)) {
-            (Some(shortcut), Some(method)) if Shortcut::serves(method) => shortcut.call(request, method, whole),
+        match (&self.direct_routes, Method::from_request(&mut request)) {
+            (Some(direct_routes), Some(method)) if DirectRoutes::serves(method) => {
+                direct_routes.call(request, method, whole)
+            }
             _ => boxed(self.routes.clone().call(request)),
         }
     }

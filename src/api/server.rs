@@ -46,13 +46,13 @@ use crate::auth::RequireKey;
 use crate::authzed::{Experimental, Permissions, Schema, Watch};
 use crate::connection_age::AgeLimit;
 use crate::decompression::Decompression;
+use crate::direct_routes::DirectRoutes;
 use crate::middleware::{MiddlewareLayer, WithMiddleware};
 use crate::middleware_stack::{ClientCalls, GrpcServer, ServiceMiddleware};
 use crate::openfga::Openfga;
 use crate::quotas::{Quotas, RequestLimits};
 use crate::request_body::OpenMiddleware;
 use crate::response::ResponseMeta;
-use crate::shortcut::Shortcut;
 use crate::store_selector::{LanguageLookup, languages};
 use crate::{console, gateway, http1, http2, monitoring};
 
@@ -84,8 +84,8 @@ type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
 pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
 pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
 
-/// The routes of a server, the way to find the languages of its stores, and the shortcut for the busiest routes.
-type Served = (Routes, LanguageLookup, Option<Shortcut>);
+/// The routes of a server, the way to find the languages of its stores, and the direct routes to the busiest services.
+type Served = (Routes, LanguageLookup, Option<DirectRoutes>);
 
 /// Makes what a server serves.
 pub(crate) type MakeRoutes =
@@ -141,20 +141,20 @@ pub fn serve(
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     let make: MakeRoutes = Box::new(|api, key, reporter| {
         let languages = languages(&api.services);
-        let shortcut = Shortcut {
+        let direct_routes = DirectRoutes {
             middleware: middleware(&key, limits::MESSAGE_BYTES),
             permissions: permissions(&api.services),
             openfga: openfga(&api.services),
             checks: Arc::new(Permissions::new(Arc::clone(&api.services))),
             openfga_checks: Arc::new(Openfga::new(Arc::clone(&api.services))),
         };
-        Ok((routes(api, key, reporter)?, languages, Some(shortcut)))
+        Ok((routes(api, key, reporter)?, languages, Some(direct_routes)))
     });
     Box::pin(serve_routes(listeners, api, keyring, limits, shutdown, make))
 }
 
-/// Like [`serve`], with routes made by `routes` from `api`, a way to find the languages of stores, and a shortcut for
-/// the busiest of the routes.
+/// Like [`serve`], with routes made by `routes` from `api`, a way to find the languages of stores, and direct routes to
+/// the busiest services.
 pub(crate) async fn serve_routes(
     listeners: Listeners,
     api: ApiServices,
@@ -176,7 +176,7 @@ pub(crate) async fn serve_routes(
         recorder,
     )
     .of_node(Arc::clone(&api.cluster));
-    let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
+    let (routes, languages, direct_routes) = routes(api, key.clone(), reporter)?;
     let gateway = async {
         let router = || {
             let (address, escaping) = (listeners.gateway_address, listeners.id_escaping);
@@ -195,7 +195,7 @@ pub(crate) async fn serve_routes(
         let router = || monitoring::router(observed, readiness.clone());
         serve_http(listeners.metrics, router, AgeLimit::none(), shutdown.clone()).await.map_err(ServeError::Metrics)
     };
-    let server = Arc::new(GrpcServer { key: key.clone(), meta, routes: routes.clone().prepare(), shortcut });
+    let server = Arc::new(GrpcServer { key: key.clone(), meta, routes: routes.clone().prepare(), direct_routes });
     let grpc = async {
         let calls = move |connection| ClientCalls { server: Arc::clone(&server), connection };
         http2::serve(listeners.grpc, calls, age_limit.clone(), shutdown.clone()).await;

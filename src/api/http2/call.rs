@@ -31,7 +31,7 @@ use tonic::body::Body;
 use tonic::{Code, Status, TimeoutExpired};
 
 use super::backlog::Backlog;
-use super::{Handler, Shed};
+use super::{CallClass, Handler, Shed};
 use crate::call_metrics::count_call;
 
 /// A short call that is still open after at most this time moves to a task of its own.
@@ -77,10 +77,20 @@ impl<H> Shared<H> {
         Arc::strong_count(&self.tasks) > 1
     }
 
-    /// Whether a call with this [`Call::inline_since`] has a task of its own by now.
-    fn has_moved(&self, inline_since: Option<u64>) -> bool {
-        inline_since != Some(self.moves.load(Ordering::Relaxed))
+    /// Whether a call that began at `place` has a task of its own by now.
+    fn has_own_task(&self, place: Place) -> bool {
+        place != Place::Connection { moves: self.moves.load(Ordering::Relaxed) }
     }
+}
+
+/// The task on which a call has begun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// With [`Shared::moves`] at that time. The next move gives the call its own task.
+    Connection {
+        moves: u64,
+    },
+    OwnTask,
 }
 
 pub(super) struct Call<H> {
@@ -89,15 +99,14 @@ pub(super) struct Call<H> {
     pub(super) arrived: Instant,
     /// The client's time limit for the headers of the answer. The services keep an earlier one, so this is a last resort.
     pub(super) timeout: Option<Duration>,
-    pub(super) is_short: bool,
-    /// [`Shared::moves`] when the call began on the connection's task; `None` if it began on a task of its own.
-    pub(super) inline_since: Option<u64>,
+    pub(super) class: CallClass,
+    pub(super) place: Place,
 }
 
 impl<H: Handler> Call<H> {
     /// Answers on a task of its own. `received` is the part of the body that was read already.
     pub(super) fn spawn(mut self, request: Request<RecvStream>, received: Bytes) {
-        self.inline_since = None;
+        self.place = Place::OwnTask;
         let shared = Arc::clone(&self.shared);
         let last_heard = Arc::clone(&shared.last_heard);
         let request = request.map(|stream| Body::new(IncomingBody { received, stream, last_heard }));
@@ -110,11 +119,11 @@ impl<H: Handler> Call<H> {
         let (head, mut stream) = request.into_parts();
         let mut received = Bytes::new();
         let is_whole = poll_fn(|context| match poll_whole(&mut stream, &mut received, context) {
-            Poll::Pending if self.shared.has_moved(self.inline_since) => Poll::Ready(false),
+            Poll::Pending if self.shared.has_own_task(self.place) => Poll::Ready(false),
             polled => polled,
         });
         let mut is_whole = is_whole.await;
-        if !is_whole && self.inline_since.is_none() {
+        if !is_whole && self.place == Place::OwnTask {
             let whole = poll_fn(|context| poll_whole(&mut stream, &mut received, context));
             is_whole = Box::pin(timeout(SHORT_TIME, whole)).await.unwrap_or(false);
         }
@@ -151,13 +160,13 @@ impl<H: Handler> Call<H> {
     }
 
     fn spawn_whole(mut self, request: Request<Body>, whole: Bytes) {
-        self.inline_since = None;
+        self.place = Place::OwnTask;
         Arc::clone(&self.shared).spawn(self.answer(request, Some(whole)).boxed());
     }
 
     async fn answer(self, mut request: Request<Body>, mut whole: Option<Bytes>) {
-        let Self { shared, mut respond, arrived, timeout, is_short, inline_since } = self;
-        if let Some(body) = whole.take_if(|_| !is_short) {
+        let Self { shared, mut respond, arrived, timeout, class, place } = self;
+        if let Some(body) = whole.take_if(|_| class != CallClass::Short) {
             *request.body_mut() = Body::new(Full::new(body));
         }
         let answered = {
@@ -171,7 +180,7 @@ impl<H: Handler> Call<H> {
                     return Poll::Ready(None);
                 }
                 // The move to a task polls the call again, in time for a later deadline.
-                let timeout = timeout.filter(|timeout| *timeout <= SHORT_TIME || shared.has_moved(inline_since));
+                let timeout = timeout.filter(|timeout| *timeout <= SHORT_TIME || shared.has_own_task(place));
                 let Some(timeout) = timeout else { return Poll::Pending };
                 ready!(timer.get_or_insert_with(|| Box::pin(sleep_until(arrived + timeout))).poll_unpin(context));
                 Poll::Ready(Some((Status::cancelled(TimeoutExpired(()).to_string()).into_http::<Body>(), None)))

@@ -27,13 +27,13 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Handler;
 use super::backlog::Backlog;
-use super::call::{Call, SHORT_TIME, Shared};
+use super::call::{Call, Place, SHORT_TIME, Shared};
 use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
+use super::{CallClass, Handler};
 use crate::connection_age::ConnectionAge;
-use crate::deadline::{Arrival, MAX_TIMEOUT, client_timeout};
+use crate::deadline::{Arrival, client_timeout};
 
 /// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ const LAST_SILENCE: Duration = Duration::from_secs(2);
 /// After so many rounds without rest, a connection lets other tasks run.
 const MAX_ROUNDS: usize = 4;
 /// The most calls on the connection's task, which bounds the work of a round. Further short calls get tasks, and so other CPUs.
-pub(super) const MAX_INLINE_CALLS: usize = 64;
+pub(super) const MAX_SHORT_CALLS: usize = 64;
 
 enum Event {
     /// The connection has aged out, its certificate no longer verifies, or the node stops. Running calls go on.
@@ -73,7 +73,7 @@ struct Connection<T, H> {
     /// Each has its own waker, so a round does not pay for those that have not happened.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// The calls on this task. A panic in one must not end the others.
-    inline: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
+    short_calls: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
     expects_short_time: bool,
     has_large_window: bool,
     is_retired: bool,
@@ -125,7 +125,7 @@ pub(super) async fn serve<T, H>(
         sending: Sending::Undecided,
         shared,
         events,
-        inline: FuturesUnordered::new(),
+        short_calls: FuturesUnordered::new(),
         expects_short_time: false,
         has_large_window: false,
         is_retired: false,
@@ -210,10 +210,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
             *self.shared.last_heard.lock() = now;
         }
         // All that are ready run before the next round queues their frames, so nothing is gained by waiting for others.
-        while let Poll::Ready(Some(_)) = self.inline.poll_next_unpin(context) {
+        while let Poll::Ready(Some(_)) = self.short_calls.poll_next_unpin(context) {
             self.sending = Sending::Now;
         }
-        if !self.inline.is_empty() && !self.expects_short_time {
+        if !self.short_calls.is_empty() && !self.expects_short_time {
             self.expects_short_time = true;
             self.expect(sleep(SHORT_TIME).map(|()| Event::ShortTimeOver).boxed(), context);
         }
@@ -223,25 +223,23 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
     fn begin(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
         let timeout = client_timeout(request.headers());
         request.extensions_mut().insert(Arrival(arrived.into_std()));
-        // A client that allows more time than one answer can get expects a long stream.
-        let is_short =
-            timeout.is_none_or(|timeout| timeout <= MAX_TIMEOUT) && self.shared.handler.is_short(&mut request);
+        let class = self.shared.handler.classify(&mut request, timeout);
         let mut call =
-            Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, is_short, inline_since: None };
-        if !is_short && !self.shared.handler.takes_turns(&mut request) {
-            call.spawn(request, Bytes::new());
-        } else if is_short && self.inline.len() < MAX_INLINE_CALLS {
-            call.inline_since = Some(self.shared.moves.load(Ordering::Relaxed));
-            self.inline.push(AssertUnwindSafe(call.answer_in_turn(request).boxed()).catch_unwind());
-        } else {
-            self.shared.spawn(call.answer_in_turn(request).boxed());
+            Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, class, place: Place::OwnTask };
+        match class {
+            CallClass::Short if self.short_calls.len() < MAX_SHORT_CALLS => {
+                call.place = Place::Connection { moves: self.shared.moves.load(Ordering::Relaxed) };
+                self.short_calls.push(AssertUnwindSafe(call.answer_in_turn(request).boxed()).catch_unwind());
+            }
+            CallClass::Short | CallClass::Queueable => self.shared.spawn(call.answer_in_turn(request).boxed()),
+            CallClass::Other => call.spawn(request, Bytes::new()),
         }
     }
 
     fn move_calls_to_tasks(&mut self) {
         self.expects_short_time = false;
         self.shared.moves.fetch_add(1, Ordering::Relaxed);
-        for call in std::mem::take(&mut self.inline) {
+        for call in std::mem::take(&mut self.short_calls) {
             self.shared.spawn(call.map(drop).boxed());
         }
     }

@@ -17,6 +17,7 @@ mod tests;
 mod wakeups;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use backlog::Backlog;
 use http::{HeaderMap, Request, Response};
@@ -30,6 +31,17 @@ use tonic::body::Body;
 
 use crate::authority::AuthorityRewriter;
 use crate::connection_age::AgeLimit;
+
+/// How a call with a small request is run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallClass {
+    /// May wait for its turn, and needs so little work that it runs on the connection's task, if there is room.
+    Short,
+    /// May wait for its turn, and has its own task.
+    Queueable,
+    /// Gets its task at once.
+    Other,
+}
 
 /// The place of a call in the backlog.
 pub(crate) struct Queued {
@@ -54,13 +66,10 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Whether the client has presented a valid key on this connection.
     fn is_authenticated(&self) -> bool;
 
-    /// Whether a call with a small request needs so little work that it may run on the connection's task.
-    fn is_short<B>(&self, request: &mut Request<B>) -> bool;
+    /// `timeout` is the client's time limit.
+    fn classify<B>(&self, request: &mut Request<B>, timeout: Option<Duration>) -> CallClass;
 
-    /// Whether a call with a small request may have to wait for its turn, as every short call may.
-    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool;
-
-    /// Whether such a call must wait for its turn. `has_backlog` says whether other calls are waiting.
+    /// Whether a short or queueable call must wait for its turn. `has_backlog` says whether other calls are waiting.
     fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued>;
 
     /// The client of a call that is to be shed, now that its turn has come.

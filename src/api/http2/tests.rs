@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectWriter;
 
 use super::call::SHORT_TIME;
-use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_INLINE_CALLS};
+use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_SHORT_CALLS};
 use super::*;
 
 const TOGETHER: usize = 8;
@@ -56,12 +56,12 @@ impl Handler for Echo {
         self.has_key.load(Ordering::Relaxed)
     }
 
-    fn is_short<B>(&self, request: &mut Request<B>) -> bool {
-        request.uri().path().starts_with("/short")
-    }
-
-    fn takes_turns<B>(&self, request: &mut Request<B>) -> bool {
-        request.uri().path().contains("/wait/")
+    fn classify<B>(&self, request: &mut Request<B>, _: Option<Duration>) -> CallClass {
+        match request.uri().path() {
+            path if path.starts_with("/short") => CallClass::Short,
+            path if path.contains("/wait/") => CallClass::Queueable,
+            _ => CallClass::Other,
+        }
     }
 
     /// `/WAY/wait/STORE/SECONDS` is a read that waits for the turn of that store, with that timeout. `/WAY/wait/STORE/change`
@@ -193,13 +193,12 @@ async fn body(answer: Answer) -> Vec<u8> {
 const WAYS: [&str; 2] = ["/task", "/short"];
 
 #[tokio::test(start_paused = true)]
-async fn a_short_call_runs_on_its_connections_task_unless_it_is_large_late_or_unhurried() {
+async fn a_short_call_runs_on_its_connections_task_unless_it_is_large_or_late() {
     let (client, served) = connect(1 << 16).await;
     let pause = Duration::from_millis(1);
     for (path, bytes, pause, limit, is_short) in [
         ("/short", 10, pause, None, true),
         ("/short", 10, pause, Some("1H"), true),
-        ("/short", 10, pause, Some("2H"), false),
         ("/short", 10_000, pause, None, false),
         ("/short", 10, 2 * SHORT_TIME, None, false),
         ("/task", 10, pause, None, false),
@@ -217,7 +216,7 @@ async fn a_short_call_runs_on_its_connections_task_unless_it_is_large_late_or_un
 async fn a_burst_of_short_calls_is_spread_over_tasks() {
     let (client, served) = connect(1 << 16).await;
     let mut calls = Vec::new();
-    for _ in 0..2 * MAX_INLINE_CALLS {
+    for _ in 0..2 * MAX_SHORT_CALLS {
         calls.push(begin(&client, "/short", None).await);
     }
     // Once a later call is answered, the server has accepted all of them.
@@ -227,7 +226,7 @@ async fn a_burst_of_short_calls_is_spread_over_tasks() {
         request.send_data(Bytes::new(), true).expect("it is open");
         inline += usize::from(answer.await.expect("an answer").headers()["task"] == served.task.to_string());
     }
-    assert_eq!(inline, MAX_INLINE_CALLS);
+    assert_eq!(inline, MAX_SHORT_CALLS);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -50,7 +50,7 @@ pub(crate) enum Property {
     Lookup,
     /// The call writes or deletes relationships in one request, for the latencies in the console.
     TupleWrite,
-    /// Most such calls need little work, so they take the short path: see `shortcut.rs`.
+    /// Most such calls need little work, so they take the short path: see `direct_routes.rs`.
     Short,
     /// The call reads a page of relationships.
     Page,

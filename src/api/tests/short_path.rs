@@ -1,5 +1,5 @@
 //! Sends the same generated requests, valid and invalid, on the *short path* (the fast path for checks, in
-//! `shortcut.rs`) and through tonic: answers and audit lines must be equal.
+//! `direct_routes.rs`) and through tonic: answers and audit lines must be equal.
 //!
 //! A timeout of more than an hour keeps a call off the short path, and changes nothing else.
 
@@ -20,7 +20,8 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use super::*;
-use crate::shortcut::Shortcut;
+use crate::direct_routes::DirectRoutes;
+use crate::methods::Method;
 
 const CASES: usize = 600;
 const MODEL: &str = "model\n  schema 1.1\ntype user\ntype document\n  relations\n    define viewer: [user]\n";
@@ -269,7 +270,9 @@ async fn both_paths_give_the_same_answers_and_audit_lines() {
         for fields in [&answer.headers, last] {
             assert_eq!(fields["x-request-id"], id.to_string(), "{case:?}");
         }
-        short_calls += usize::from(Shortcut::is_short(&mut case.request(id, short.timeout)));
+        let mut request = case.request(id, short.timeout);
+        let method = Method::from_request(&mut request);
+        short_calls += usize::from(method.is_some_and(|method| DirectRoutes::is_short(method, request.headers())));
         outcomes.insert((case.path, last["grpc-status"] == "0"));
     }
     assert!(short_calls > CASES * 9 / 10, "{short_calls}");

@@ -35,7 +35,7 @@ use crate::server::{OpenfgaServer, PermissionsServer};
 
 const GZIP: &str = "gzip";
 
-pub(crate) struct Shortcut {
+pub(crate) struct DirectRoutes {
     pub(crate) middleware: ServiceMiddleware,
     pub(crate) permissions: PermissionsServer,
     pub(crate) openfga: OpenfgaServer,
@@ -43,22 +43,20 @@ pub(crate) struct Shortcut {
     pub(crate) openfga_checks: Arc<Openfga>,
 }
 
-impl Shortcut {
+impl DirectRoutes {
     pub(crate) fn serves(method: &Method) -> bool {
         [permissions_service_server::SERVICE_NAME, open_fga_service_server::SERVICE_NAME].contains(&method.service)
     }
 
     /// Whether a request may take the short path. Compression is too much work for it.
-    pub(crate) fn is_short<B>(request: &mut Request<B>) -> bool {
-        Method::from_request(request).is_some_and(|method| {
-            method.has(Property::Short)
-                && Self::serves(method)
-                && request.headers().get(ENCODING).is_none_or(|encoding| encoding == "identity")
-                && (method.checks.is_some() || !accepts_gzip(request.headers()))
-        })
+    pub(crate) fn is_short(method: &Method, headers: &HeaderMap) -> bool {
+        method.has(Property::Short)
+            && Self::serves(method)
+            && headers.get(ENCODING).is_none_or(|encoding| encoding == "identity")
+            && (method.checks.is_some() || !accepts_gzip(headers))
     }
 
-    /// Answers a call that the shortcut [serves](Self::serves). On the short path, `whole` is the body.
+    /// Answers a call of a [served](Self::serves) method. On the short path, `whole` is the body.
     pub(crate) fn call(
         &self,
         request: Request<Body>,
