@@ -16,6 +16,7 @@ mod ingest;
 pub mod json_lines;
 pub mod kafka;
 pub mod mapping;
+pub mod mapping_change;
 pub mod metrics;
 pub mod out;
 pub mod postgres;

@@ -1,14 +1,17 @@
 //! `quorate connect check`: shows which relationships a mapping (a connector's rules for turning rows into
-//! relationships) would create from sample rows, and validates them against the store's schema.
+//! relationships) would create from sample rows, and validates them against the store's schema. Also runs the test of a changed
+//! mapping.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use indicatif::ProgressBar;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, note};
+use quorate_cli_common::output::{Output, note, progress};
 use quorate_cli_common::store_schema;
 use quorate_connect::mapping::Mapping;
+use quorate_connect::mapping_change::{TestEvent, TestListener, stored_sources};
 use quorate_connect::postgres::PreviewError;
 use quorate_connect::preview::Preview;
 use quorate_connect::{kafka, postgres, scim};
@@ -16,10 +19,12 @@ use quorate_core::model::Tuple;
 use quorate_core::schema::Schema;
 use quorate_validation::text_format::relationship_syntax::{RelationshipText, relationship_to_wire};
 use quorate_wire::authzed::v1::ReadSchemaRequest;
+use quorate_wire::quorate::v1::Source;
 use serde_json::json;
 
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, invalid_mapping};
+use crate::ConnectorClient;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,7 +34,10 @@ Examples:
 
 Compares the mapping with the schema of the cluster. With --source, also compares the mapping with the database tables or the \
 Kafka topics, and shows the relationships of ten rows of each. For SCIM, tries what Okta and Entra send. Writes nothing on \
-either side.";
+either side.
+
+If the cluster has the source with another mapping, also tests the change. For Kafka, that test reads all topics twice, and needs \
+the scopes read and connect.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -53,6 +61,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
     let (language, schema) = schema.unzip();
     let mapping = Arc::new(schema.iter().fold(mapping.in_language(language), Mapping::under_schema));
     let mut problems = schema.as_ref().map(|schema| mapping.validate(schema)).unwrap_or_default();
+    let display = TestDisplay::default();
+    let listener = |event| display.show(event);
     let seen = match location {
         None => None,
         Some(Location::Lines(lines)) => {
@@ -65,22 +75,79 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
             Some(scim::preview(&tables))
         }
         Some(Location::Kafka(address)) => {
-            Some(kafka::preview(&address, &mapping).await.map_err(|trouble| failed(&trouble))?)
+            // A mapping with problems fails anyway, so it is not worth the long test.
+            let asked =
+                if problems.is_empty() { ask_cluster(connection, &args, &mapping, &listener).await? } else { None };
+            let tested = match asked {
+                Some((cluster, sources)) => kafka::test_change(&address, &mapping, &cluster, &sources, &listener).await,
+                None => Ok(kafka::Tested::NotAll),
+            };
+            display.clear();
+            let tested = tested.map_err(|trouble| failed(&trouble))?;
+            Some(kafka::preview(&address, &mapping, tested).await.map_err(|trouble| failed(&trouble))?)
         }
-        Some(Location::Postgres(address)) => match postgres::preview(&address, &mapping).await {
-            Ok(seen) => Some(seen),
-            Err(PreviewError::Misfit(more)) => {
-                problems.extend(more);
-                None
+        Some(Location::Postgres(address)) => {
+            let asked = ask_cluster(connection, &args, &mapping, &listener).await?;
+            let sources = asked.map(|(_, sources)| sources).unwrap_or_default();
+            match postgres::preview(&address, &mapping, &sources, &listener).await {
+                Ok(seen) => Some(seen),
+                Err(PreviewError::Misfit(more)) => {
+                    problems.extend(more);
+                    None
+                }
+                Err(PreviewError::Postgres(error)) => return Err(Failure::new(error.to_string())),
             }
-            Err(PreviewError::Postgres(error)) => return Err(Failure::new(error.to_string())),
-        },
+        }
     };
     if !problems.is_empty() {
         return Err(invalid_mapping(file, &problems));
     }
     let is_good = show(connection.json, &mapping, seen.as_ref(), schema.as_ref())?;
     Ok(if is_good { Exit::Done } else { Exit::Failed })
+}
+
+/// The cluster and its sources, for the test of a changed mapping; `None` with `--no-schema`, which needs no cluster.
+async fn ask_cluster(
+    connection: &ConnectionArgs,
+    args: &CheckArgs,
+    mapping: &Mapping,
+    listener: TestListener<'_>,
+) -> Result<Option<(ConnectorClient, Vec<Source>)>, Failure> {
+    if args.no_schema {
+        const WHAT: &str = "whether the mapping can replace a former one: with --no-schema, the cluster is not asked";
+        listener(TestEvent::Untested(WHAT.to_owned()));
+        return Ok(None);
+    }
+    let cluster = ConnectorClient::open(connection)?;
+    let sources = stored_sources(&cluster, mapping.source(), listener).await;
+    Ok(Some((cluster, sources)))
+}
+
+/// Shows the test of a changed mapping. The progress bar appears with the first progress.
+#[derive(Default)]
+struct TestDisplay(OnceLock<ProgressBar>);
+
+impl TestDisplay {
+    fn show(&self, event: TestEvent) {
+        let text = match event {
+            TestEvent::Progress { read, total } => {
+                let bar = || progress(Some(total)).with_message("comparing the topics with the changed mapping");
+                return self.0.get_or_init(bar).set_position(read);
+            }
+            TestEvent::Warning(warning) => format!("warning: {warning}"),
+            TestEvent::Untested(what) => format!("note: could not test {what}"),
+        };
+        match self.0.get() {
+            Some(bar) => bar.suspend(|| note(&text)),
+            None => note(&text),
+        }
+    }
+
+    fn clear(&self) {
+        if let Some(bar) = self.0.get() {
+            bar.finish_and_clear();
+        }
+    }
 }
 
 /// The mapping for the store, and its schema; `None` if it has none yet, the key may not read it, or nobody answers. Only

@@ -9,7 +9,7 @@ use super::broker::{Broker, LeaderEpochs, Offsets, PartitionEnd, Topic};
 use super::held_rows::{Loss, Losses, add_loss};
 use super::ingest::time_text;
 use super::partition_merge::now;
-use super::position::TopicsPosition;
+use super::position::{Epochs, NO_EPOCH, TopicsPosition};
 use super::tables::Tables;
 use crate::error::ConnectorError;
 
@@ -92,6 +92,27 @@ impl BrokerState {
             }
         }
         truncations.keys().next().map(|(name, _)| format!("topic {name} {}", Loss::Truncated))
+    }
+
+    /// The position at which a reload begins: a new generation, with the offsets of `stored` that still mean the same messages.
+    pub(super) fn position_for_reload(&self, stored: &TopicsPosition, truncations: &Offsets) -> TopicsPosition {
+        let mut position = stored.for_reload();
+        for (name, (id, offsets)) in stored.topics.iter().filter(|(name, (id, _))| self.has_topic(name, id)) {
+            position.topics.entry(name.clone()).or_default().0.clone_from(id);
+            for (at, next) in offsets.iter().enumerate() {
+                let partition = (name.clone(), at);
+                position.pass(name, at, *truncations.get(&partition).unwrap_or(next));
+                let leader = self.leaders.get(&partition).copied().unwrap_or(NO_EPOCH);
+                position.set_epochs(name, at, Epochs { leader, message: NO_EPOCH });
+            }
+        }
+        position
+    }
+
+    /// The number of offsets between the beginnings and the ends of all partitions.
+    pub(super) fn offset_count(&self) -> u64 {
+        let length = |(partition, first): (_, &i64)| u64::try_from(self.last.get(partition)? - first).ok();
+        self.first.iter().filter_map(length).sum()
     }
 
     /// The losses of the topics in `names` since `position`, and earlier ones whose reconcile has not ended.

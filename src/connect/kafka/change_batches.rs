@@ -33,6 +33,11 @@ impl Message {
     pub(super) fn envelope(&self) -> Option<Envelope> {
         Envelope::read(self.value.as_ref()?)
     }
+
+    /// Adds the place of this message to a problem.
+    fn locate(&self, problem: &str) -> String {
+        format!("topic {}, partition {}, offset {}: {problem}", self.topic, self.partition, self.offset)
+    }
 }
 
 /// The decoded value of a message, `None` for a tombstone, or why the value is unreadable.
@@ -139,7 +144,7 @@ impl BatchBuilder {
                 return Ok(());
             }
         };
-        let at = |problem: String| format!("topic {topic}, partition {partition}, offset {offset}: {problem}");
+        let at = |problem: String| message.locate(&problem);
         match event {
             Some(event) => self.event(message, event).map_err(at)?,
             None => self.tombstone(message).map_err(at)?,
@@ -174,6 +179,12 @@ impl BatchBuilder {
             Some(RowEvent::Row(row)) => self.tables.state(topic, row).ok(),
             Some(RowEvent::Emptied | RowEvent::Nothing) => None,
         }
+    }
+
+    /// The error of [`Self::read`], if a message has a row whose columns do not fit the mapping.
+    pub(super) fn misfit(&mut self, message: &Message) -> Option<String> {
+        let RowEvent::Row(row) = self.decode(message).ok()??.row_event else { return None };
+        self.tables.state(&message.topic, &row).err().map(|problem| message.locate(&problem))
     }
 
     fn event(&mut self, message: &Message, DecodedMessage { row_event, origin }: DecodedMessage) -> Result<(), String> {

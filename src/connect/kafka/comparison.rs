@@ -1,7 +1,7 @@
 //! The daily comparison of a Kafka source with its topics. It only reads, on a thread and with a Kafka client of its own, so the
 //! stream goes on meanwhile. Only a difference that lasts starts a reload.
 //!
-//! 1. The comparison reads the topics twice up to the stored offsets, as a reload does.
+//! 1. The comparison reads the topics twice up to the stored offsets, as a reload does: see `read_only_passes`.
 //! 2. A stored row is a *suspect* if its newest message has other values, or deletes the row, or does not exist. A row that the
 //!    cluster lacks is no suspect, because a reload would not restore it.
 //! 3. The stream has gone on, so a suspect with a later message is dropped. The others get a minute for such a message.
@@ -21,21 +21,21 @@ use tokio::sync::{mpsc, oneshot};
 use super::address::Address;
 use super::broker::{Offsets, PartitionEnd};
 use super::broker_state::BrokerState;
-use super::change_batches::{BatchBuilder, Message, is_deletion};
+use super::change_batches::{BatchBuilder, is_deletion};
 use super::ingest::{TopicIngester, has_other_values, row_digest};
 use super::message::Operation;
-use super::newest_messages::{KeyShare, NewestMessages, TopicMessages};
+use super::newest_messages::KeyShare;
 use super::offset_range::OffsetRange;
 use super::partition_merge::now;
 use super::position::TopicsPosition;
+use super::read_only_passes::{Candidate, ReadOnlyPasses, SameRow, SecondPass};
 use super::tables::{COLUMNS, Tables};
-use super::verdicts::{Evidence, LaterEvent, Verdict, judge};
+use super::verdicts::{Evidence, Verdict, judge};
 use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::{ClusterResult, ConnectorApi};
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
 use crate::mapping::{Mapping, TableName};
-use crate::row::RowKey;
 use crate::row_lookups::RowLookups;
 use crate::row_relationships::{kept, row_change};
 
@@ -45,8 +45,6 @@ const RETRY_PAUSE_MS: u64 = 3600 * 1000;
 /// How long a difference must last, and how often the clock is read meanwhile.
 const MIN_DIFFERENCE_AGE_MS: u64 = 60_000;
 const CLOCK_INTERVAL_MS: u64 = 200;
-/// The most keys of a comparison, which bounds its memory. Of more keys, each day compares another share.
-const MAX_KEYS: usize = 1_500_000;
 /// Further suspects wait for the next day.
 const MAX_SUSPECTS: usize = 100_000;
 /// The stream's task decodes the answers, so they are small.
@@ -147,13 +145,6 @@ impl DailyComparison {
 /// The keys of the suspects, by topic.
 type Suspects = BTreeMap<String, BTreeSet<String>>;
 
-/// A newest message, with the key of its row.
-struct Candidate {
-    message: Message,
-    key: RowKey,
-    later: Option<LaterEvent>,
-}
-
 #[derive(Clone)]
 struct Comparison {
     address: Address,
@@ -189,22 +180,13 @@ impl Comparison {
         }
         let mut builder = BatchBuilder::new(tables, TopicsPosition::default());
         let mut ends = found.next(position);
-        let mut newest = NewestMessages::default();
-        let day = now() / INTERVAL_MS;
-        let mut range = OffsetRange::new(&found.broker, &found.first, &ends).await?;
-        while let Some(messages) = range.next().await? {
-            for mut message in messages {
-                normalize_key(&mut builder, &mut message);
-                newest.note(&message);
-            }
-            newest.limit(MAX_KEYS, day);
-        }
-        drop(range);
+        let passes = ReadOnlyPasses { found: &found, ends: &ends, same_row: SameRow::ByStoredKey, on_read: &|_| () };
+        let mut newest = passes.first(&mut builder).await?;
         let (mut suspects, mut rows) = (Suspects::new(), 0);
         for topic in builder.tables.topics() {
             let Some(table) = builder.tables.name(&topic).cloned() else { continue };
-            let range = OffsetRange::of_topic(&found.broker, &topic, &found.first, &ends).await?;
-            let matching = self.matching_rows(&table, range, newest.take_topic(&topic), &mut builder).await?;
+            let pass = passes.second(&topic, &mut newest).await?;
+            let matching = self.matching_rows(&table, pass, &mut builder).await?;
             let room = MAX_SUSPECTS - suspects.values().map(BTreeSet::len).sum::<usize>();
             let (compared, keys) = self.other_rows(&table, newest.share, &matching, room).await?;
             rows += compared;
@@ -241,20 +223,12 @@ impl Comparison {
     async fn matching_rows(
         &self,
         table: &TableName,
-        mut range: OffsetRange,
-        mut newest: TopicMessages,
+        mut pass: SecondPass<'_>,
         builder: &mut BatchBuilder,
     ) -> Result<HashSet<u64>, ConnectorError> {
         let (name, is_linked) = (table.to_string(), builder.tables.linked().contains(table));
         let mut matching = HashSet::new();
-        while let Some(messages) = range.next().await? {
-            let mut candidates = Vec::new();
-            for mut message in messages {
-                let key = normalize_key(builder, &mut message);
-                let Some(found) = newest.take(&message) else { continue };
-                let later = newest.later_event(&message, &found);
-                candidates.push(Candidate { message, key, later });
-            }
+        while let Some(candidates) = pass.next(builder).await? {
             for candidates in candidates.chunks(ROWS_PER_READ) {
                 let keys = candidates.iter().map(|candidate| candidate.key.as_str().to_owned()).collect();
                 let request = wire::ReadSourceRowsRequest { table: name.clone(), keys, ..Default::default() };
@@ -318,15 +292,6 @@ impl Comparison {
 
 fn key_digest(key: &str) -> u64 {
     row_digest("", key) as u64
-}
-
-/// Gives a message the key under which its row is stored, and returns that key. The encoding of a row's key can change.
-fn normalize_key(builder: &mut BatchBuilder, message: &mut Message) -> RowKey {
-    let key = builder.stored_key(message);
-    if let Some(bytes) = &mut message.key {
-        *bytes = key.as_str().as_bytes().to_vec();
-    }
-    key
 }
 
 /// Whether `row` is what the stream should have stored for its newest message, as far as that message tells.

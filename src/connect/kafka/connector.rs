@@ -14,6 +14,7 @@ use super::change_batches::BatchBuilder;
 use super::comparison::{DailyComparison, serve_calls};
 use super::held_rows::OpenReconcile;
 use super::ingest::{TopicIngester, Topics, time_text};
+use super::mapping_change::{digest, test_beginnings};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
 use super::relation_effects::RelationEffects;
@@ -25,6 +26,7 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::health::Duty;
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
+use crate::mapping_change::with_other_mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::SourceClaim;
 use crate::source_registration::{Registration, reason_text};
@@ -92,8 +94,11 @@ impl Connector for Attempts {
         found.broker.health = health.clone();
         // The position has the identities of the topics.
         let lineage = format!("kafka {}", job.address.prefix);
-        let mapping = blake3::hash(job.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) = registration.open(cluster, &job.claim, mapping, lineage).await?;
+        let digest = digest(&job.mapping);
+        if !job.is_full && with_other_mapping(&registration.sources, job.mapping.source(), &digest).is_some() {
+            test_beginnings(&found)?;
+        }
+        let (lease, opened) = registration.open(cluster, &job.claim, digest, lineage).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
         let mut position = stored.clone().unwrap_or_default();

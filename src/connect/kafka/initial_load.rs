@@ -51,16 +51,7 @@ async fn begin<C: ConnectorApi>(
     truncations: &Offsets,
     ingester: &mut TopicIngester<'_, C>,
 ) -> Result<(), ConnectorError> {
-    let mut position = ingester.position.for_reload();
-    for (name, (id, offsets)) in ingester.position.topics.iter().filter(|(name, (id, _))| found.has_topic(name, id)) {
-        position.topics.entry(name.clone()).or_default().0.clone_from(id);
-        for (at, next) in offsets.iter().enumerate() {
-            let partition = (name.clone(), at);
-            position.pass(name, at, *truncations.get(&partition).unwrap_or(next));
-            let leader = found.leaders.get(&partition).copied().unwrap_or(NO_EPOCH);
-            position.set_epochs(name, at, Epochs { leader, message: NO_EPOCH });
-        }
-    }
+    let position = found.position_for_reload(&ingester.position, truncations);
     ingester.source.reconcile.unseen_below = None;
     ingester.source.reconcile.must_resend = false;
     ingester.source.skipped = SkippedDeletions::default();
@@ -277,7 +268,7 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     /// Handles the newest message of a row. `stored` is the cluster's copy of that row.
     fn read(&mut self, newest: DecodedNewest, stored: Option<&wire::SourceRow>) -> Result<(), ConnectorError> {
         let DecodedNewest { ref message, decoded, later } = newest;
-        let is_consumed = Some(message.offset) < self.ingester.position.next(self.topic, message.partition);
+        let is_consumed = self.ingester.position.has_consumed(message);
         let is_outdated = is_consumed && later.is_none() && self.is_outdated(message, &decoded, stored);
         let verdict = judge(Evidence {
             is_deletion: is_deletion(&decoded),

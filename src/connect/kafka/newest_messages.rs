@@ -220,6 +220,11 @@ impl KeyShare {
         self.has_digest(&digest(key))
     }
 
+    /// The number of shares of this size.
+    pub(super) fn parts(self) -> u64 {
+        self.mask.saturating_add(1)
+    }
+
     fn has_digest(self, digest: &KeyDigest) -> bool {
         (u128::from_le_bytes(*digest) as u64 ^ self.selector) & self.mask == 0
     }

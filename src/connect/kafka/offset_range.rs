@@ -35,6 +35,11 @@ impl OffsetRange {
         Self::new(broker, &from, to).await
     }
 
+    /// The number of offsets that are still to be read.
+    pub(super) fn remaining(&self) -> u64 {
+        self.parts.values().map(|(at, end)| u64::try_from(end - at).unwrap_or_default()).sum()
+    }
+
     /// The next messages; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Message>>, ConnectorError> {
         if self.parts.values().all(|(at, end)| at >= end) {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::model::limits;
 use serde::{Deserialize, Serialize};
 
+use super::change_batches::Message;
 use super::held_rows::{Losses, OpenReconcile};
 use super::late_rows::DelayedRemovals;
 use super::skipped_deletions::SkippedDeletions;
@@ -131,6 +132,11 @@ impl TopicsPosition {
     /// The next offset of a partition; `None` for an unknown partition.
     pub(super) fn next(&self, topic: &str, partition: usize) -> Option<i64> {
         self.topics.get(topic)?.1.get(partition).copied()
+    }
+
+    /// Whether `message` lies before the offsets, so that a connector has applied it.
+    pub(super) fn has_consumed(&self, message: &Message) -> bool {
+        Some(message.offset) < self.next(&message.topic, message.partition)
     }
 
     /// Advances the next offset of a partition to `next`, if that is further.

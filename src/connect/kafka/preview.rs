@@ -8,7 +8,9 @@ use quorate_wire::quorate::v1::row_change;
 
 use super::address::Address;
 use super::broker::{Broker, Offsets, PartitionEnd};
-use super::change_batches::BatchBuilder;
+use super::change_batches::{BatchBuilder, Message};
+use super::mapping_change::Tested;
+use super::newest_messages::NewestMessages;
 use super::offset_range::OffsetRange;
 use super::position::TopicsPosition;
 use super::tables::{COLUMNS, Tables};
@@ -48,8 +50,24 @@ fn partition_note(prefix: &str, mapped: &[String], mut topics: Vec<String>) -> O
     })
 }
 
+/// Passes the last `messages` of `topic` to the builder. A message need not fit the mapping if a later message has replaced it, or
+/// if the test of a changed mapping has accepted all messages.
+fn read_sample(builder: &mut BatchBuilder, topic: &str, messages: &[Message], tested: Tested) -> Result<(), String> {
+    let mut newest = NewestMessages::default();
+    messages.iter().for_each(|message| newest.note(message));
+    let mut newest = newest.take_topic(topic);
+    for message in messages {
+        let is_latest = newest.take(message).is_some_and(|record| newest.later_event(message, &record).is_none());
+        let must_fit = is_latest && tested == Tested::NotAll;
+        if must_fit || builder.misfit(message).is_none() {
+            builder.read(message)?;
+        }
+    }
+    Ok(())
+}
+
 /// Reads the last messages of each mapped table.
-pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Preview, ConnectorError> {
+pub async fn preview(address: &Address, mapping: &Arc<Mapping>, tested: Tested) -> Result<Preview, ConnectorError> {
     let tables = Tables::new(mapping, &address.prefix);
     let names = tables.topics();
     let broker = Broker::connect(address).await?;
@@ -76,14 +94,19 @@ pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Previe
         }
         messages.sort_by_key(|message| message.time);
         let older = messages.len().saturating_sub(usize::try_from(SAMPLE_ROWS).unwrap_or_default());
-        for message in messages.drain(older..) {
-            builder.read(&message).map_err(ConnectorError::Setup)?;
-        }
+        read_sample(&mut builder, &name, &messages[older..], tested).map_err(ConnectorError::Setup)?;
         let batch = builder.take();
         let mut rows = Vec::new();
         for RowUpdate { key, change, .. } in batch.changes.into_ordered() {
             let given = match change.state {
                 State::Gone => Ok(Vec::new()),
+                State::Present { table, values } if table.lacks_a_value(&values) => {
+                    notes.push(format!(
+                        "the row {key:.40} of topic {name} is not shown: its message omits a long value that has not \
+                         changed, and the connector uses the last value"
+                    ));
+                    continue;
+                }
                 State::Present { table, mut values } => {
                     // The looked up rows may be anywhere in their topics.
                     let found: Vec<ColumnValue> =

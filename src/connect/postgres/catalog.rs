@@ -37,14 +37,11 @@ const MIN_SERVER_VERSION: u32 = 130_000;
 /// The first version that writes what replication needs as soon as there is a logical slot.
 const AUTOMATIC_WAL_LEVEL_VERSION: u32 = 190_000;
 /// The first version that refuses updates while a replica identity has a generated column that is not published.
-const GENERATED_COLUMNS_VERSION: u32 = 180_000;
+pub(super) const GENERATED_COLUMNS_VERSION: u32 = 180_000;
 /// The columns of an index `i` that belong to its key, without those that it only includes.
 const KEY_COLUMNS: &str = "(i.indkey::int2[])[0:i.indnkeyatts - 1]";
 
-/// Whether the row `r` of `pg_publication_rel` is in the `EXCEPT` list of a publication, which exists from version 19 on.
-const IS_EXCEPTION: &str = "to_jsonb(r) @> '{\"prexcept\": true}'";
-
-fn text(row: &Row, at: usize) -> &str {
+pub(super) fn text(row: &Row, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
 
@@ -309,7 +306,7 @@ async fn partition_without_key(
 }
 
 /// The beginning of a query in which `mapped` has the `oid` and the `name` of each mapped table.
-fn with_mapped(mapping: &Mapping) -> String {
+pub(super) fn with_mapped(mapping: &Mapping) -> String {
     let names = mapping.tables().iter().map(|table| {
         let name = &table.name;
         format!("({}, {})", literal(&name.schema), literal(&name.name))
@@ -458,145 +455,6 @@ impl SourceTable {
         let only = if self.is_partitioned { "" } else { "ONLY " };
         format!("SELECT {} FROM {only}{} t{joins}", columns.join(", "), table_identifier(name))
     }
-}
-
-/// The names of our objects on the server.
-pub(super) struct ServerObjects {
-    pub(super) slot: String,
-    pub(super) publication: String,
-    /// Whether the publication is ours to change.
-    pub(super) is_ours: bool,
-}
-
-/// Makes the publication have exactly the mapped tables, with all their changes. Does not change one that somebody else
-/// created.
-pub(super) async fn publish(
-    connection: &mut Connection,
-    ServerObjects { publication, is_ours, .. }: &ServerObjects,
-    mapping: &Mapping,
-) -> Result<(), PostgresError> {
-    let name = identifier(publication);
-    // Without ONLY, child tables would be published too, and their updates would fail for lack of a key.
-    let tables: Vec<String> =
-        mapping.tables().iter().map(|table| format!("ONLY {}", table_identifier(&table.name))).collect();
-    let tables = tables.join(", ");
-    let of = format!("WHERE pubname = {}", literal(publication));
-    let has_generated = if needs_generated_columns(connection, mapping).await? { "pubgencols = 's'" } else { "true" };
-    // Also for tables without generated columns: a migration may add one.
-    let options = match server_version(connection).await? {
-        ..GENERATED_COLUMNS_VERSION => "publish_via_partition_root = true",
-        _ => "publish_via_partition_root = true, publish_generated_columns = stored",
-    };
-    if let Some(table) = excluded_table(connection, &of, mapping).await? {
-        return Err(PostgresError::Setup(format!(
-            "publication {publication} does not have all mapped tables: take {table} out of its EXCEPT list"
-        )));
-    }
-    // The options and the tables of a publication are changed one after the other.
-    for attempt in 0.. {
-        let is_whole = "pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot";
-        let found =
-            connection.query(&format!("SELECT {is_whole} AND {has_generated} FROM pg_publication {of}")).await?;
-        let sql = match found.first().map(|row| text(row, 0) == "t") {
-            None => format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH ({options})"),
-            Some(false) => {
-                format!("ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', {options})")
-            }
-            Some(true) if unpublished_table(connection, &of, mapping).await?.is_none() => break,
-            Some(true) => format!("ALTER PUBLICATION {name} SET TABLE {tables}"),
-        };
-        if !is_ours || attempt == 3 {
-            return Err(PostgresError::Setup(format!(
-                "publication {publication} does not have all mapped tables; run: {sql}"
-            )));
-        }
-        match connection.query(&sql).await {
-            Ok(_) => {}
-            Err(error) if error.is("42501") => {
-                return Err(PostgresError::Setup(format!(
-                    "the user may not publish the tables; run as their owner: {sql}"
-                )));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Removes the tables from our publication that are not mapped and have no key, so that the application can update them
-/// again. Version 1.1 published child tables with their parent. Returns a note if the user has to do that.
-pub(super) async fn unpublish_keyless_tables(
-    connection: &mut Connection,
-    publication: &str,
-    mapping: &Mapping,
-) -> Result<Option<String>, PostgresError> {
-    let sql = format!(
-        "{} SELECT format('ONLY %I.%I', n.nspname, c.relname) FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
-         JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace \
-         WHERE p.pubname = {} AND NOT {IS_EXCEPTION} AND c.oid NOT IN (SELECT oid FROM mapped) \
-         AND c.relreplident <> 'f' AND {} IS NULL",
-        with_mapped(mapping),
-        literal(publication),
-        key_index()
-    );
-    let found = connection.query(&sql).await?;
-    if found.is_empty() {
-        return Ok(None);
-    }
-    let tables: Vec<&str> = found.iter().map(|row| text(row, 0)).collect();
-    let sql = format!("ALTER PUBLICATION {} DROP TABLE {}", identifier(publication), tables.join(", "));
-    match connection.query(&sql).await {
-        Err(error) if error.is("42501") => {
-            Ok(Some(format!("updates of published tables without a key fail; run as the publication's owner: {sql}")))
-        }
-        done => done.map(|_| None),
-    }
-}
-
-/// A table in the publication's `EXCEPT` list that is mapped, or has a mapped partition. Locks no table.
-async fn excluded_table(
-    connection: &mut Connection,
-    of: &str,
-    mapping: &Mapping,
-) -> Result<Option<String>, PostgresError> {
-    let sql = format!(
-        "{} SELECT prrelid::regclass FROM mapped m, pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid {of} \
-         AND {IS_EXCEPTION} AND (prrelid = m.oid OR prrelid IN (SELECT relid::oid FROM pg_partition_ancestors(m.oid))) LIMIT 1",
-        with_mapped(mapping)
-    );
-    Ok(connection.query(&sql).await?.first().map(|row| text(row, 0).to_owned()))
-}
-
-/// A mapped table that the publication lacks, or whose rows or columns it filters. With REPLICA IDENTITY FULL, even a list of
-/// all columns makes updates fail. The view `pg_publication_tables` would wait for locks on the tables.
-async fn unpublished_table(
-    connection: &mut Connection,
-    of: &str,
-    mapping: &Mapping,
-) -> Result<Option<TableName>, PostgresError> {
-    let version = server_version(connection).await?;
-    let (has_schema, is_filtered) = match version {
-        ..150_000 => ("false", "false"),
-        _ => (
-            "EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = c.relnamespace)",
-            "prqual IS NOT NULL OR prattrs IS NOT NULL AND (c.relreplident = 'f' OR EXISTS (SELECT FROM pg_attribute WHERE \
-             attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attnum <> ALL (prattrs::int2[])))",
-        ),
-    };
-    let listed = "SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = c.oid";
-    // The changes of a partition come under the name of its topmost published ancestor.
-    let sql = format!(
-        "{} SELECT n.nspname, c.relname FROM mapped m JOIN pg_class c ON c.oid = m.oid \
-         JOIN pg_namespace n ON n.oid = c.relnamespace, pg_publication p {of} \
-         AND (puballtables OR {has_schema} OR EXISTS ({listed} AND NOT ({is_filtered}))) \
-         AND NOT EXISTS (SELECT FROM pg_partition_ancestors(m.oid) a JOIN pg_class c ON c.oid = a.relid WHERE c.oid <> m.oid \
-         AND (puballtables OR {has_schema} OR EXISTS ({listed})))",
-        with_mapped(mapping)
-    );
-    let published = connection.query(&sql).await?;
-    let is_published =
-        |name: &TableName| published.iter().any(|row| (text(row, 0), text(row, 1)) == (&name.schema, &name.name));
-    Ok(mapping.tables().iter().map(|table| &table.name).find(|name| !is_published(name)).cloned())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::address::{Address, ChannelBinding};
-use super::error::{PROTOCOL_VIOLATION, PostgresError};
+use super::error::{INSUFFICIENT_PRIVILEGE, PROTOCOL_VIOLATION, PostgresError};
 use super::quoting::identifier;
 use super::scram::{self, Scram};
 use super::server_choice::{self, Endpoint};
@@ -335,7 +335,7 @@ impl Connection {
 
 /// Whether the server refuses a replication connection since the user has not the right to it.
 fn lacks_replication(code: &str, message: &str) -> bool {
-    code == "42501" && message.to_lowercase().replace(' ', "").contains("walsender")
+    code == INSUFFICIENT_PRIVILEGE && message.to_lowercase().replace(' ', "").contains("walsender")
 }
 
 /// Why the requested login method is refused, and what to do.

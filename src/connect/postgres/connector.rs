@@ -14,7 +14,7 @@ use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::address::{Address, IS_READ_ONLY};
-use super::catalog::{ServerObjects, publish, unpublish_keyless_tables, validate_server};
+use super::catalog::validate_server;
 use super::change_batches::BatchBuilder;
 use super::comparison::RowComparison;
 use super::connection::Connection;
@@ -26,6 +26,7 @@ use super::log_probes::Prober;
 use super::open_transactions::wait_for_slot;
 use super::pgoutput::lsn_text;
 use super::position::DatabasePosition;
+use super::publication::{ServerObjects, publish, test_publication, unpublish_keyless_tables};
 use super::replication::{Replication, stream_failure};
 use super::replication_slot;
 use super::replication_slot::{ServerIdentity, own_name};
@@ -37,6 +38,7 @@ use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
+use crate::mapping_change::{refusal, with_other_mapping};
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::{SourceClaim, SourceLease};
 use crate::source_registration::{Registration, reason_text};
@@ -270,7 +272,6 @@ impl PreparedDatabase {
         }
         let tables = Tables::read(&mut connection, &job.mapping).await?;
         let is_read_only = connection.is_true(IS_READ_ONLY).await?;
-        connection.close().await;
         // A stale DNS record may lead back to a former primary, whose rows would bring back revoked access.
         if is_read_only && !job.reconcile && known.is_some_and(|known| is_ahead(known, &server)) {
             return Err(ConnectorError::Later(format!(
@@ -279,6 +280,13 @@ impl PreparedDatabase {
                 job.address
             )));
         }
+        if with_other_mapping(&registration.sources, source, &tables.digest()).is_some() {
+            match test_publication(&mut connection, &names.publication, names.is_ours, &job.mapping).await {
+                Err(PostgresError::Setup(finding)) => return Err(refusal(finding)),
+                tested => tested?,
+            }
+        }
+        connection.close().await;
         Ok(Self { tables, names, server, host, registration })
     }
 

@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::catalog::{ServerObjects, publish, server_version};
+use super::catalog::server_version;
 use super::comparison_requests::ComparisonRequests;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
 use super::position::CatalogDigest;
+use super::publication::{ServerObjects, publish};
 use super::quoting::literal;
 use super::tables::Tables;
 use crate::mapping::TableName;

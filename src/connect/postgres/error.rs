@@ -4,6 +4,8 @@ use std::io;
 
 /// The SQLSTATE after `lock_timeout`.
 pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
+/// The SQLSTATE when the user lacks a right.
+pub(super) const INSUFFICIENT_PRIVILEGE: &str = "42501";
 /// The SQLSTATE when the server, the database or the role has no free connection.
 pub(super) const TOO_MANY_CONNECTIONS: &str = "53300";
 /// The SQLSTATE of a server that starts or stops.

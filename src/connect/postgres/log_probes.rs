@@ -14,11 +14,11 @@ use quorate_core::mutant::Mutant;
 use tokio::sync::watch;
 
 use super::address::Address;
-use super::catalog::ServerObjects;
 use super::connection::Connection;
 use super::ddl_detection::DdlDetector;
 use super::error::PostgresError;
 use super::pgoutput::{Lsn, parse_lsn};
+use super::publication::ServerObjects;
 use super::session::Session;
 use super::stream_server;
 use super::tables::Tables;

@@ -23,6 +23,7 @@ mod output_position;
 mod pgoutput;
 mod position;
 mod preview;
+mod publication;
 mod quoting;
 mod replication;
 mod replication_slot;

@@ -7,7 +7,7 @@
 
 use super::address::Address;
 use super::connection::Connection;
-use super::error::{LOCK_NOT_AVAILABLE, PostgresError};
+use super::error::{INSUFFICIENT_PRIVILEGE, LOCK_NOT_AVAILABLE, PostgresError};
 use super::output_position::schema_name;
 use super::quoting::{identifier, literal};
 
@@ -66,7 +66,7 @@ pub async fn closed_message(address: &Address, name: &str) -> Result<Option<Stri
     match called {
         Err(PostgresError::Refused { code, message, .. }) if code == CLOSED => Ok(Some(message)),
         // A closed function does not read the rows, which may be locked, or hidden from a role for monitoring.
-        Err(error) if error.is("42501") || error.is(LOCK_NOT_AVAILABLE) => Ok(None),
+        Err(error) if error.is(INSUFFICIENT_PRIVILEGE) || error.is(LOCK_NOT_AVAILABLE) => Ok(None),
         called => called.map(|_| None),
     }
 }

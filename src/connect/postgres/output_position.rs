@@ -7,7 +7,7 @@ use quorate_convert::Zookie;
 
 use super::address::Address;
 use super::connection::{Connection, Row};
-use super::error::PostgresError;
+use super::error::{INSUFFICIENT_PRIVILEGE, PostgresError};
 use super::output_functions::closing_statements;
 use super::output_lease::{LastCommit, OutputLease, session_key, writer_key};
 use super::quoting::{identifier, literal};
@@ -186,7 +186,7 @@ impl PositionTable {
         self.begin().await?;
         let mut rows = self.connection.run(sql, runs).await;
         if let Err(PostgresError::Refused { code, hint, .. }) = &mut rows
-            && code == "42501"
+            && code == INSUFFICIENT_PRIVILEGE
         {
             *hint = format!("with row-level security, {ROW_SECURITY_REMEDY}");
         }
@@ -381,7 +381,7 @@ async fn make(connection: &mut Connection, schema: &str) -> Result<(), Connector
     let user = connection.query("SELECT current_user").await?;
     match connection.query(&sql).await {
         Ok(_) => Ok(()),
-        Err(error) if error.is("42501") => {
+        Err(error) if error.is(INSUFFICIENT_PRIVILEGE) => {
             let user = identifier(field(&user, 0).unwrap_or_default());
             Err(ConnectorError::Setup(format!(
                 "the user may not create the schema for the output; run as an administrator: CREATE SCHEMA {quoted} \
