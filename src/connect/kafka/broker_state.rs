@@ -1,7 +1,7 @@
 //! What the brokers have when the Kafka connector connects, and how that differs from the connector's stored position:
 //! whether reading can continue, and which topics have lost messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::address::Address;
@@ -60,6 +60,11 @@ impl BrokerState {
 
     pub(super) fn has_topic(&self, name: &str, id: &str) -> bool {
         self.topics.get(name).is_some_and(|topic| topic.id == id)
+    }
+
+    /// The topics with several partitions.
+    pub(super) fn partitioned(&self) -> BTreeSet<String> {
+        self.topics.iter().filter(|(_, topic)| topic.partitions > 1).map(|(name, _)| name.clone()).collect()
     }
 
     /// Reads the ends of the partitions. Returns the partitions that have lost messages from before `position`, each with the

@@ -14,7 +14,7 @@ use super::tables::Tables;
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
-use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS};
+use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
 
 #[derive(Debug, Clone)]
 pub(super) struct Message {
@@ -69,48 +69,74 @@ pub(super) struct Batch {
     pub(super) bound: Vec<(String, Arc<BoundTable>)>,
 }
 
+/// Which messages a builder gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// All messages, in their order.
+    Stream,
+    /// Only the newest message of each row, topic by topic. Old snapshots among them begin no generation, or what was read before
+    /// them would lose against changes that Debezium repeats.
+    Reload {
+        /// Deletions sent before this time are ignored: the cluster lacks these rows, and they are not sent again.
+        replays_since: i64,
+    },
+}
+
 pub(super) struct BatchBuilder {
     pub(super) tables: Tables,
     /// The position after all messages that were read.
     pub(super) position: TopicsPosition,
     decoder: Decoder,
     batch: Batch,
-    /// The number of rows that makes a batch full.
-    pub(super) max_rows: usize,
-    /// Ignores deletions sent before this time: the cluster lacks these rows, and they are not sent again.
-    pub(super) forgets_before: i64,
-    /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
-    /// was read before them would lose against changes that Debezium repeats.
-    pub(super) is_loading: bool,
+    mode: Mode,
     /// The topics whose last row of the current snapshot has arrived.
     complete_topics: BTreeSet<String>,
     /// The topics with several partitions.
-    pub(super) partitioned: BTreeSet<String>,
+    partitioned: BTreeSet<String>,
 }
 
 impl BatchBuilder {
     pub(super) fn new(tables: Tables, position: TopicsPosition) -> Self {
-        let decoder = Decoder::default();
-        let batch = Batch::default();
-        let max_rows = MAX_CALL_ROWS;
-        let forgets_before = i64::MIN;
         Self {
             tables,
             position,
-            decoder,
-            batch,
-            max_rows,
-            forgets_before,
-            is_loading: false,
+            decoder: Decoder::default(),
+            batch: Batch::default(),
+            mode: Mode::Stream,
             complete_topics: BTreeSet::new(),
             partitioned: BTreeSet::new(),
         }
     }
 
+    /// `partitioned` are the topics with several partitions.
+    pub(super) fn for_stream(tables: Tables, position: TopicsPosition, partitioned: BTreeSet<String>) -> Self {
+        Self { partitioned, ..Self::new(tables, position) }
+    }
+
+    /// Debezium may still repeat the messages since the time `replays_since`.
+    pub(super) fn for_reload(
+        tables: Tables,
+        position: TopicsPosition,
+        partitioned: BTreeSet<String>,
+        replays_since: i64,
+    ) -> Self {
+        Self { mode: Mode::Reload { replays_since }, ..Self::for_stream(tables, position, partitioned) }
+    }
+
+    /// The builder for the messages after a reload, with the columns and the snapshots that the reload has seen.
+    pub(super) fn into_stream(self) -> Self {
+        Self { mode: Mode::Stream, ..self }
+    }
+
+    fn is_reloading(&self) -> bool {
+        self.mode != Mode::Stream
+    }
+
     /// Whether the batch should be stored before more is read.
     pub(super) fn is_full(&self) -> bool {
         let Batch { changes, beside, .. } = &self.batch;
-        changes.len() + beside.len() >= self.max_rows || changes.bytes() >= MAX_CALL_BYTES
+        let max_rows = if self.is_reloading() { PREFERRED_CALL_ROWS } else { MAX_CALL_ROWS };
+        changes.len() + beside.len() >= max_rows || changes.bytes() >= MAX_CALL_BYTES
     }
 
     /// The changes since the last call.
@@ -210,13 +236,13 @@ impl BatchBuilder {
         self.follows_deletion(message, matches!(state, State::Gone));
         let is_void = origin.as_ref().is_some_and(|origin| self.is_void(topic, origin));
         let version = match origin.map(|origin| origin.snapshot) {
-            Some(SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End) if self.is_loading => {
+            Some(SnapshotMarker::Whole | SnapshotMarker::Last | SnapshotMarker::End) if self.is_reloading() => {
                 self.position.order.snapshot_version()
             }
             _ => self.position.order.version(topic, message.partition, origin.as_ref()),
         };
         let is_old = is_void || self.position.order.is_behind(version);
-        self.note_deletion(topic, &key, is_old && !self.is_loading && matches!(state, State::Gone));
+        self.note_deletion(topic, &key, is_old && !self.is_reloading() && matches!(state, State::Gone));
         if !is_void {
             self.add(message, key, Change { version, state });
         }
@@ -242,7 +268,7 @@ impl BatchBuilder {
     fn tombstone(&mut self, message: &Message) -> Result<(), String> {
         let key = self.key(message)?;
         // A reload reads either a deletion or its tombstone.
-        if self.is_loading || !self.follows_deletion(message, false) {
+        if self.is_reloading() || !self.follows_deletion(message, false) {
             let version = self.position.order.latest();
             self.add(message, key, Change { version, state: State::Gone });
         }
@@ -273,7 +299,8 @@ impl BatchBuilder {
     }
 
     fn add(&mut self, message: &Message, key: RowKey, change: Change) {
-        let is_forgotten = message.time < self.forgets_before && matches!(change.state, State::Gone);
+        let is_old = matches!(self.mode, Mode::Reload { replays_since } if message.time < replays_since);
+        let is_forgotten = is_old && matches!(change.state, State::Gone);
         if !is_forgotten {
             self.add_change(&message.topic, key, change);
         }

@@ -126,28 +126,17 @@ impl Connector for Attempts {
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         tables.learn(&stored_columns(cluster, job.mapping.source()).await?);
         ingester.source.bound.extend(tables.bound());
-        if reason.is_none() && resumes {
-            tables.store_again();
-            ingester.resume_reconcile().await?;
-        } else if reason.is_none() {
-            ingester.learn().await?;
-            ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
-        } else {
+        let mut builder = if let Some(reason) = reason {
             // A reload learns the columns from the messages.
-            tables = Tables::new(&job.mapping, &job.address.prefix);
+            let tables = Tables::new(&job.mapping, &job.address.prefix);
             ingester.source.losses = found.losses(&tables.topics(), &position, &truncations, ingester.row_count() > 0);
-        }
-        let mut builder = BatchBuilder::new(tables, position);
-        builder.partitioned =
-            found.topics.iter().filter(|(_, topic)| topic.partitions > 1).map(|(name, _)| name.clone()).collect();
-        if let Some(reason) = reason {
             match found.validate(excused, job.is_full.then_some(&ingester.position)) {
                 Err(_) if resumes && Mutant::HoldsExcuseLosses.is_on() => {}
                 validated => validated?,
             }
             listener(ConnectorEvent::Reading { reason });
-            let Some(mut reload) =
-                super::initial_load::read(&found, &truncations, &mut builder, &mut ingester, stop).await?
+            let Some((mut reload, builder)) =
+                super::initial_load::read(&found, &truncations, tables, &mut ingester, stop).await?
             else {
                 ingester.lease.release().await;
                 return Ok(());
@@ -162,7 +151,17 @@ impl Connector for Attempts {
             }
             ingester.finish_reload(reload, builder.position.clone()).await?;
             progress.has_all = true;
-        }
+            builder
+        } else {
+            if resumes {
+                tables.store_again();
+                ingester.resume_reconcile().await?;
+            } else {
+                ingester.learn().await?;
+                ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
+            }
+            BatchBuilder::for_stream(tables, position, found.partitioned())
+        };
         for (name, topic) in &found.topics {
             builder.position.topics.entry(name.clone()).or_default().0.clone_from(&topic.id);
         }

@@ -243,6 +243,7 @@ impl Tables {
     }
 
     /// Forgets which columns are stored and the keys, so that all are stored again.
+    #[cfg(test)]
     pub(super) fn forget(&mut self) {
         for table in self.tables.values_mut() {
             table.kept = None;
