@@ -1,20 +1,24 @@
 //! Keeps the bans that Kafka may have lost, until they arrive again or an operator confirms their removal.
 //!
-//! Example: `view = viewer - banned`, and the table `bans` has rows for Bob and Eve.
+//! Example: `view = viewer - banned`, and the table `bans` has rows for Bob and Eve. Both rows have versions of generation 4.
 //!
 //! 1. Somebody deletes the topic of `bans`. That is a [`Loss`]. Meanwhile, the database lifts Bob's ban.
-//! 2. The connector *reloads*: it reads all topics from their beginning. It finds neither ban, so both rows are *unseen*.
-//! 3. A reload usually removes unseen rows, which would let Eve in. So the connector *holds* both rows: they stay in the
-//!    cluster, and the source reports trouble. Later changes are applied as usual.
-//! 4. Debezium takes a snapshot. Eve's row arrives, and is no longer held.
-//! 5. The operator runs `quorate connect sources confirm`. The connector removes Bob's row, and the trouble ends.
+//! 2. The connector *reloads* in generation 5: it reads all topics from their beginning. It finds neither ban, so both rows are *unseen*.
+//! 3. A reload opens a *reconcile*, which ends with a *sweep* of all rows that were not sent again. That would let Eve in. So the
+//!    connector *holds* both rows: it delays the sweep, and the source reports trouble. Later changes are applied as usual.
+//! 4. The connector restarts. Its position has an [`OpenReconcile`], with `unseen_below: 5` and `held_below: {"public.bans": 5}`. So it
+//!    finds both rows again by their versions, without a reload.
+//! 5. Debezium takes a snapshot. Eve's row arrives with a later generation, and is no longer held.
+//! 6. The operator runs `quorate connect sources confirm`. The connector removes Bob's row, the sweep runs, and the trouble ends.
 //!
-//! A hold also begins without a reload, when a snapshot of all tables has no row of `bans`. And users that an incomplete
-//! snapshot has not reached are held if other rows join them: the sweep would remove the users, but not update those rows.
+//! Two other holds need the other fields of [`OpenReconcile`]:
 //!
-//! The cluster accepts a confirmation only during a *reconcile*, which ends with a *sweep* of all rows that were not sent
-//! again. So a hold keeps a reconcile open, and delays its sweep. Each new hold begins a new reconcile, which cancels earlier
-//! confirmations. A restarted connector finds the held rows by their versions: see [`OpenReconcile`].
+//! - **A snapshot of all tables has no row of `bans`,** while the connector follows the topics. The cluster accepts a confirmation only
+//!   during a reconcile, so the connector opens one without a reload. That cancels earlier confirmations. No row has been sent in this
+//!   reconcile, so `must_resend` has the connector send all stored rows back to the cluster before the sweep.
+//! - **Grants join `users`, and an incomplete snapshot has not reached Ann.** The sweep would remove Ann's row, but not update the grants
+//!   that join her. So her row is held too, and `joined` names her table. A connector of 1.5 does not know such a hold, so the stored
+//!   position shows that version another `unseen_below`, and has the true one in `true_unseen_below`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,7 +33,8 @@ use super::partition_merge::now;
 use super::position::TopicsPosition;
 use super::tables::COLUMNS;
 use super::verdicts::{Absence, Fate, fate};
-use crate::change::{Change, RowUpdate, RowVersion, State};
+use super::version_order::Backdated;
+use crate::change::{Change, RowUpdate, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -39,6 +44,8 @@ use crate::row::RowKey;
 use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, calls, kept};
 
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The [`OpenReconcile::unseen_below`] of a reconcile without unseen rows: no generation is lower.
+const NO_ROW_IS_UNSEEN: u64 = 0;
 
 /// Why a topic may lack rows that its table has. A topic with several losses reports the first one in this list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -157,6 +164,17 @@ impl OpenReconcile {
     }
 }
 
+/// What a restarted connector finds a stored row to be.
+enum ResumedRow {
+    /// A hidden row may be a deleted user, who must get no further grant, so no lookup finds the row.
+    Held {
+        is_hidden: bool,
+    },
+    /// Unseen, but not held.
+    AwaitsSweep,
+    Seen,
+}
+
 /// The unseen rows that wait for a confirmation.
 #[derive(Default)]
 pub(super) struct HeldRows {
@@ -221,7 +239,7 @@ pub(super) struct MissedBySnapshot {
 /// only the sweep removes such a row.
 pub(super) fn deletion(RowId { table, key }: &RowId, generation: u64) -> Option<RowUpdate> {
     let table = TableName::parse(table).filter(|name| name.to_string() == *table)?;
-    let version = RowVersion { commit: generation.saturating_sub(1), part: u64::MAX };
+    let version = Backdated::Deletion.before(generation);
     Some(RowUpdate { table, key: RowKey::stored(key), change: Change { version, state: State::Gone } })
 }
 
@@ -268,9 +286,28 @@ impl Topics {
             let holds_all_unseen = self.held.as_ref().is_some_and(|held| held.others.is_empty());
             let joins_all = stored.joined.values().all(|joined| *joined == Joined::All);
             stored.true_unseen_below = stored.unseen_below;
-            stored.unseen_below = (holds_all_unseen && joins_all).then_some(0);
+            stored.unseen_below = (holds_all_unseen && joins_all).then_some(NO_ROW_IS_UNSEEN);
         }
         stored
+    }
+
+    /// Recognises a stored row by its version, after a restart.
+    fn resumed(&self, row: &wire::SourceRow) -> ResumedRow {
+        let joined = self.reconcile.joined.get(&row.table).copied();
+        let is_unseen = self.reconcile.is_unseen(row);
+        // A table can have both bans and grants. Unseen grants are left to the sweep, unless rows join them.
+        let is_for_sweep = joined.is_none() && is_unseen && {
+            let effect = self.effects.of_row(row);
+            effect.grants && !effect.restricts
+        };
+        if self.reconcile.holds(row) && !is_for_sweep {
+            let is_hidden = joined == Some(Joined::Part) && !self.effects.is_looked_up_by_restriction(&row.table);
+            ResumedRow::Held { is_hidden }
+        } else if is_unseen {
+            ResumedRow::AwaitsSweep
+        } else {
+            ResumedRow::Seen
+        }
     }
 
     /// The status of a source that holds rows.
@@ -357,7 +394,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         position: TopicsPosition,
     ) -> Result<(), ConnectorError> {
         if self.sweeping.is_none() {
-            self.source.reconcile = OpenReconcile { unseen_below: Some(0), ..OpenReconcile::default() };
+            self.source.reconcile = OpenReconcile { unseen_below: Some(NO_ROW_IS_UNSEEN), ..OpenReconcile::default() };
         }
         let mut held = self.source.held.take().unwrap_or_default();
         held.confirmed_at = None;
@@ -388,28 +425,22 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             let page = self.page("", cursor).await?;
             let (mut joined, mut hidden) = (Vec::new(), Vec::new());
             for row in page.rows.into_iter().filter(|row| row.table != COLUMNS) {
-                let was_joined = self.source.reconcile.joined.get(&row.table).copied();
-                // A table can have both bans and grants. Unseen grants are left to the sweep, unless rows join them.
-                let is_for_sweep = was_joined.is_none() && self.source.reconcile.is_unseen(&row) && {
-                    let effect = self.source.effects.of_row(&row);
-                    effect.grants && !effect.restricts
-                };
-                if self.source.reconcile.holds(&row) && !is_for_sweep {
-                    let effect = self.source.effects.of_row(&row);
-                    // This may be a deleted user, who must get no further grant. Bans always follow their joins.
-                    let is_hidden = was_joined == Some(Joined::Part)
-                        && !self.source.effects.is_looked_up_by_restriction(&row.table);
-                    if is_hidden {
-                        hidden.extend(self.source.stored(&row));
-                    } else {
-                        self.offer_to_joins(&row);
+                match self.source.resumed(&row) {
+                    ResumedRow::Held { is_hidden } => {
+                        let effect = self.source.effects.of_row(&row);
+                        if is_hidden {
+                            hidden.extend(self.source.stored(&row));
+                        } else {
+                            self.offer_to_joins(&row);
+                        }
+                        // Bans always follow their joins.
+                        joined.extend(self.source.joined_values(&row).filter(|_| effect.restricts || !is_hidden));
+                        held.add(RowId::of(&row), effect.grants);
                     }
-                    joined.extend(self.source.joined_values(&row).filter(|_| effect.restricts || !is_hidden));
-                    held.add(RowId::of(&row), effect.grants);
-                } else if self.source.reconcile.is_unseen(&row) {
-                    held.others.insert(RowId::of(&row));
-                } else {
-                    joined.extend(self.source.stored(&row).filter(|it| self.source.is_linked(&it.table)));
+                    ResumedRow::AwaitsSweep => _ = held.others.insert(RowId::of(&row)),
+                    ResumedRow::Seen => {
+                        joined.extend(self.source.stored(&row).filter(|it| self.source.is_linked(&it.table)))
+                    }
                 }
             }
             self.lookups.apply(joined);

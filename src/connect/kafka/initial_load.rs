@@ -31,7 +31,6 @@ use super::broker_state::BrokerState;
 use super::change_batches::{BatchBuilder, Decoded, Message, is_deletion};
 use super::held_rows::Loss;
 use super::ingest::{TopicIngester, has_other_values, row_digest};
-use super::late_rows::LateRows;
 use super::message::{DecodedMessage, RowEvent};
 use super::newest_messages::{NewestMessages, TopicMessages};
 use super::offset_range::OffsetRange;
@@ -43,6 +42,7 @@ use super::skipped_deletions::SkippedDeletions;
 use super::snapshots::DebeziumSnapshots;
 use super::tables::Tables;
 use super::verdicts::{Evidence, Verdict, judge};
+use super::version_order::Backdated;
 use crate::change::{Change, RowVersion, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -56,9 +56,6 @@ use crate::row_relationships::{kept, row_change};
 /// Older deletions are stored only if they are unread and the cluster has their row. After a crash,
 /// Debezium repeats only minutes.
 const REPLAY_WINDOW_MS: i64 = 24 * 3600 * 1000;
-/// The version, within the generation before a reload, of a row that an unfinished snapshot has not reached: later than all
-/// changes, with room for those of looked up rows.
-const UNREACHED_PART: u64 = u64::MAX - (1 << 32);
 
 /// Begins the reconcile. The consumed offsets that still mean something stay stored, in case the read is interrupted.
 async fn begin<C: ConnectorApi>(
@@ -70,9 +67,7 @@ async fn begin<C: ConnectorApi>(
     ingester.source.reconcile.unseen_below = None;
     ingester.source.reconcile.must_resend = false;
     ingester.source.skipped = SkippedDeletions::default();
-    // Rows that were late before are still expected. No row has a lower version than this one, so only the sweep is delayed.
-    let expected = ingester.source.late.removals.keys().map(|table| (table.clone(), (0, 0)));
-    ingester.source.late = LateRows::new(expected.collect());
+    ingester.source.late = ingester.source.late.for_reload();
     let stored = ingester.source.mark(&position).position;
     ingester.position = position;
     ingester.lease.begin_reconcile(stored).await
@@ -217,8 +212,7 @@ fn expect_late_rows<C: ConnectorApi>(
     let partitioned = found.partitioned();
     let may_be_late = |name: &&String| has_rows && partitioned.contains(*name) && snapshots.is_recent(name, found.time);
     for table in restricting.keys().filter(may_be_late).filter_map(|name| tables.name(name)) {
-        // No row has a lower version, so only the sweep is delayed.
-        ingester.source.late.delay_removal(table, RowVersion::default());
+        ingester.source.late.delay_sweep(table);
     }
 }
 
@@ -395,8 +389,8 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
         }
         match verdict {
             Verdict::Current => return self.builder.read_decoded(message, decoded).map_err(ConnectorError::Setup),
-            Verdict::Deleted => self.add_before_reload(message, &decoded, u64::MAX),
-            Verdict::Unreached => self.add_before_reload(message, &decoded, UNREACHED_PART),
+            Verdict::Deleted => self.add_before_reload(message, &decoded, Backdated::Deletion),
+            Verdict::Unreached => self.add_before_reload(message, &decoded, Backdated::UnreachedRow),
             Verdict::Ignored if is_outdated => (self.ingester.listener)(ConnectorEvent::Note(format!(
                 "topic {} has old messages of rows that were deleted or changed since. These messages are ignored until their \
                  rows are sent again",
@@ -413,17 +407,17 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
             self.reload.stored.insert(row.key.clone(), StoredRow { row: row.clone(), is_consumed });
         }
         if verdict == Verdict::Removed {
-            self.reload.removed.insert(row_digest(&row.table, &row.key));
+            self.reload.evidence.removed.insert(row_digest(&row.table, &row.key));
         }
         if matches!(verdict, Verdict::Unreached | Verdict::Doubtful) {
             let digest = row_digest(&row.table, &row.key);
-            self.reload.doubtful.insert(digest);
+            self.reload.evidence.doubtful.insert(digest);
             // No grant may rely on values that the message has changed. An earlier reload may have consumed that message
             // without applying it.
             let stays_in_joins =
                 self.ingester.source.keeps_joins(&row.table) && self.differs(decoded, row) == Some(false);
             if stays_in_joins {
-                self.reload.joined.insert(digest);
+                self.reload.evidence.joined.insert(digest);
             }
             if stays_in_joins || self.ingester.source.effects.is_looked_up_by_restriction(&row.table) {
                 self.ingester.offer_to_joins(row);
@@ -432,9 +426,9 @@ impl<C: ConnectorApi> TopicLoad<'_, '_, C> {
     }
 
     /// Adds the change of a message with a version in the generation before the reload.
-    fn add_before_reload(&mut self, message: &Message, decoded: &Decoded, part: u64) {
+    fn add_before_reload(&mut self, message: &Message, decoded: &Decoded, kind: Backdated) {
         if let Some((key, state)) = self.builder.row_key(message).zip(self.builder.row_state(self.topic, decoded)) {
-            let version = RowVersion { commit: self.ingester.position.since.saturating_sub(1), part };
+            let version = kind.before(self.ingester.position.since);
             self.builder.add_change(self.topic, key, Change { version, state });
         }
     }

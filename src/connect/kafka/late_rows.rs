@@ -20,6 +20,9 @@ pub(super) const QUIET_TIME_MS: u64 = 10_000;
 /// The most that the time between two complete reads counts.
 const MAX_STEP_MS: u64 = 2_000;
 
+/// No row has a lower version. So a delayed removal below this version removes nothing, and only makes the sweep wait.
+const ONLY_THE_SWEEP: RowVersion = RowVersion { commit: 0, part: 0 };
+
 /// By table: the version below which rows are still to be removed.
 pub(super) type DelayedRemovals = BTreeMap<String, (u64, u64)>;
 
@@ -33,6 +36,17 @@ pub(super) struct LateRows {
 impl LateRows {
     pub(super) fn new(removals: DelayedRemovals) -> Self {
         Self { removals, ..Self::default() }
+    }
+
+    /// Expects late rows of the same tables. The reload decides anew which rows are missing.
+    pub(super) fn for_reload(&self) -> Self {
+        let RowVersion { commit, part } = ONLY_THE_SWEEP;
+        Self::new(self.removals.keys().map(|table| (table.clone(), (commit, part))).collect())
+    }
+
+    /// Makes the sweep wait for late rows of `table`.
+    pub(super) fn delay_sweep(&mut self, table: &TableName) {
+        self.delay_removal(table, ONLY_THE_SWEEP);
     }
 
     pub(super) fn are_expected(&self) -> bool {

@@ -1,13 +1,22 @@
 //! Stores the rows of a *reload* (a read of all topics from their beginning), so that nobody gets access on the way.
 //!
 //! Example: while no connector runs, Bob leaves a team, and then the team gets a document. A reload reads table by table, and
-//! may find the document first. No order of tables is always safe, since leaving a banned team gives access.
+//! may find the document first. No order of tables is always safe, since leaving a banned team gives access. So rows that differ
+//! from the cluster's are *deferred*, and their [`Impact`] decides when they are stored:
 //!
-//! So only the rows that the cluster already has are stored as they are read. Rows that differ are *deferred*, and are stored
-//! in one call at the end, together with the deletion of the rows that the reload has not seen. If one call is too small,
-//! the changes that take access away go first, unless other rows give the same relationships again. The first load has nothing to compare with, and defers nothing.
+//! | row | the topics say | impact | stored |
+//! |---|---|---|---|
+//! | Ann's membership | the same as the cluster | none | at once, so that the sweep spares the row |
+//! | Tom's ban | the row is new | `Denies` | at the end of its table |
+//! | Bob's membership | the row is deleted | `Denies` | at the end of its table |
+//! | the team's document | the row is new | `Grants` | in the last call |
+//! | Eve's ban | nothing, since compaction has dropped its tombstone | `LiftsBan` | in the last call, if [`fate`] allows that |
 //!
-//! A change that only takes access away is safe at any time, so it usually waits only for the end of its table.
+//! If one call is too small for the last changes, they are stored in the order of their impacts. The first load has nothing to
+//! compare with, and defers nothing.
+//!
+//! An early revocation is safe, but it would lock Ann out if the database has only given her row a new key. So each place that stores
+//! revocations early looks for the grant that replaces them, with its own rule: see [`Difference`].
 
 use std::collections::{HashMap, HashSet};
 
@@ -102,6 +111,14 @@ struct Deferred {
 }
 
 /// The relationships that a change adds to those of its row, and removes from them.
+///
+/// Three rules pair a revocation with the grant that replaces it. The more a wrong pair would cost, the stricter is the rule:
+///
+/// | rule | compares | a pair means |
+/// |---|---|---|
+/// | [`Self::revokes_from`] | subjects | the revocation waits for the end of the reload |
+/// | [`Self::only_regrants`] | resources and subjects | the grant is stored although the reload is stuck |
+/// | [`Self::is_undone_by`] | whole relationships | the revocation is stored after all grants |
 #[derive(Default)]
 struct Difference {
     added: Box<[RelationshipDigest]>,
@@ -114,6 +131,21 @@ impl Difference {
             added: after.iter().filter(|new| !before.contains(new)).map(|new| RelationshipDigest::of(new)).collect(),
             removed: before.iter().filter(|old| !after.contains(old)).map(RelationshipDigest::of).collect(),
         }
+    }
+
+    /// Whether the change removes a relationship of one of `subjects`.
+    fn revokes_from(&self, subjects: &HashSet<u128>) -> bool {
+        self.removed.iter().any(|it| subjects.contains(&it.objects.subject))
+    }
+
+    /// Whether the change adds relationships, but only between objects that lose one in `revoked`.
+    fn only_regrants(&self, revoked: &HashSet<ObjectPair>) -> bool {
+        !self.added.is_empty() && self.added.iter().all(|it| revoked.contains(&it.objects))
+    }
+
+    /// Whether the change only removes relationships, and other changes have `added` all of them.
+    fn is_undone_by(&self, added: &HashSet<u128>) -> bool {
+        self.added.is_empty() && !self.removed.is_empty() && self.removed.iter().all(|it| added.contains(&it.whole))
     }
 }
 
@@ -165,22 +197,32 @@ pub(super) struct Reload {
     /// Whether the cluster had rows at the start, and how many of those have not been seen yet, at most.
     pub(super) has_rows: bool,
     unseen_rows: u64,
+    /// The rows whose message the reload has applied.
     seen: HashSet<u128>,
-    /// By key.
+    /// The cluster's copies of the rows in the current batch, by key.
     pub(super) stored: HashMap<String, StoredRow>,
     /// The number of stored rows that did not match their consumed message.
     pub(super) repaired: u64,
-    /// The topics whose last snapshot is incomplete, and the stored rows that only such a snapshot suggests to be deleted.
+    /// The topics whose last snapshot is incomplete.
     pub(super) snapshot_losses: Losses,
-    pub(super) doubtful: HashSet<u128>,
-    /// The doubtful rows that grants still join.
-    pub(super) joined: HashSet<u128>,
-    /// The stored rows that a TRUNCATE or a complete snapshot has removed.
-    pub(super) removed: HashSet<u128>,
+    pub(super) evidence: AbsenceEvidence,
+    /// The changes that wait, the number of the last one, and the memory of those that may be stored early.
     deferred: HashMap<u128, Deferred>,
     sequence: u64,
     deferred_bytes: usize,
+    /// The rows that will wait for a confirmation.
     held: HeldRows,
+}
+
+/// What the messages have told about stored rows that may stay unseen. That decides their [`Fate`] at the end of the reload.
+#[derive(Default)]
+pub(super) struct AbsenceEvidence {
+    /// The rows that a TRUNCATE or a complete snapshot has removed.
+    pub(super) removed: HashSet<u128>,
+    /// The rows that only an incomplete snapshot suggests to be deleted.
+    pub(super) doubtful: HashSet<u128>,
+    /// The doubtful rows that grants still join.
+    pub(super) joined: HashSet<u128>,
 }
 
 impl Reload {
@@ -229,21 +271,21 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     /// Defers a change if it affects access, and otherwise returns it.
     fn compare(&mut self, reload: &mut Reload, update: RowUpdate) -> Option<RowUpdate> {
         let RowUpdate { table: name, key, change } = &update;
-        // A row that an unfinished snapshot has not reached has an earlier generation than the reload.
-        let is_doubtful = change.version.commit < self.position.since && !matches!(change.state, State::Gone);
-        if !reload.has_rows && !is_doubtful {
+        // Such a row has the version `Backdated::UnreachedRow`, of an earlier generation than the reload.
+        let is_unreached = change.version.commit < self.position.since && !matches!(change.state, State::Gone);
+        if !reload.has_rows && !is_unreached {
             return Some(update);
         }
         let effects = &self.source.effects;
         let wanted = row_change(name, key, change, &self.lookups);
-        if is_doubtful {
+        if is_unreached {
             let relationships = relationships_of(&wanted).cloned().collect();
             let effect =
                 effects.of_row(&wire::SourceRow { table: wanted.table.clone(), relationships, ..Default::default() });
             let is_joined = reload.stored.contains_key(&wanted.key) && self.source.keeps_joins(&wanted.table);
             if !effect.restricts && !is_joined {
                 // If the row was a ban, this message has lifted that ban.
-                reload.doubtful.remove(&row_digest(&wanted.table, &wanted.key));
+                reload.evidence.doubtful.remove(&row_digest(&wanted.table, &wanted.key));
                 return None;
             }
             reload.held.add(RowId::new(&wanted.table, &wanted.key), effect.grants);
@@ -286,17 +328,15 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let added: HashSet<u128> = due.iter().flat_map(|change| &change.difference.added).map(|it| it.whole).collect();
         // Once the rows that give the same relationships are stored, such a denial changes nothing. Earlier, it would lock out
         // the members of a team whose rows all get new keys.
-        let is_replaced = |change: &Deferred| {
+        let is_undone = |change: &Deferred| {
             if Mutant::RowsShareNothing.is_on() {
                 return false;
             }
-            let Difference { added: own, removed } = &change.difference;
-            let only_removes = change.impact == Impact::Denies && own.is_empty() && !removed.is_empty();
-            only_removes
-                && removed.iter().all(|it| added.contains(&it.whole))
+            change.impact == Impact::Denies
+                && change.difference.is_undone_by(&added)
                 && !self.source.effects.is_looked_up(&change.update.table.to_string())
         };
-        due.sort_by_cached_key(|change| (is_replaced(change), change.impact, change.sequence));
+        due.sort_by_cached_key(|change| (is_undone(change), change.impact, change.sequence));
         for step in due.chunks(rows_per_step()) {
             self.changes(step.iter().map(|change| change.update.clone()).collect(), Position::next_step).await?;
         }
@@ -317,8 +357,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             // Such a row may have been compared before the rows that it looks up were read.
             let is_uncertain = matches!(&change.update.change.state, State::Present { table, .. }
                 if table.is_looked_up() && !table.lookups().is_empty());
-            let is_replaced = change.difference.removed.iter().any(|it| granted.contains(&it.objects.subject));
-            change.impact == Impact::Denies && change.update.table == *table && !is_uncertain && !is_replaced
+            let may_be_replaced = change.difference.revokes_from(&granted);
+            change.impact == Impact::Denies && change.update.table == *table && !is_uncertain && !may_be_replaced
         };
         self.store_early(reload, is_due).await
     }
@@ -337,11 +377,8 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 .filter(|change| change.impact == Impact::Denies)
                 .flat_map(|change| change.difference.removed.iter().map(|it| it.objects))
                 .collect();
-            let is_due = |change: &Deferred| {
-                let added = &change.difference.added;
-                let replaces = !added.is_empty() && added.iter().all(|it| revoked.contains(&it.objects));
-                change.impact <= Impact::MixedWrite || replaces
-            };
+            let is_due =
+                |change: &Deferred| change.impact <= Impact::MixedWrite || change.difference.only_regrants(&revoked);
             match self.store_deferred(reload, is_due).await {
                 Err(ConnectorError::Stuck(_)) => self.store_early(reload, is_due).await?,
                 stored => stored?,
@@ -437,7 +474,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 }
                 let impact = Impact::of_deletion(&self.source.effects, &row);
                 let (id, difference) = (RowId::of(&row), Difference::between(&row.relationships, &[]));
-                let joined = reload.joined.contains(&digest).then(|| Box::new(row));
+                let joined = reload.evidence.joined.contains(&digest).then(|| Box::new(row));
                 unseen.push(UnseenRow { id, impact, difference, fate, joined });
             }
             self.send_heartbeat().await?;
@@ -468,7 +505,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let digest = row_digest(&row.table, &row.key);
         let may_be_lost = match self.source.loss_of(&row.table) {
             Some(_) if Mutant::DeletedRowsAreHeld.is_on() => true,
-            Some((_, loss)) => !loss.is_of_snapshot() || reload.doubtful.contains(&digest),
+            Some((_, loss)) => !loss.is_of_snapshot() || reload.evidence.doubtful.contains(&digest),
             // The rows of a table that is no longer mapped may have moved to a topic with a loss.
             None => !self.source.topic_names.contains_key(&row.table),
         };
@@ -477,7 +514,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 |(object_type, relation)| incomplete.contains(&wire::SourceRelation { object_type, relation });
             return fate(Absence::MaybeLost, self.source.effects.relations(row).into_iter().any(is_incomplete));
         }
-        let absence = if !reload.removed.contains(&digest) {
+        let absence = if !reload.evidence.removed.contains(&digest) {
             Absence::Unexplained
         } else if self.source.late.removals.contains_key(&row.table) {
             Absence::RemovedUnlessLate

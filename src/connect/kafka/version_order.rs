@@ -1,6 +1,17 @@
 //! Assigns a version to each row change that the Kafka connector reads, so that an older state of a row never replaces
 //! a newer one. A version consists of a *generation* (an epoch counter) and an order within the generation.
 //!
+//! Example, with PostgreSQL. The cluster skips a change whose version is lower than that of its row:
+//!
+//! | event | log position | generation | order |
+//! |---|---|---|---|
+//! | the first snapshot reads Bob's grant | 100 | 1 | before all changes |
+//! | an update changes that grant | 110 | 1 | by position 110 |
+//! | a deletion revokes the grant | 120 | 1 | by position 120 |
+//! | an incremental snapshot reads Ann's row | 150 | 2 | before all changes |
+//! | Debezium has crashed, and repeats the update | 110 | 1 | by position 110, so Bob's grant stays deleted |
+//! | Ann's row changes, in a transaction that was open during the snapshot | 140 | 2 | by position 140, so the change counts |
+//!
 //! The events of a row are in one partition, in the order in which they happened. But after a crash, Debezium repeats
 //! the last events. So if an event has a position in the database's log, that position decides.
 //!
@@ -51,6 +62,28 @@ pub(super) struct VersionOrder {
     /// The last change of each partition since the start.
     #[serde(skip)]
     partitions: BTreeMap<String, BTreeMap<usize, LastChange>>,
+}
+
+/// A state that gets a version at the end of the previous generation. So it replaces the states of earlier generations, and any
+/// message of the current generation replaces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Backdated {
+    /// A row that an unfinished snapshot has not reached. The end of that snapshot can still remove the row.
+    UnreachedRow,
+    /// A deletion. The row may have come back since, with another encoding of its key.
+    Deletion,
+}
+
+impl Backdated {
+    pub(super) fn before(self, generation: u64) -> RowVersion {
+        /// An unreached row gets a later version whenever a row that it looks up changes.
+        const ROOM_FOR_LOOKUPS: u64 = 1 << 32;
+        let part = match self {
+            Self::UnreachedRow => u64::MAX - ROOM_FOR_LOOKUPS,
+            Self::Deletion => u64::MAX,
+        };
+        RowVersion { commit: generation.saturating_sub(1), part }
+    }
 }
 
 /// The last change of a partition in the log of MySQL or MariaDB.
