@@ -18,9 +18,9 @@ from pathlib import Path
 import rounds
 import tables
 import upkeep
+from grpc_client import field
 from harness import KEY, Cluster, Processes, calm, end_on_signals, scratch_folder
 from rounds import Level
-from upkeep import field
 
 PEOPLE, TEAM = 50_000, 20
 LOOKUP = "/authzed.api.v1.PermissionsService/LookupSubjects"
@@ -47,10 +47,14 @@ def title(people: int) -> str:
     return f"who can view: {people:,} people in {people // TEAM:,} teams, 1 client"
 
 
+def person(number: int) -> str:
+    return f"person{number:07}"
+
+
 def relationships(people: int) -> Iterator[str]:
     yield from ("handbook:a#org@company:a", "handbook:a#viewer@team:all#member", "company:a#member@team:all#member")
     yield from (f"team:all#member@team:t{first // TEAM}#member" for first in range(0, people, TEAM))
-    yield from (f"team:t{number // TEAM}#member@user:person{number:07}" for number in range(people))
+    yield from (f"team:t{number // TEAM}#member@user:{person(number)}" for number in range(people))
 
 
 def load(binary: str, system: Processes, port: int, people: int) -> None:

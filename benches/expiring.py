@@ -36,6 +36,7 @@ from dataclasses import field as member
 from pathlib import Path
 from typing import Any
 
+from grpc_client import field
 from harness import KEY, Cluster, end_on_signals, scratch_folder
 from overload import (
     ACK,
@@ -52,7 +53,7 @@ from overload import (
     settings,
 )
 from tables import keep_logs, quantile
-from upkeep import PING, field, memory
+from upkeep import PING, memory
 
 SCHEMA = """use expiration
 definition user {}

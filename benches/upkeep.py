@@ -11,6 +11,7 @@ import threading
 import time
 from pathlib import Path
 
+from grpc_client import field
 from harness import KEY, call
 from overload import ACK, DATA, END_STREAM, HEADERS, RST, SETTINGS, call_of, frame, settings
 from peers import all_healthy
@@ -131,15 +132,6 @@ def restarts(cluster, document):
 
 
 # --- Listings.
-
-
-def field(number, value):
-    """A field of a message: of bytes, or of less than 128."""
-    if isinstance(value, int):
-        return bytes([number << 3, value])
-    value = value.encode() if isinstance(value, str) else value
-    assert len(value) < 128
-    return bytes([number << 3 | 2, len(value)]) + value
 
 
 def lookup_request(user):

@@ -241,7 +241,7 @@ soak: packages-chaos
 
 ## bench: a benchmark on the release binary; benches/README.md describes them, and says which write the performance page.
 ## NAME is one of: etcd side_by_side availability failover distance cost edges overload goodput growth backup beyond_memory size
-## expiring connector scim filter tenants tokens trail. Without NAME, the first two run. BENCH="--help" lists the options of one
+## expiring connector scim filter tenants tokens trail counts. Without NAME, the first two run. BENCH="--help" lists the options
 bench: packages-bench
 	$(RELEASE)
 	$(if $(NAME),$(call benchmark,$(NAME),$(BENCH)),$(call benchmark,etcd) && $(call benchmark,side_by_side,$(BENCH)))
@@ -250,6 +250,7 @@ bench: packages-bench
 TABLES = --write docs/reference/performance.md
 WITH_TABLES = etcd side_by_side availability failover overload beyond_memory tenants filter
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)
+benchmark-counts = .ci/packages counts && benches/run counts $(MEASURED) $(TABLES)
 benchmark-cost = .ci/packages test-slow && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover && \
 	tests/regions/run $(MEASURED) --away 0 60 150 0 --only latency $(TABLES)
