@@ -146,7 +146,7 @@ class LimitedNodes(LimitedCluster, Nodes):
         super().start(number, "--slow-leader-handover=false", *flags)
 
 
-def certificate(folder):
+def certificate(folder: Path) -> Path:
     """A certificate for the loopback address, which is its own authority: nobody has to be told of another one."""
     path = folder / "node.pem"
     subprocess.run([

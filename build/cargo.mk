@@ -36,7 +36,9 @@ export CLIPPY_ARGS ?= $(if $(CI),-Dwarnings)
 export CLIPPY_CONF_DIR = $(CURDIR)
 # Other builds run without clippy, and take `incremental` from their profiles.
 WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
-RELEASE = $(WITHOUT_LINTS) cargo build --locked --profile $(RELEASE_PROFILE) --bin quorate
+RELEASE = $(WITHOUT_LINTS) $(or $(build-$(RELEASE_PROFILE)),cargo build --locked --profile $(RELEASE_PROFILE) --bin quorate)
+# Profile-guided, for every target that uses this build.
+build-dist = deploy/dist/build
 MEASURED = "$(CARGO_TARGET_DIR)/$(RELEASE_PROFILE)/quorate"
 
 # Runs tests with a timeout for each, and continues after a failure. Cargo makes the runner's path absolute, with any spaces.
@@ -57,5 +59,6 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
 # Cargo hides the warnings of the compiler wrapper `build/rocksdb/c++`. Show this one, since it explains 15 more minutes of build.
-SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | tr '\n' '\0' | xargs -0 \
+SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output "$(CARGO_TARGET_DIR)"/*/dist/build/librocksdb-sys-*/output \
+	2>/dev/null | head -n 1 | tr '\n' '\0' | xargs -0 \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2

@@ -3,6 +3,7 @@
 ### Releases and other builds
 
 ## build-measure: `make build` for profiling: recompiles much faster, and runs a little slower
+build-measure: override RELEASE_PROFILE := $(patsubst dist,release,$(RELEASE_PROFILE))
 build-measure: packages
 	$(RELEASE) --config build/measure.toml
 
@@ -10,7 +11,8 @@ build-measure: packages
 sdk: packages-sdk
 	SDK_CACHE="$(CARGO_TARGET_DIR)/tools/sdk" src/sdk/build dist
 
-## dist: packages to install without a compiler, in dist/: a .deb, a tarball, debug symbols for both, and those of `make sdk`
+## dist: packages to install without a compiler, in dist/: a .deb, a tarball, debug symbols for both, and those of `make sdk`.
+## Builds twice, with a training in between. PGO_PROFILE=FILE names a published profile instead; PGO_PROFILE=none uses none
 dist: RELEASE_PROFILE = dist
 dist: packages packages-dist
 	$(RELEASE)

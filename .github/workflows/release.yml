@@ -13,7 +13,8 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 150
+    # Two optimised builds, and the training between them.
+    timeout-minutes: 300
     # A binary that is built on a later Debian needs a later glibc than `make dist` accepts.
     container: rust:1.95-bookworm
     steps:
@@ -22,7 +23,15 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: The tag is the version
         run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup component add llvm-tools
       - run: make doc dist
+      - name: The binary was built from a profile
+        run: test -s dist/quorate-*.profdata
+      - name: The deepest inputs fit into the stacks of that binary
+        env: { QUORATE_DISK_RESERVE_PERCENT: 1 }
+        run: |
+          .ci/packages test-dist
+          tests/time_limit.py --as depth tests/depth/run target/dist/quorate
       - name: The client packages are the same for all architectures, so only one job uploads them
         if: matrix.runner != 'ubuntu-24.04'
         run: rm dist/quorate_client-*.whl dist/quorate-client-*.tgz

@@ -88,6 +88,12 @@ def check_only_a_tagged_commit_gets_the_plain_version(*_: object) -> None:
         assert re.fullmatch(rf"1\.2\.3\+\d{{12}}\.{commit}", untagged := version()), untagged
         succeed(*git, "tag", "v1.2.3", env=env)
         assert (tagged := version()) == "1.2.3", tagged
+        assert not list((root / "dist").glob("*.profdata"))
+        # The profile of a guided build is published under that version too.
+        (root / "program.profdata").write_text("counts")
+        version()
+        name = f"quorate-1.2.3-linux-{platform.machine()}.profdata"
+        assert (root / "dist" / name).read_text() == "counts" and name in (root / "dist/SHA256SUMS").read_text()
 
 
 def check_binary_that_needs_a_later_glibc_is_not_packed(*_: object) -> None:

@@ -10,6 +10,7 @@ import chart_api
 import chart_regions
 import deploy_files
 import dist_package
+import guided_build
 import live
 import monitoring
 import one_node
@@ -21,6 +22,9 @@ from tools import Skip
 # The slow checks of the packages and the chart. They run only with --all, or if they are named.
 BEFORE_RELEASES = {
     dist_package.check_packages,
+    guided_build.check_guided_build_trains_only_without_a_fitting_profile,
+    guided_build.check_guided_build_takes_a_given_profile_or_none,
+    guided_build.check_guided_build_says_when_it_cannot_train,
     chart_api.check_only_an_unfinished_install_may_form_a_cluster,
     chart_api.check_certificate_follows_its_names_and_can_be_switched,
     chart_api.check_voters_and_volumes_can_be_resized,
@@ -40,7 +44,7 @@ def main(stack):
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
                  live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),
-                 one_node: lambda: (product,), operator_key: lambda: (sys.argv[1],),
+                 one_node: lambda: (product,), operator_key: lambda: (sys.argv[1],), guided_build: lambda: (),
                  monitoring: lambda: (sys.argv[1],), rotation: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
               for name, check in vars(module).items() if name.startswith("check_") and is_selected(name, check)]
