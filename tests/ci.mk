@@ -77,11 +77,12 @@ test-expensive: packages-test
 	PROPTEST_CASES=$(MORE_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 	$(call unit,jepsen)
 
-## test-units: the unit tests of all other crates, and `tidy`
+## test-units: the unit tests of all other crates, `tidy`, and the examples in the Rust client's rustdoc
 test-units: packages-test
 	$(FETCH_NGINX)
 	QUORATE_GATEWAYS=$(GATEWAYS) QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
 		$(CARGO_TEST) $(WITHOUT_CHAOS) $(addprefix --exclude ,$(CLOCKLESS)) --lib --test tidy
+	cargo test --locked $(WITH_PROFILE) --package quorate-client $(AS_ALL_TESTS) --doc
 
 ## test-features: check that releases have no test code, and that all test builds use the same Cargo features
 test-features: packages-test

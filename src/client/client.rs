@@ -58,6 +58,16 @@ impl Call {
 impl Client {
     /// Asks a node, and the others in turn if that one is unavailable. Only [`Decision::Allowed`] grants access.
     ///
+    /// ```no_run
+    /// use quorate_client::{Check, Decision, Object};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
+    /// let decision = client.check(&Check::new(&plan, "view", &emil).fully_consistent()).await?;
+    /// let may_view = decision == Decision::Allowed;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If a node refuses the check, or none answers it in time.
     pub async fn check(&self, check: &Check) -> Result<Decision, Error> {
@@ -70,6 +80,15 @@ impl Client {
     }
 
     /// Like [`Self::check`], but succeeds only if the subject has the permission.
+    ///
+    /// ```no_run
+    /// use quorate_client::{Check, Object};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
+    /// client.authorize(&Check::new(&plan, "edit", &emil).fully_consistent()).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`ErrorKind::Denied`] if the check is denied or conditional, and the errors of [`Self::check`].
@@ -84,6 +103,19 @@ impl Client {
     /// Makes up to 10,000 checks in one state, and returns their results in the same order. The state is as fresh as each
     /// check requires: if they name different zookies, it is fully consistent. All checks must have the same
     /// [contextual relationships](Check::relationships), in the same order.
+    ///
+    /// ```no_run
+    /// use quorate_client::{Check, Decision, Object};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
+    /// let permissions = ["view", "edit", "delete"];
+    /// let checks = permissions.map(|permission| Check::new(&plan, permission, &emil));
+    /// for (permission, decision) in permissions.iter().zip(client.check_bulk(&checks).await?) {
+    ///     println!("{permission}: {}", decision? == Decision::Allowed);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If a node refuses the whole call, or none answers it in time. A check that fails alone has its error in the list.
@@ -113,6 +145,15 @@ impl Client {
 
     /// Returns the whole list, or the whole [page](ResourceLookup::page). If a node fails meanwhile, the next starts again.
     ///
+    /// ```no_run
+    /// use quorate_client::{Object, ResourceLookup};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let lookup = ResourceLookup::new("document", "view", &Object::new("user", "emil"));
+    /// let documents = client.lookup_resources(&lookup).await?.ids;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If a node refuses the lookup, or none finishes it in time.
     pub async fn lookup_resources(&self, lookup: &ResourceLookup) -> Result<Resources, Error> {
@@ -127,6 +168,16 @@ impl Client {
     }
 
     /// Returns the whole list. If a node fails meanwhile, the next starts again.
+    ///
+    /// ```no_run
+    /// use quorate_client::{Object, SubjectLookup};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let lookup = SubjectLookup::new(&Object::new("document", "plan"), "view", "user");
+    /// let viewers = client.lookup_subjects(&lookup).await?;
+    /// println!("{:?}, and everyone except {:?}", viewers.ids, viewers.everyone_except);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If a node refuses the lookup, or none finishes it in time.
@@ -143,6 +194,17 @@ impl Client {
 
     /// Returns a condition for your own database. Ask for a new one for each query.
     ///
+    /// ```no_run
+    /// use quorate_client::{Column, ColumnType, Dialect, Filter, Object};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (emil, id) = (Object::new("user", "emil"), Column::new("d.id", ColumnType::Text));
+    /// let condition = client.filter(&Filter::new("document", "view", &emil, Dialect::Postgresql, id)).await?;
+    /// // Bind each of `condition.parameters` as a string.
+    /// let query = format!("SELECT title FROM documents d WHERE {}", condition.text);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If a node refuses the filter, or none answers in time. Never run the query without its condition.
     pub async fn filter(&self, filter: &Filter) -> Result<Condition, Error> {
@@ -156,6 +218,16 @@ impl Client {
 
     /// Returns all stored relationships that match, from one state. That state is fully consistent, unless
     /// [metadata](Self::with_metadata) such as `quorate-zookie` asks for another. The timeout is for each 1,000 relationships.
+    ///
+    /// ```no_run
+    /// use quorate_client::{Object, Pattern};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// for relationship in client.relationships(&Pattern::resource(&Object::new("document", "plan"))).await? {
+    ///     println!("{relationship}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If the pattern has an empty part, a node refuses the read, or none answers in time.
@@ -189,6 +261,16 @@ impl Client {
 
     /// Makes the changes, and returns the zookie of the state that has them. While their outcome is unknown, they are sent
     /// again, to any node, until the timeout. If the future is dropped, they may or may not take effect.
+    ///
+    /// ```no_run
+    /// use quorate_client::{Check, Object, Write};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
+    /// let zookie = client.write(&Write::new().touch(&plan, "viewer", &emil)).await?;
+    /// client.authorize(&Check::new(&plan, "view", &emil).at_least_as_fresh(zookie)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If a node refuses the write, or none confirms it in time. See [`Error::effect`].

@@ -44,6 +44,15 @@ pub struct DeletedObject {
 impl Client {
     /// Deletes all relationships that match, and waits until that is enforced.
     ///
+    /// ```no_run
+    /// use quorate_client::{Object, Pattern};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let viewers = Pattern::resource(&Object::new("document", "plan")).relation("viewer");
+    /// let count = client.delete_relationships(&viewers).await?.deleted;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If the pattern has an empty part, a node refuses the deletion, or it is not enforced within the
     /// [time limit](crate::ClientBuilder::wait_timeout). See [`Error::effect`].
@@ -62,6 +71,14 @@ impl Client {
     }
 
     /// Deletes every relationship that has the object as its resource or subject, bans too, and waits until that is enforced.
+    ///
+    /// ```no_run
+    /// use quorate_client::Object;
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// client.delete_object(&Object::new("document", "plan")).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If the id is empty or `*`, a node refuses the deletion, or it is not enforced within the

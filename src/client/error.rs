@@ -1,22 +1,60 @@
-//! The error type of the client: its kind, the reason that the node gave, and whether a failed write took effect.
+//! The error type of the client: its kind, its gRPC code, the reason that the node gave, and whether a failed write took effect.
+
+use std::fmt;
+use std::sync::Arc;
 
 use quorate_core::model::Effect;
-use tonic::Status;
+use tonic::{Code, Status};
 use tonic_types::{RpcStatusExt as _, StatusExt as _};
 
 use crate::internal::{CallError, SetupError};
 
 /// Why a client was not built, or a call failed. Treat a failed check as denied.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
+///
+/// If a call has failed, `source()` is the status of gRPC, and its sources lead to the error of the connection, if there was one.
+#[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
     effect: Effect,
+    code: Option<Code>,
     reason: Option<String>,
-    zookie: Option<String>,
+    zookie: Option<Box<str>>,
     idempotency_key: Option<Box<str>>,
     missing_context: Box<[String]>,
     message: String,
+    status: Option<Arc<Status>>,
+}
+
+// Programs may hold an error across `catch_unwind`. Nothing changes the status, or its sources.
+impl std::panic::UnwindSafe for Error {}
+impl std::panic::RefUnwindSafe for Error {}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.status.as_deref()?)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+/// Omits the status, whose headers and encoded details would bury the message in the output of `unwrap`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Error")
+            .field("kind", &self.kind)
+            .field("effect", &self.effect)
+            .field("code", &self.code)
+            .field("reason", &self.reason)
+            .field("zookie", &self.zookie)
+            .field("idempotency_key", &self.idempotency_key)
+            .field("missing_context", &self.missing_context)
+            .field("message", &self.message)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The kinds of [`Error`]. Whether a write took effect is a separate query: see [`Error::effect`].
@@ -29,7 +67,7 @@ pub enum ErrorKind {
     Unavailable,
     /// The answer was not known in time. A later call may succeed.
     DeadlineExceeded,
-    /// A node refused the request or the key; [`Error::reason`] says why.
+    /// A node refused the request or the key; [`Error::code`] and [`Error::reason`] say why.
     Refused,
     /// A node had a fault, or the server is not a node.
     Internal,
@@ -53,6 +91,25 @@ impl Error {
     #[must_use]
     pub fn effect(&self) -> Effect {
         self.effect
+    }
+
+    /// The gRPC code of a failed call. A call without an answer has [`Code::Unavailable`] or [`Code::DeadlineExceeded`]. `None` if no
+    /// call has failed, as with [`ErrorKind::InvalidInput`] and [`ErrorKind::Denied`].
+    ///
+    /// ```no_run
+    /// use quorate_client::grpc::Code;
+    ///
+    /// # async fn run(client: quorate_client::Client, write: quorate_client::Write) {
+    /// match client.write(&write).await {
+    ///     Ok(zookie) => println!("written at {zookie}"),
+    ///     Err(error) if error.code() == Some(Code::Unauthenticated) => println!("renew the token"),
+    ///     Err(error) => println!("{error}"),
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn code(&self) -> Option<Code> {
+        self.code
     }
 
     /// The reason that a node gave, such as `UNKNOWN_DEFINITION`; `docs/reference/errors.md` lists them.
@@ -85,11 +142,13 @@ impl Error {
         Self {
             kind,
             effect: Effect::None,
+            code: None,
             reason: None,
             zookie: None,
             idempotency_key: None,
             missing_context: Box::default(),
             message: message.to_string(),
+            status: None,
         }
     }
 
@@ -104,6 +163,10 @@ impl Error {
 
     pub(crate) fn with_idempotency_key(self, key: Option<&str>) -> Self {
         Self { idempotency_key: key.map(Box::from), ..self }
+    }
+
+    pub(crate) fn with_code(self, code: Code) -> Self {
+        Self { code: Some(code), ..self }
     }
 
     pub(crate) fn from_setup(error: SetupError) -> Self {
@@ -125,7 +188,14 @@ impl Error {
             None | Some("INTERNAL") => ErrorKind::Internal,
             Some(_) => ErrorKind::Refused,
         };
-        let zookie = error.detail("zookie").filter(|_| kind == ErrorKind::NotEnforced);
-        Self { effect: error.effect(), reason, zookie, ..Self::new(kind, error) }
+        let zookie = error.detail("zookie").filter(|_| kind == ErrorKind::NotEnforced).map(Box::from);
+        // tonic reports its own timeout as CANCELLED, and a broken connection as UNKNOWN or INTERNAL.
+        let code = match error.code() {
+            _ if kind == ErrorKind::DeadlineExceeded => Code::DeadlineExceeded,
+            _ if !error.is_answer() => Code::Unavailable,
+            code => code,
+        };
+        let status = Some(Arc::new(error.status().clone()));
+        Self { effect: error.effect(), code: Some(code), reason, zookie, status, ..Self::new(kind, error) }
     }
 }

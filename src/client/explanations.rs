@@ -97,6 +97,15 @@ pub struct Step {
 impl Client {
     /// Like [`Self::check`], with the reasons. It costs more, and its result may name other people's relationships.
     ///
+    /// ```no_run
+    /// use quorate_client::{Check, Object};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
+    /// println!("{}", client.explain(&Check::new(&plan, "view", &emil)).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If a node refuses the check, or none answers it in time.
     pub async fn explain(&self, check: &Check) -> Result<Explanation, Error> {

@@ -19,6 +19,7 @@ pub mod deletions;
 mod error;
 pub mod explanations;
 mod filters;
+pub mod grpc;
 pub mod ids;
 #[doc(hidden)]
 pub mod internal;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use crate::abandoned_calls::AbandonedCalls;
-use crate::internal::{Attempt, CallError, CallKind, Failover, Health, SetupError};
+use crate::internal::{Attempt, CallError, CallKind, Failover, Health, SetupError, refuse_exposed_key};
 
 /// The longest wait of a call for name servers. A slower lookup goes on, and serves a later call.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_millis(300);
@@ -127,6 +127,13 @@ impl Nodes {
         }
         let current = Mutex::new(Resolved::new(&endpoints, vec![Vec::new(); endpoints.len()], &resolver));
         Ok(Self { endpoints, resolver, needs_lookup: AtomicBool::new(true), current, abandoned: Mutex::default() })
+    }
+
+    /// Fails if a client with a key could not have been built with these endpoints.
+    pub(crate) fn refuse_exposed_key(&self) -> Result<(), SetupError> {
+        self.endpoints.iter().try_for_each(|(name, node)| {
+            refuse_exposed_key(name, node.endpoint.uri().scheme() == Some(&http::uri::Scheme::HTTPS))
+        })
     }
 
     pub(crate) fn serving(&self) -> ServingNode {

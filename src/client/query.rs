@@ -37,7 +37,7 @@ impl Context {
     }
 }
 
-/// Adds the contextual relationships of a query to its metadata.
+/// Adds the contextual relationships of a query to its metadata, with their count: a node then refuses a list that has lost a part.
 pub(crate) fn append_contextual(metadata: &mut MetadataMap, relationships: &[Relationship]) -> Result<(), Error> {
     let (count, max_count) = (relationships.len(), limits::CONTEXTUAL_RELATIONSHIPS);
     let bytes: usize = relationships.iter().map(|relationship| relationship.0.encoded_len()).sum();
@@ -47,6 +47,9 @@ pub(crate) fn append_contextual(metadata: &mut MetadataMap, relationships: &[Rel
              {MAX_CONTEXTUAL_BYTES}; send fewer, or store them"
         );
         return Err(Error::new(ErrorKind::InvalidInput, message));
+    }
+    if count > 0 {
+        metadata.insert(metadata::RELATIONSHIP_COUNT, count.into());
     }
     for relationship in relationships {
         metadata.append_bin(metadata::RELATIONSHIP, MetadataValue::from_bytes(&relationship.0.encode_to_vec()));

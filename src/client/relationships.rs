@@ -13,7 +13,8 @@ use crate::query::Context;
 use crate::requests::{Object, Subject};
 
 /// A relationship, which may have a caveat or expire: one to [write](crate::Write::touch_relationship), a
-/// [contextual](crate::Check::relationships) one, or a stored one.
+/// [contextual](crate::Check::relationships) one, or a stored one. To keep relationships in a map, use their [key](Self::key).
+// Not `Hash` or `Ord`: a deletion may lack the caveat, so a set of relationships would keep revoked grants.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Relationship(pub(crate) wire::Relationship);
 
@@ -60,6 +61,13 @@ impl Relationship {
     #[must_use]
     pub fn subject(&self) -> Subject {
         Subject(self.0.subject.clone().unwrap_or_default())
+    }
+
+    /// The resource, the relation and the subject. A store has at most one relationship with each key. Compare keys to find the
+    /// relationship that a [deletion](crate::watches::Update::Delete) is about: the deletion may lack the caveat and the expiration.
+    #[must_use]
+    pub fn key(&self) -> (Object, String, Subject) {
+        (self.resource(), self.relation().to_owned(), self.subject())
     }
 
     /// The name of the [caveat](Self::caveat), if there is one.

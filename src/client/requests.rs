@@ -1,7 +1,9 @@
 //! The request types of the client: checks and writes, and the objects and subjects in them. The node validates the
 //! names.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::str::FromStr;
 
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::precondition::Operation as Expectation;
@@ -12,8 +14,8 @@ use crate::internal::random_idempotency_key;
 use crate::query::{fully_consistent, query_options};
 use crate::relationships::{Pattern, Relationship};
 
-/// An object, such as `document:plan` or `user:emil`.
-#[derive(Debug, Clone, PartialEq)]
+/// An object, such as `document:plan` or `user:emil`. Objects are ordered by type, and then by id.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Object(pub(crate) wire::ObjectReference);
 
 impl Object {
@@ -54,8 +56,46 @@ impl fmt::Display for Object {
     }
 }
 
-/// Who a check or a relationship is about: an [`Object`], which converts into a subject, or a [set](Subject::set).
-#[derive(Debug, Clone, PartialEq)]
+/// Reads `document:plan`. The id is not [unescaped](crate::ids::unescape_id), and may be the wildcard `*`.
+///
+/// ```
+/// use quorate_client::Object;
+///
+/// assert_eq!("document:plan".parse::<Object>()?, Object::new("document", "plan"));
+/// # Ok::<(), quorate_client::Error>(())
+/// ```
+impl FromStr for Object {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        match text.split_once(':') {
+            Some((object_type, id)) if !object_type.is_empty() && !id.is_empty() && !text.contains('#') => {
+                Ok(Self::new(object_type, id))
+            }
+            _ => Err(Error::new(ErrorKind::InvalidInput, format!("{text:?} is not an object; write TYPE:ID"))),
+        }
+    }
+}
+
+impl Ord for Object {
+    fn cmp(&self, other: &Self) -> Ordering {
+        parts(&self.0).cmp(&parts(&other.0))
+    }
+}
+
+impl PartialOrd for Object {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+fn parts(object: &wire::ObjectReference) -> (&str, &str) {
+    (&object.object_type, &object.object_id)
+}
+
+/// Who a check or a relationship is about: an [`Object`], which converts into a subject, or a [set](Subject::set). Subjects
+/// are ordered by object, and then by relation.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Subject(pub(crate) wire::SubjectReference);
 
 impl Subject {
@@ -83,6 +123,35 @@ impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.object())?;
         self.relation().map_or(Ok(()), |relation| write!(f, "#{relation}"))
+    }
+}
+
+/// Reads `user:emil`, or `group:staff#member`. Do not parse text that a user has chosen: it may name a set, or the wildcard.
+impl FromStr for Subject {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let (object, relation) = text.split_once('#').unwrap_or((text, ""));
+        match object.parse::<Object>() {
+            Ok(object) if !text.ends_with('#') && !relation.contains('#') => Ok(Self::set(&object, relation)),
+            _ => {
+                let message = format!("{text:?} is not a subject; write TYPE:ID, or TYPE:ID#RELATION");
+                Err(Error::new(ErrorKind::InvalidInput, message))
+            }
+        }
+    }
+}
+
+impl Ord for Subject {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let by_object = self.0.object.as_ref().map(parts).cmp(&other.0.object.as_ref().map(parts));
+        by_object.then_with(|| self.relation().cmp(&other.relation()))
+    }
+}
+
+impl PartialOrd for Subject {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

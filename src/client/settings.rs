@@ -31,6 +31,15 @@ impl Client {
     /// An endpoint is `https://HOST:PORT` with TLS, `http://HOST:PORT` without, or `HOST:PORT`, which uses TLS if
     /// [`ClientBuilder::certificate_authorities`] or a [`ClientBuilder::client_certificate`] are set. A key goes to another
     /// machine without TLS only with `http://`.
+    ///
+    /// ```no_run
+    /// use quorate_client::Client;
+    ///
+    /// # async fn run(key: String) -> Result<(), quorate_client::Error> {
+    /// let nodes = ["https://quorate-1:50051", "https://quorate-2:50051", "https://quorate-3:50051"];
+    /// let client = Client::builder(nodes).key(key).store("notes").build()?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
@@ -52,6 +61,23 @@ impl Client {
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let timeout = timeout.min(MAX_TIMEOUT);
         Self { timeout, wait_timeout: timeout, ..self.clone() }
+    }
+
+    /// A clone with another key or token. A running watch keeps the key that it began with.
+    ///
+    /// ```no_run
+    /// # fn run(client: quorate_client::Client, renewed_token: &str) -> Result<(), quorate_client::Error> {
+    /// let client = client.with_key(renewed_token)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::InvalidInput`], if the key cannot be sent, or would go to another machine [without TLS](Self::builder).
+    pub fn with_key(&self, key: &str) -> Result<Self, Error> {
+        self.nodes.refuse_exposed_key().map_err(Error::from_setup)?;
+        let mut client = self.clone();
+        client.metadata.insert("authorization", authorization(key).map_err(Error::from_setup)?);
+        Ok(client)
     }
 
     /// A clone for another store, by name or id.

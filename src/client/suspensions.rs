@@ -114,6 +114,15 @@ pub struct Resumed {
 impl Client {
     /// Denies every check of the subjects, and waits until that is enforced. The key needs the scope `suspend`.
     ///
+    /// ```no_run
+    /// use quorate_client::Object;
+    /// use quorate_client::suspensions::Suspension;
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// client.suspend(&Suspension::new([&Object::new("user", "emil")], "token stolen")).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// If an id is empty or `*`, a node refuses the suspension, or it is not enforced within the
     /// [time limit](crate::ClientBuilder::wait_timeout). See [`Error::effect`].
@@ -135,6 +144,15 @@ impl Client {
     }
 
     /// Ends suspensions, without waiting for enforcement. Below feature level 16, the call is not retried after an unknown outcome.
+    ///
+    /// ```no_run
+    /// use quorate_client::Object;
+    /// use quorate_client::suspensions::Resumption;
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// client.resume(&Resumption::new([&Object::new("user", "emil")])).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// If an id is empty or `*`, a node refuses the call, or none confirms it in time. See [`Error::effect`].

@@ -1,6 +1,10 @@
 //! The request and the results of [`Client::watch`]: every change of relationships, once and in order.
 //!
 //! A watch is one stream after another. Each stream begins after the last zookie that the application has received, at any node.
+//!
+//! A node that is frozen or cut off from its cluster keeps its streams open, and looks like a cluster without changes. So the watch
+//! probes the node of a quiet stream. Behind a load balancer, those probes reach other nodes. So the watch also asks for the
+//! cluster's zookie whenever its node repeats a checkpoint, and leaves a node that is behind.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,7 +21,7 @@ use quorate_wire::quorate::v1::GetFloorsRequest;
 use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::client::{Client, MAX_RESPONSE_BYTES};
 use crate::error::{Error, ErrorKind};
@@ -33,6 +37,8 @@ const MIN_SERVED: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// A node repeats its checkpoint every 20 seconds. After this many probes without one, the stream itself is dead.
 const MAX_PROBES: usize = 9;
+/// After this many streams in a row have timed out without a message, the next change is probably too large for the link.
+const MAX_FRUITLESS_STREAMS: usize = 2;
 
 /// The request of [`Client::watch`]: where the watch begins, and what it is about.
 #[derive(Debug, Clone)]
@@ -102,11 +108,33 @@ impl Changes {
     /// `tokio::select!`.
     ///
     /// # Errors
-    /// If no node has served the watch within the [time limit](crate::ClientBuilder::wait_timeout), or a node refuses it, for
-    /// example because the cluster no longer has the history after the zookie. The next call then tries again from the same
-    /// zookie. If the existing relationships break off, every call fails: discard them, and begin a new watch.
+    /// After each of these errors, the next call tries again from the same zookie:
+    /// - No node has served the watch within the [time limit](crate::ClientBuilder::wait_timeout).
+    /// - A node refuses the watch, for example because the cluster no longer has the history after the zookie.
+    /// - Two streams in a row have timed out without a message, as they do if a change is too large for a slow link.
+    ///
+    /// If the existing relationships break off, every call fails with the [code](Error::code) [`Code::Aborted`]: discard them, and
+    /// begin a new watch.
     pub async fn next(&mut self) -> Result<Change, Error> {
         self.0.next().await.expect("the stream of a watch has no end")
+    }
+
+    /// The results of [`Self::next`] as a `Stream`. The stream never ends, also not after an error.
+    ///
+    /// ```no_run
+    /// use futures::TryStreamExt as _;
+    /// use quorate_client::watches::Watch;
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let mut changes = client.watch(&Watch::from_now()).await?.into_stream();
+    /// while let Some(change) = changes.try_next().await? {
+    ///     println!("{:?}", change.updates);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn into_stream(self) -> BoxStream<'static, Result<Change, Error>> {
+        self.0
     }
 }
 
@@ -118,6 +146,25 @@ impl fmt::Debug for Changes {
 
 impl Client {
     /// Begins a watch. It reports relationships only, and no suspensions.
+    ///
+    /// ```no_run
+    /// use std::collections::HashMap;
+    ///
+    /// use quorate_client::watches::{Update, Watch};
+    ///
+    /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// let mut copy = HashMap::new();
+    /// let mut changes = client.watch(&Watch::existing()).await?;
+    /// loop {
+    ///     for update in changes.next().await?.updates {
+    ///         match update {
+    ///             Update::Touch(relationship) => copy.insert(relationship.key(), relationship),
+    ///             Update::Delete(relationship) => copy.remove(&relationship.key()),
+    ///         };
+    ///     }
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// If the zookie or a type is empty, or for [`Watch::from_now`] if no node answers. [`Changes::next`] reports all else.
@@ -140,6 +187,7 @@ impl Client {
             after,
             history_hash: AsciiMetadataValue::from_static(""),
             is_in_snapshot: false,
+            fruitless_streams: 0,
             stream: None,
         };
         // The stream keeps the future of an unfinished `next`.
@@ -173,6 +221,8 @@ struct Follower {
     history_hash: AsciiMetadataValue,
     /// Whether the application has a part of the existing relationships. No other stream can continue those.
     is_in_snapshot: bool,
+    /// How many streams in a row have timed out without a message.
+    fruitless_streams: usize,
     stream: Option<OpenStream>,
 }
 
@@ -184,10 +234,11 @@ impl Follower {
             let error = match self.stream.take() {
                 Some(mut stream) => match stream.receive().await {
                     Ok(response) => {
-                        self.stream = Some(stream);
+                        (self.stream, self.fruitless_streams) = (Some(stream), 0);
                         return Ok(self.advance(response));
                     }
                     Err(error) => {
+                        self.count_fruitless(&stream)?;
                         if stream.opened.elapsed() >= MIN_SERVED {
                             deadline = Instant::now() + patience;
                             backoff.reset();
@@ -199,7 +250,7 @@ impl Follower {
                 },
                 None if self.is_in_snapshot => {
                     let message = "the existing relationships broke off: discard them, and begin a new watch";
-                    return Err(Error::new(ErrorKind::Unavailable, message));
+                    return Err(Error::new(ErrorKind::Unavailable, message).with_code(Code::Aborted));
                 }
                 None => match self.open(deadline).await {
                     Ok(stream) => {
@@ -218,6 +269,19 @@ impl Follower {
         }
     }
 
+    /// Counts a stream that has ended. Fails if further streams would probably time out too.
+    fn count_fruitless(&mut self, ended: &OpenStream) -> Result<(), Error> {
+        let is_fruitless = ended.has_timed_out && !ended.has_delivered;
+        self.fruitless_streams = if is_fruitless { self.fruitless_streams + 1 } else { 0 };
+        if self.fruitless_streams < MAX_FRUITLESS_STREAMS {
+            return Ok(());
+        }
+        self.fruitless_streams = 0;
+        let message = "the watch has timed out twice without a message; the next change may be too large for this link: \
+                       begin a new watch with the existing relationships, which arrive in small parts";
+        Err(Error::new(ErrorKind::Unavailable, message).with_code(Code::DeadlineExceeded))
+    }
+
     fn open(&self, deadline: Instant) -> impl Future<Output = Result<OpenStream, CallError>> + use<> {
         let request = WatchRequest {
             optional_object_types: self.types.clone(),
@@ -233,7 +297,8 @@ impl Follower {
         if self.after.is_none() {
             metadata.insert(metadata::WATCH_SNAPSHOT, AsciiMetadataValue::from_static("true"));
         }
-        let nodes = self.client.nodes.clone();
+        // The question for the cluster's zookie must end before the next checkpoint, whatever timeout the application has chosen.
+        let (client, checkpoint) = (self.client.with_timeout(DEFAULT_TIMEOUT), self.after.clone());
         async move {
             let send = |attempt: Attempt| {
                 // The time limit is for the beginning of the stream, and must not end it.
@@ -243,8 +308,17 @@ impl Follower {
                 async move { node.watch(request).await }
             };
             let limit = DEFAULT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            let responses = nodes.call(CallKind::Read, limit, send).await?.into_inner();
-            Ok(OpenStream { responses, node: nodes.serving(), opened: Instant::now() })
+            let responses = client.nodes.call(CallKind::Read, limit, send).await?.into_inner();
+            Ok(OpenStream {
+                responses,
+                node: client.nodes.serving(),
+                client,
+                opened: Instant::now(),
+                checkpoint,
+                is_checkpoint_repeated: false,
+                has_delivered: false,
+                has_timed_out: false,
+            })
         }
     }
 
@@ -275,34 +349,89 @@ fn may_resume(error: &CallError) -> bool {
 struct OpenStream {
     responses: Streaming<WatchResponse>,
     node: ServingNode,
+    /// Asks for the cluster's zookie.
+    client: Client,
     opened: Instant,
+    /// The zookie of the last checkpoint; at first, the zookie after which the stream began.
+    checkpoint: Option<String>,
+    /// Whether the last message only repeated that zookie. The checkpoint after a transaction has the transaction's zookie, and is
+    /// no repetition.
+    is_checkpoint_repeated: bool,
+    has_delivered: bool,
+    has_timed_out: bool,
 }
 
 impl OpenStream {
     async fn receive(&mut self) -> Result<WatchResponse, CallError> {
+        let repeated = self.checkpoint.as_deref().filter(|_| self.is_checkpoint_repeated);
         let status = tokio::select! {
             biased;
             response = self.responses.message() => match response {
-                Ok(Some(response)) => return Ok(response),
+                Ok(Some(response)) => {
+                    self.note(&response);
+                    return Ok(response);
+                }
                 Ok(None) => Status::unavailable("the node has ended the watch"),
                 Err(status) => status,
             },
-            cause = wait_for_fault(&self.node) => {
-                self.node.pass_over(cause);
-                Status::unavailable(cause)
+            fault = wait_for_fault(&self.node) => {
+                self.node.pass_over(fault.cause());
+                self.has_timed_out = fault != NodeFault::NotServing;
+                Status::unavailable(fault.cause())
             }
+            // The next stream begins where the cluster's zookie came from, so no node needs to be passed over.
+            () = wait_for_lag(&self.client, repeated) => Status::unavailable("the node of the watch is behind its cluster"),
         };
         Err(CallError::in_stream(status))
     }
-}
 
-/// A node that is frozen, or cut off from its cluster, keeps its streams open, and looks like a cluster without changes.
-async fn wait_for_fault(node: &ServingNode) -> &'static str {
-    for _ in 0..MAX_PROBES {
-        sleep(PROBE_INTERVAL).await;
-        if timeout(PROBE_INTERVAL, node.health()).await != Ok(Health::Serving) {
-            return "the node of the watch is silent, or not ready";
+    fn note(&mut self, response: &WatchResponse) {
+        (self.has_delivered, self.is_checkpoint_repeated) = (true, false);
+        if response.is_checkpoint {
+            let zookie = response.changes_through.as_ref().map(|zookie| zookie.token.clone());
+            self.is_checkpoint_repeated = zookie == self.checkpoint;
+            self.checkpoint = zookie;
         }
     }
-    "the watch gets no checkpoints"
+}
+
+/// Why the node of a quiet stream is left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NodeFault {
+    NotServing,
+    Silent,
+    NoCheckpoints,
+}
+
+impl NodeFault {
+    fn cause(self) -> &'static str {
+        match self {
+            Self::NotServing => "the node of the watch is unreachable, or not ready",
+            Self::Silent => "the node of the watch is silent",
+            Self::NoCheckpoints => "the watch gets no checkpoints",
+        }
+    }
+}
+
+async fn wait_for_fault(node: &ServingNode) -> NodeFault {
+    for _ in 0..MAX_PROBES {
+        sleep(PROBE_INTERVAL).await;
+        match timeout(PROBE_INTERVAL, node.health()).await {
+            Ok(Health::Serving) => {}
+            Ok(Health::NotServing | Health::Unreachable) => return NodeFault::NotServing,
+            Err(_) => return NodeFault::Silent,
+        }
+    }
+    NodeFault::NoCheckpoints
+}
+
+/// Returns only if the cluster is beyond the `repeated` checkpoint. The cluster's zookie is fully consistent, so if it differs, it is
+/// newer. Without an answer, the stream stays: reopening it would need a quorum.
+async fn wait_for_lag(client: &Client, repeated: Option<&str>) {
+    if let Some(checkpoint) = repeated
+        && client.current_zookie().await.is_ok_and(|newest| newest != checkpoint)
+    {
+        return;
+    }
+    std::future::pending().await
 }

@@ -203,6 +203,10 @@ impl CallError {
         self.status.code()
     }
 
+    pub(crate) fn status(&self) -> &Status {
+        &self.status
+    }
+
     /// The message of the status, for people.
     pub fn message(&self) -> &str {
         self.status.message()
@@ -349,7 +353,7 @@ impl CallError {
     }
 
     /// Whether the server answered, if only with an error.
-    pub(super) fn is_answer(&self) -> bool {
+    pub(crate) fn is_answer(&self) -> bool {
         self.delivery == Delivery::Answered
     }
 

@@ -54,12 +54,12 @@ pub fn endpoint<E: From<SetupError>>(
     prefers_tls: bool,
     tls: impl FnOnce() -> Result<TlsSource, E>,
 ) -> Result<GrpcEndpoint, E> {
+    if has_key {
+        refuse_exposed_key(name, prefers_tls)?;
+    }
     let (address, uses_tls) = match (name.strip_prefix(HTTPS), name.strip_prefix(HTTP)) {
         (Some(address), _) => (address, true),
         (None, Some(address)) => (address, false),
-        (None, None) if has_key && !prefers_tls && !is_loopback(name) => {
-            return Err(SetupError::KeyWithoutTls(name.to_owned()).into());
-        }
         (None, None) => (name, prefers_tls),
     };
     let tls = uses_tls.then(tls).transpose()?;
@@ -84,6 +84,16 @@ pub fn endpoint<E: From<SetupError>>(
         }
         SetupError::Tls(cause.to_string()).into()
     })
+}
+
+/// Fails if a key would go to another machine without TLS, although the endpoint `name` does not ask for that.
+pub(crate) fn refuse_exposed_key(name: &str, prefers_tls: bool) -> Result<(), SetupError> {
+    let has_scheme = name.starts_with(HTTPS) || name.starts_with(HTTP);
+    if has_scheme || prefers_tls || is_loopback(name) {
+        Ok(())
+    } else {
+        Err(SetupError::KeyWithoutTls(name.to_owned()))
+    }
 }
 
 /// Whether data sent to `address` stays on this machine.

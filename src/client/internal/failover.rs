@@ -21,7 +21,7 @@ use tonic::{Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use super::call_error::{CallError, CallKind, came_too_late};
-use super::connection::Connection;
+use super::connection::{Connection, MAX_SILENCE};
 use super::endpoint::SetupError;
 use super::request_headers::Attempt;
 
@@ -35,6 +35,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const EAGER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause before the nodes are asked again about a write with an idempotency key whose outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The longest wait before a write with an idempotency key is hedged. An awaited write waits 10.5 seconds for a node that is down.
+const MAX_WRITE_PATIENCE: Duration = Duration::from_secs(12);
 
 /// The time limit of calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -350,6 +352,9 @@ impl Failover {
 
     /// Like [`Self::call`]. After half of `window`, a call that may be sent twice also goes to the other nodes: a node that
     /// is cut off from its cluster answers probes, but holds calls. The first attempt keeps running, since its node may only be slow.
+    ///
+    /// A write may be a revocation, so it is hedged after [`MAX_WRITE_PATIENCE`] at the latest. Such a late hedge also goes to the
+    /// only endpoint of a client, which may be a load balancer.
     pub(crate) async fn call_hedged<T, F, Answer>(
         &self,
         kind: CallKind,
@@ -367,21 +372,32 @@ impl Failover {
         if kind == CallKind::Write {
             return first.await;
         }
-        if let Ok(answer) = tokio::time::timeout_at(deadline - window / 2, &mut first).await {
+        let is_long_write = kind == CallKind::KeyedWrite && window / 2 > MAX_WRITE_PATIENCE;
+        let patience = if is_long_write { MAX_WRITE_PATIENCE } else { window / 2 };
+        if let Ok(answer) = tokio::time::timeout_at(deadline - (window - patience), &mut first).await {
             return answer;
         }
         let slow = asked.load(Ordering::Relaxed);
-        if self.nodes.iter().all(|node| node.endpoint == self.nodes[slow].endpoint) {
-            return first.await;
+        let is_only_endpoint = self.nodes.iter().all(|node| node.endpoint == self.nodes[slow].endpoint);
+        if is_only_endpoint {
+            if !is_long_write {
+                return first.await;
+            }
+            // Behind a balancer of TCP connections, only a new connection can reach another node.
+            self.nodes[slow].connection.suspect_silence();
+            if let Ok(answer) = tokio::time::timeout(MAX_SILENCE, &mut first).await {
+                return answer;
+            }
         }
         let hedge = CallState {
             deadline,
-            unprobed: slow + 1..slow + self.nodes.len(),
-            retry_cause: Some(format!("{} has not answered within {:?}", self.nodes[slow].endpoint, window / 2)),
+            unprobed: if is_only_endpoint { slow..slow + 1 } else { slow + 1..slow + self.nodes.len() },
+            retry_cause: Some(format!("{} has not answered within {patience:?}", self.nodes[slow].endpoint)),
             ..self.begin(timeout, kind)
         };
         let (error, of_hedge) = match select(first, Box::pin(self.run(hedge, &asked, &send))).await {
             Either::Left((Ok(response), _)) => return Ok(response),
+            Either::Right((Ok(response), _)) if is_only_endpoint => return Ok(response),
             Either::Right((Ok(response), _)) => {
                 self.nodes[slow].is_responsive.store(false, Ordering::Relaxed);
                 self.report_failure(slow, &"another node was asked later, and answered first");

@@ -1,12 +1,17 @@
 //! What the calls send, refuse and report. `tests/sdk` has their scenarios against real nodes.
 
+use std::collections::{BTreeSet, HashSet};
+use std::error::Error as _;
 use std::io;
 use std::time::SystemTime;
 
 use super::*;
+use crate::grpc::Code;
 use crate::suspensions::{Resumption, Suspension};
 use crate::watches::Watch;
 use crate::{Context, ids};
+
+const COUNT: &str = "x-quorate-relationship-count";
 
 fn emil() -> Object {
     Object::new("user", "emil")
@@ -85,7 +90,95 @@ async fn a_hedge_carries_the_contextual_relationships_of_both_lists() {
     client([&slow.endpoint, &second.endpoint], SHORT).authorize(&check).await.unwrap();
     for node in [slow, second] {
         assert_eq!(node.requests.lock()[0].get_all("quorate-relationship-bin").iter().count(), 3);
+        assert_eq!(Vec::from_iter(node.requests.lock()[0].get_all(COUNT)), ["3"]);
     }
+}
+
+#[tokio::test]
+async fn a_query_without_contextual_relationships_announces_no_count() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    client([&node.endpoint], LONG).authorize(&check().relationships(&[])).await.unwrap();
+    assert!(!node.requests.lock()[0].contains_key(COUNT));
+}
+
+#[tokio::test]
+async fn a_held_write_is_hedged_early_also_at_the_only_endpoint() {
+    let (leader, second) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Succeed]).await);
+    let balancer = MockNode::start([Reply::Hang, Reply::Succeed]).await;
+    let (direct, balanced) =
+        (client([&leader.endpoint, &second.endpoint], 20 * LONG), client([&balancer.endpoint], 20 * LONG));
+    let revocation = write().await_enforced();
+    let writes = futures::future::try_join(direct.write(&revocation), balanced.write(&revocation));
+    tokio::time::timeout(4 * LONG, writes).await.expect("hedged before half of the time").unwrap();
+    let keys = [leader, second, balancer].map(|node| node.received(KEY)).concat();
+    assert_eq!(keys, [revocation.idempotency_key.as_str(); 4]);
+}
+
+#[tokio::test]
+async fn a_clone_with_another_key_keeps_the_key_off_the_open_network() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    let original = client([&node.endpoint], LONG);
+    let renewed = original.with_key("renewed").unwrap();
+    for client in [&renewed, &original] {
+        client.authorize(&check()).await.unwrap();
+    }
+    assert_eq!(node.received("authorization"), ["Bearer renewed", "Bearer secret"]);
+    assert_eq!(node.received("quorate-store"), ["shop"; 2]);
+    assert!(!format!("{renewed:?}").contains("renewed"));
+    assert_eq!(original.with_key("a\nkey").unwrap_err().kind(), ErrorKind::InvalidInput);
+    // These clients make no call.
+    let keyed =
+        |endpoint: &str| Client::builder([node.endpoint.as_str(), endpoint]).build().unwrap().with_key("secret");
+    assert_eq!(keyed("nodes.test:50051").unwrap_err().kind(), ErrorKind::InvalidInput);
+    keyed("http://nodes.test:50051").expect("asked for explicitly");
+}
+
+#[tokio::test]
+async fn an_error_has_the_code_and_the_source_of_its_call() {
+    fn is_ordinary<T: Clone + Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>(_: &T) {}
+    let error_of = async |reply| {
+        let node = MockNode::start([reply]).await;
+        client([&node.endpoint], SHORT).check(&check()).await.unwrap_err()
+    };
+    let refusal = error_of(fail(ErrorCode::AlreadyExists, Effect::None)).await;
+    assert_eq!((refusal.kind(), refusal.code()), (ErrorKind::Refused, Some(Code::AlreadyExists)));
+    assert!(refusal.source().unwrap().is::<Status>());
+    is_ordinary(&refusal);
+    assert_eq!(error_of(Reply::Hang).await.code(), Some(Code::DeadlineExceeded));
+
+    let stopped = tokio::net::TcpSocket::new_v4().unwrap();
+    stopped.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let client = client([&stopped.local_addr().unwrap().to_string()], LONG);
+    let unreachable = client.check(&check()).await.unwrap_err();
+    assert_eq!(unreachable.code(), Some(Code::Unavailable));
+    let mut causes = std::iter::successors(unreachable.source(), |&cause| cause.source());
+    let cause = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+    assert_eq!(cause.map(io::Error::kind), Some(io::ErrorKind::ConnectionRefused));
+
+    let invalid = client.with_store("").unwrap_err();
+    assert!(invalid.code().is_none() && invalid.source().is_none());
+}
+
+#[test]
+fn names_are_parsed_as_they_are_printed_and_sorted_by_their_parts() {
+    let sorted = ["a:1", "a:1#member", "a:1#owner", "a:10", "a:2", "a:x:y@z", "a/b:1", "b:*"];
+    let subjects: BTreeSet<Subject> = sorted.iter().rev().map(|text| text.parse().unwrap()).collect();
+    assert_eq!(Vec::from_iter(subjects.iter().map(ToString::to_string)), sorted);
+    assert!(subjects.iter().map(Subject::object).is_sorted());
+    assert_eq!(HashSet::<Object>::from_iter(subjects.iter().map(Subject::object)).len(), 6);
+    assert_eq!("user:emil".parse::<Subject>().unwrap(), Subject::from(&emil()));
+    for text in ["", "user", "user:", ":emil", "user:emil#", "#member", "group:#member", "group:a#b#c", "a#b:c"] {
+        assert_eq!(text.parse::<Subject>().unwrap_err().kind(), ErrorKind::InvalidInput, "{text}");
+        assert_eq!(text.parse::<Object>().unwrap_err().kind(), ErrorKind::InvalidInput, "{text}");
+    }
+    "group:staff#member".parse::<Object>().expect_err("a set");
+}
+
+#[test]
+fn the_key_of_a_relationship_ignores_the_caveat_and_the_expiration() {
+    let limited = member("a").caveat("below", &Context::default()).expires_at(SystemTime::now());
+    assert_eq!(limited.key(), (Object::new("group", "a"), "member".to_owned(), Subject::from(&emil())));
+    assert!(limited != member("a") && limited.key() == member("a").key());
 }
 
 #[tokio::test]

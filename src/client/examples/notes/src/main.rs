@@ -20,6 +20,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::builder(endpoints.split(',')).key(std::env::var("QUORATE_KEY")?).build()?;
     client.write_schema(include_str!("../schema.zed")).await?;
     client.write(&Write::new().touch(&site(), names::site::ADMIN, &user("root"))).await?;
+    let everyone = Object::new(names::user::TYPE, "*");
+    client.write(&Write::new().touch(&site(), names::site::MEMBER, &everyone)).await?;
     tokio::spawn(keep_copy(client.clone()));
 
     let routes = Router::new()
@@ -68,6 +70,7 @@ async fn require(client: &Client, headers: &HeaderMap, permission: &str, resourc
 type Reply = Result<String, StatusCode>;
 
 async fn create_note(State(client): State<Client>, Path(id): Path<String>, headers: HeaderMap) -> Reply {
+    require(&client, &headers, names::site::CREATE_NOTE, &site()).await?;
     let owners = Pattern::resource(&note(&id)).relation(names::note::OWNER);
     let write = Write::new().touch(&note(&id), names::note::OWNER, &user(caller(&headers)?)).must_not_exist(owners);
     client.write(&write).await.map_err(status)?;
@@ -107,13 +110,14 @@ async fn copy_relationships(client: &Client) -> Result<(), Error> {
         let change = changes.next().await?;
         for update in &change.updates {
             match update {
-                Update::Touch(relationship) => copy.insert(relationship.to_string()),
-                Update::Delete(relationship) => copy.remove(&relationship.to_string()),
+                Update::Touch(relationship) => copy.insert(relationship.key()),
+                Update::Delete(relationship) => copy.remove(&relationship.key()),
             };
         }
         // The copy is complete from the first zookie on.
         if change.zookie.is_some() {
-            println!("{copy:?}");
+            let lines = copy.iter().map(|(note, relation, subject)| format!("{note}#{relation}@{subject}"));
+            println!("{:?}", lines.collect::<Vec<_>>());
         }
     }
 }

@@ -32,6 +32,12 @@ pub mod site {
     /// The relation `site#admin`.
     pub const ADMIN: &str = "admin";
 
+    /// The permission `site#create_note`.
+    pub const CREATE_NOTE: &str = "create_note";
+
+    /// The relation `site#member`.
+    pub const MEMBER: &str = "member";
+
     /// The permission `site#suspend_users`.
     pub const SUSPEND_USERS: &str = "suspend_users";
 }
