@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -408,4 +408,98 @@ fn a_graph_that_found_no_room_is_filled_once_there_is_room() {
     assert!(!store.is_held(StoreId::DEFAULT));
     store.fill_all();
     assert!(store.is_held(StoreId::DEFAULT) && !store.fill(&|| true));
+}
+
+/// Stores whose relationships have ids of 500 bytes, so that few ids fill a budget.
+impl GraphedStore<MemoryStore> {
+    fn create(&self, number: u8) -> StoreId {
+        let at = rev(self.state.applied().index() + 1);
+        let record = StoreRecord {
+            id: StoreId::new(100 + u32::from(number)),
+            ulid: StoreUlid::new(TimestampMs(1), number.into()),
+            name: StoreName::new(&format!("tenant-{number}")).unwrap(),
+            label: String::new(),
+            language: Language::Spicedb,
+            created_at: at,
+        };
+        let mut batch = self.state.batch();
+        batch.put_store(&record).unwrap();
+        batch.commit(at).unwrap();
+        record.id
+    }
+
+    /// Gives `users` viewers to each of the documents `added`, and takes them from the documents `deleted`.
+    fn replace(&self, id: StoreId, users: usize, added: Range<usize>, deleted: Range<usize>) {
+        let keys = |documents: Range<usize>| {
+            documents.flat_map(move |document| {
+                (0..users).map(move |user| TupleKey {
+                    resource: ObjectRef::new("doc", &format!("{document:0500}")).unwrap(),
+                    subject: SubjectRef::new("user", &user.to_string(), "").unwrap(),
+                    ..key(0)
+                })
+            })
+        };
+        let at = rev(self.state.applied().index() + 1);
+        let mut batch = self.state.batch();
+        keys(added).for_each(|key| batch.put(id, at, &Tuple::unqualified(key)).unwrap());
+        keys(deleted).for_each(|key| batch.delete(id, at, &key).unwrap());
+        batch.commit(at).unwrap();
+    }
+
+    fn fill_store(&self, id: StoreId) {
+        self.graphs.fill_soon(id);
+        self.fill_all();
+    }
+}
+
+#[test]
+fn dead_ids_keep_none_of_many_busy_stores_out_of_memory() {
+    const BUDGET: usize = 2 << 20;
+    // With several users, the live relationships share their ids, and outnumber the dead ones.
+    for users in [1, 8] {
+        let store = graphed(MemoryStore::new(), BUDGET);
+        let ids: Vec<StoreId> = (1..=16).map(|number| store.create(number)).collect();
+        for id in &ids {
+            store.replace(*id, users, 0..40, 0..0);
+            store.fill_store(*id);
+        }
+        // Together, the dead ids take twice the budget.
+        for first in (0..540).step_by(20) {
+            for id in &ids {
+                store.replace(*id, users, first + 40..first + 60, first..first + 20);
+                store.fill_all();
+            }
+            let [bytes, relationships] = store.graphs.size();
+            assert_eq!(relationships, 16 * 40 * users, "after {first} documents with {users} users");
+            assert!(bytes <= BUDGET && ids.iter().all(|id| store.is_held(*id)));
+        }
+    }
+}
+
+#[test]
+fn a_new_store_gets_the_room_of_dead_ids_but_not_that_of_live_ones() {
+    // The budget holds about 3,800 documents.
+    for (live, dead, new, is_admitted) in [(500, 2_500, 1_000, true), (2_200, 600, 1_800, false)] {
+        let store = graphed(MemoryStore::new(), 2 << 20);
+        let (old, newcomer) = (store.create(1), store.create(2));
+        store.fill_store(old);
+        store.replace(old, 1, 0..live + dead, live..live + dead);
+        store.replace(newcomer, 1, 0..new, 0..0);
+        store.fill_store(newcomer);
+        assert_eq!(store.graphs.size()[1], if is_admitted { live + new } else { live });
+        assert!(store.is_held(old));
+    }
+}
+
+#[test]
+fn a_busy_graph_with_few_dead_ids_is_not_filled_again_for_another() {
+    let store = graphed(MemoryStore::new(), 2 << 20);
+    let (old, newcomer) = (store.create(1), store.create(2));
+    store.fill_store(old);
+    store.replace(old, 1, 0..2_500, 0..100);
+    let before = store.state.applied();
+    store.replace(newcomer, 1, 0..1_800, 0..0);
+    store.fill_store(newcomer);
+    assert_eq!(store.graphs.size()[1], 2_400);
+    assert!(store.graphs.view(old, before).is_some(), "a new graph has no earlier state");
 }
