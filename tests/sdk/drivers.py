@@ -35,7 +35,7 @@ TRACED = ("traced", "traced-asyncio")
 # By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
 # until its timeout while no node is up; the others fail at once. A watch with `floors` asks for the cluster's zookie at a repeated
 # checkpoint; the others open a new stream.
-LACKS = {"go": {"effect", "floors", "suspend"}, "java": {"effect", "floors", "suspend"}, "rust": {"waiting", "lasting", "count"}}
+LACKS = {"go": {"effect", "floors", "suspend"}, "java": {"effect", "floors", "suspend"}, "rust": {"waiting"}}
 
 
 class Failure(Exception):
