@@ -112,8 +112,6 @@ def every_attempt_and_page_has_all_contextual_relationships(store: Store) -> Non
 
 def only_a_query_with_contextual_relationships_announces_their_count(store: Store) -> None:
     """By the count, a node notices a list that has lost a part on its way."""
-    if not store.driver.has("count"):
-        return
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
         for given, count in ([IN_GROUP] * 11 + [BAN], "12"), ([BAN], "1"), ([], None):

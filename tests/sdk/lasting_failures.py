@@ -173,8 +173,6 @@ def a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails(store:
 
 def scenarios_for(driver: str) -> list[Scenario]:
     lacking = LACKS.get(driver, set())
-    if "lasting" in lacking:
-        return []
     return [
         a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
         a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off,
