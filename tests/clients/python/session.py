@@ -233,6 +233,19 @@ def relationship(resource, relation, who):
     return Relationship(resource=obj(resource), relation=relation, subject=subject(who))
 
 
+def test_the_manuals_contextual_relationships_arrive_whole_or_are_refused():
+    page = (pathlib.Path(__file__).parents[3] / "docs/develop/clients.md").read_text()
+    recipe = page.split("## Contextual relationships")[1].split("```python")[1].split("```")[0]
+    request = check("pydoc:contextual", "view", "pyuser:ann", FULLY)
+    relationships = [relationship("pydoc:contextual", "reader", who) for who in ("pyuser:ann", "pyuser:bob")]
+    names = {"client": client(0), "request": request, "relationships": relationships}
+    exec(recipe, names)  # noqa: S102 (the manual's own lines)
+    assert names["answer"].permissionship == ALLOWED
+    # OpenTelemetry puts the metadata into a dictionary.
+    shortened = list(dict(names["metadata"]).items())
+    assert refusal(lambda: client(0).CheckPermission(request, metadata=shortened))[0] == grpc.StatusCode.INVALID_ARGUMENT
+
+
 def test_a_caveat_decides_by_the_context_of_the_check():
     limited = relationship("pydoc:tall", "reader", "pyuser:eve")
     limited.optional_caveat.CopyFrom(ContextualizedCaveat(caveat_name="pytall"))
@@ -484,7 +497,7 @@ def signature(method):
 
 def official_shape(pool, name):
     """The shape of the message or enum that the official package has under this name."""
-    package, short = name.rsplit(".", 1)
+    package, _ = name.rsplit(".", 1)
     try:
         message = descriptor_pb2.DescriptorProto()
         pool.FindMessageTypeByName(name).CopyToProto(message)
@@ -516,7 +529,7 @@ def main():
         try:
             test()
             print(f"python: {name.removeprefix('test_').replace('_', ' ')} ... ok", flush=True)
-        except Exception:
+        except Exception:  # noqa: BLE001 (the next tests still tell something)
             failed += 1
             print(f"python: {name.removeprefix('test_').replace('_', ' ')} ... FAILED", flush=True)
             traceback.print_exc()
