@@ -15,11 +15,11 @@ from harness.processes import Key
 TASKS = ("Probes::run", "run_takeovers", "PlacementTask::run", "PeerService>::status", "run_comparisons", "node::serve::live")
 BACKGROUND = ["*gc::Collector::step", "*Scrubber::verify", "*DBImpl::DumpStats()"]
 BACKGROUND += ["*" + task + "::{{closure}}" for task in TASKS]
-# Nodes are slow under Valgrind. Rare heartbeats also leave less idle work to subtract.
+# Nodes are slow under Valgrind, and stand still during a dump. Rare heartbeats also leave less idle work to subtract.
 SLOW_NODE = [
     "--heartbeat-ms=1000",
-    "--election-timeout-min-ms=4000",
-    "--election-timeout-max-ms=5000",
+    "--election-timeout-min-ms=20000",
+    "--election-timeout-max-ms=25000",
     "--freshness-poll-ms=2000",
     "--max-staleness-ms=60000",
     "--slow-leader-handover=false",

@@ -49,6 +49,8 @@ MOST = 1.03
 MOST_DISTURBANCE = 0.01
 # Followers finish an operation in this pause. Otherwise chance would decide which of their messages are merged.
 FOLLOWERS_S = 0.015
+# A multiple of the periods of a node's timers.
+IDLE_S = 2
 
 
 @dataclass(frozen=True)
@@ -148,7 +150,13 @@ def load(cluster: CountedCluster) -> None:
     wait_for("all relationships are in memory", is_in_memory, pause=0.2)
 
 
-def measure(cluster: CountedCluster, row: Row, windows: int, keep_as: Path | None) -> Result:
+def idle_rates(cluster: CountedCluster, windows: int) -> Counts:
+    """What the nodes execute in a second without calls."""
+    idle = [cluster.count(partial(time.sleep, IDLE_S)) for _ in range(windows)]
+    return Counts(*map(statistics.median, zip(*([count / seconds for count in counts] for seconds, counts, _ in idle))))
+
+
+def measure(cluster: CountedCluster, row: Row, idle: Counts, windows: int, keep_as: Path | None) -> Result:
     numbers = itertools.count()
     with Client(cluster.clients[0], row.method) as client:
 
@@ -159,18 +167,13 @@ def measure(cluster: CountedCluster, row: Row, windows: int, keep_as: Path | Non
                     time.sleep(FOLLOWERS_S)
 
         work(max(2, row.steps // 2))
-        busy, idle = [], []
-        for _ in range(windows):
-            busy.append(cluster.count(work, keep_as))
-            # One or two periods of the timers.
-            idle.append(cluster.count(partial(time.sleep, 1 if row.nodes == 1 else 2)))
+        busy = [cluster.count(work, keep_as) for _ in range(windows)]
         for _ in range(windows):
             if (worst := max(busy, key=Window.disturbance)).disturbance() > MOST_DISTURBANCE:
                 busy.remove(worst)
                 busy.append(min(worst, cluster.count(work, keep_as), key=Window.disturbance))
     columns = []
-    for at in range(len(Counts._fields)):
-        idle_rate = statistics.median(counts[at] / seconds for seconds, counts, _ in idle)
+    for at, idle_rate in enumerate(idle):
         columns.append([(counts[at] - idle_rate * seconds) / (row.steps * row.together) for seconds, counts, _ in busy])
     median = Counts(*map(statistics.median, columns))
     is_disturbed = statistics.median(map(Window.disturbance, busy)) > MOST_DISTURBANCE
@@ -180,10 +183,10 @@ def measure(cluster: CountedCluster, row: Row, windows: int, keep_as: Path | Non
 def measure_rows(name: str, cluster: CountedCluster, rows: list[Row], windows: int, keep: Path | None) -> list[Result]:
     leader = cluster.leader()
     cluster.instrument()
-    results = []
+    idle, results = idle_rates(cluster, windows), []
     for row in rows:
         file = re.sub(r"\W+", "-", f"{name} {row.title.replace(',', '')}")
-        results.append(measure(cluster, row, windows, keep / file if keep else None))
+        results.append(measure(cluster, row, idle, windows, keep / file if keep else None))
         say(f"{name}: {row.title}: {figures(results[-1])[0]}")
     if cluster.leader() != leader:
         raise SystemExit(f"{name}: there was an election, so the counts are void. Repeat the run on a quieter machine")
