@@ -1,8 +1,12 @@
 //! Tests the calls of `quorate-client` against real nodes. `docs/develop/rust.md` quotes these tests.
 
+use std::future::ready;
 use std::time::{Duration, SystemTime};
 
+use futures::StreamExt as _;
+use quorate_client::grpc::Code;
 use quorate_client::suspensions::{Resumption, Suspension};
+use quorate_client::watches::Watch;
 use quorate_client::{
     Check, Client, Column, ColumnType, Context, Decision, Dialect, Effect, Error, ErrorKind, Filter, Object, Pattern,
     Relationship, ResourceLookup, Subject, SubjectLookup, Write,
@@ -223,6 +227,23 @@ async fn a_list_that_breaks_off_is_repeated_or_an_error() -> Result<(), Error> {
     assert_eq!(alone.lookup_resources(&lookup).await.expect_err("half a list").kind(), ErrorKind::Unavailable);
     assert_eq!(sorted(client_of(&[&cutting, node]).lookup_resources(&lookup).await?.ids), ids);
     assert_eq!(sorted(all_pages(&client, lookup, 250).await?), ids);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_breaks_off_has_its_own_code_and_never_continues() -> Result<(), Error> {
+    let (cluster, client) = start().await;
+    let emil = Object::new("user", "emil");
+    for part in 0..10 {
+        let documents = (0..500).map(|number| document(&format!("{part}-{number:0200}")));
+        client.write(&documents.fold(Write::new(), |write, it| write.touch(&it, "viewer", &emil))).await?;
+    }
+    // About half of the snapshot.
+    let cutting = cutting_proxy(cluster.nodes[0].client_address.clone(), 600_000).await;
+    let changes = client_of(&[&cutting]).watch(&Watch::existing()).await?.into_stream();
+    let after_the_parts = changes.skip_while(|change| ready(change.as_ref().is_ok_and(|it| it.zookie.is_none())));
+    let codes: Vec<_> = after_the_parts.take(2).map(|change| change.expect_err("half a copy").code()).collect().await;
+    assert_eq!(codes, [Some(Code::Aborted); 2]);
     Ok(())
 }
 
