@@ -171,10 +171,13 @@ def a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails(store:
         changes.close()
 
 
-def scenarios_for(driver: str) -> list[Scenario]:
+def on_a_slow_link(_driver: str) -> list[Scenario]:
+    return [a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails]
+
+
+def in_a_partition(driver: str) -> list[Scenario]:
     lacking = LACKS.get(driver, set())
     return [
-        a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
         a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off,
         *([] if "floors" in lacking else [a_quiet_watch_keeps_its_stream_also_without_a_quorum]),
         *([] if "suspend" in lacking else [a_suspension_gets_past_a_leader_that_is_cut_off]),

@@ -47,7 +47,11 @@ BY_DRIVER: dict[str, list[Scenario]] = {
     **{name: also + failures.SCENARIOS for name, also in ALSO.items()},
     **{name: [*map(with_each, contextual.SCENARIOS)] for name in TRACED},
 }
-LASTING = {name: [] if name in TRACED else lasting_failures.scenarios_for(name) for name in BY_DRIVER}
+# The lasting failures mostly wait, so they run beside the other scenarios. Each lane has drivers and nodes of its own.
+LANES = [BY_DRIVER] + [
+    {name: [] if name in TRACED else scenarios_for(name) for name in BY_DRIVER}
+    for scenarios_for in (lasting_failures.on_a_slow_link, lasting_failures.in_a_partition)
+]
 # By a scenario's name: the scenario, and the drivers that take part.
 Plan = dict[str, tuple[Scenario, set[str]]]
 
@@ -56,19 +60,20 @@ def main() -> None:
     binary, *words = sys.argv[1:]
     commands = dict(word.split("=", 1) for word in words if "=" in word)
     wanted = [word for word in words if "=" not in word] or [""]
-    assert chosen(BY_DRIVER, commands, wanted) or chosen(LASTING, commands, wanted), f"no scenario has the name {wanted}"
+    assert any(chosen(lane, commands, wanted) for lane in LANES), f"no scenario has the name {wanted}"
     end_on_signals()
-    # These scenarios mostly wait, so they run beside the others, with drivers and nodes of their own.
-    lasting = multiprocessing.get_context("spawn").Process(target=run_lasting, args=[binary, commands, wanted], daemon=True)
-    lasting.start()
-    has_passed = run(binary, commands, chosen(BY_DRIVER, commands, wanted))
-    lasting.join()
-    sys.exit(0 if has_passed and lasting.exitcode == 0 else 1)
+    process = partial(multiprocessing.get_context("spawn").Process, target=run_lane, daemon=True)
+    lanes = [process(args=[number, binary, commands, wanted]) for number in range(len(LANES))]
+    for lane in lanes:
+        lane.start()
+    for lane in lanes:
+        lane.join()
+    sys.exit(0 if all(lane.exitcode == 0 for lane in lanes) else 1)
 
 
-def run_lasting(binary: str, commands: dict[str, str], wanted: list[str]) -> None:
+def run_lane(number: int, binary: str, commands: dict[str, str], wanted: list[str]) -> None:
     end_on_signals()
-    sys.exit(0 if run(binary, commands, chosen(LASTING, commands, wanted)) else 1)
+    sys.exit(0 if run(binary, commands, chosen(LANES[number], commands, wanted)) else 1)
 
 
 def chosen(by_driver: dict[str, list[Scenario]], drivers: Iterable[str], wanted: list[str]) -> Plan:
