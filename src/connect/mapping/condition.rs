@@ -72,7 +72,10 @@ impl Condition {
         let text = text.as_str();
         let words = words(text);
         if !named.iter().any(|column| names(&words, column)) {
-            return Err(quoted.fault(0, format!("the condition names no column; the columns are: {}", listed(columns))));
+            let (condition, columns) = (&quoted.value, listed(columns));
+            return Err(
+                quoted.fault(0, format!("the condition `{condition:.60}` names no column; the columns are: {columns}"))
+            );
         }
         // Some comparisons are only possible between values of any type, such as those of numbers with text.
         let compile =

@@ -269,7 +269,10 @@ fn a_condition_names_any_column() {
     let twice = bound("`id` > 1 && id < 3").expect("a name may stand with and without backquotes");
     assert_eq!(given(&twice, &["2", "NULL", "t", "1"]).expect("valid").len(), 1);
     for (when, message) in [
-        ("left_at == null", "3:9: the condition names no column; the columns are: id, `left at`, `in`, `Größe`"),
+        (
+            "left_at == null",
+            "3:9: the condition `left_at == null` names no column; the columns are: id, `left at`, `in`, `Größe`",
+        ),
         ("id > 1 && `left` == null", "3:19: there is no column \"left\""),
         ("id > 1 && `left at == null", "3:19: this ` is not closed"),
         ("`left at` == null && `in` > 1", "3:35: >"),
