@@ -11,6 +11,7 @@ mod debezium;
 mod errors;
 mod json_lines;
 mod kafka;
+mod mapping_change;
 mod outputs;
 mod recovery;
 mod revocation_watch;

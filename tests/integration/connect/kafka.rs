@@ -4,6 +4,7 @@
 mod bans;
 mod comparison;
 mod histories;
+mod mapping_change;
 mod recovery;
 mod reloads;
 mod verify;
