@@ -93,9 +93,14 @@ class CountedCluster(Cluster):
         valgrind += [*(f"--toggle-collect={name}" for name in BACKGROUND), "--collect-atstart=yes"]
         super().spawn(key, [*valgrind, *command], **options)
 
+    def command(self, number: int, *words: str) -> str:
+        return super().command(number, *words, "--timeout=120s")
+
     def tell_valgrind(self, *words: str) -> None:
         for pid in self.pids():
-            subprocess.run(["vgdb", self.pipes, f"--pid={pid}", *words], capture_output=True, check=True, timeout=120)
+            # Waits until a timer wakes the node. Otherwise vgdb interrupts it by ptrace, which can crash it on a busy machine.
+            command = ["vgdb", self.pipes, f"--pid={pid}", "--max-invoke-ms=0", *words]
+            subprocess.run(command, capture_output=True, check=True, timeout=120)
 
     def instrument(self) -> None:
         self.tell_valgrind("instrumentation", "on")

@@ -6,7 +6,8 @@ idle nodes execute in the same time is subtracted. The row shows the median wind
 answer is verified. Compare only counts from one machine, since its CPUs decide the number of threads.
 
 Use an idle machine. On a busy one, a node finds its timers late, and queues calls as under overload, which adds instructions.
-Such windows are repeated. If that does not help, the row is marked with ≈.
+Such windows are repeated. If that does not help, the row is marked with ≈. The rows of three nodes also grow on a busy
+machine without that mark, by up to half.
 
 To see where the instructions go:
 
@@ -141,7 +142,7 @@ def load(cluster: CountedCluster) -> None:
     company.load(cluster.binary, cluster, cluster.clients[0], PEOPLE)
     file = cluster.folder / "relationships.txt"
     file.write_text("\n".join(relationships()))
-    cluster.command(0, "relationship", "import", str(file), "--timeout=120s")
+    cluster.command(0, "relationship", "import", str(file))
     count = len({*relationships(), *company.relationships(PEOPLE)})
 
     def is_in_memory() -> bool:
