@@ -11,6 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
+use quorate_gate::authzen::METADATA_PREFIX;
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::sharing::UnreadAnswer;
 use quorate_runtime::telemetry::TRACEPARENT;
@@ -38,8 +39,6 @@ use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 
 /// Headers of a request that are passed to the services under the same name.
 const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", TRACEPARENT];
-/// The prefix of headers for all other metadata.
-const METADATA_PREFIX: &str = "grpc-metadata-";
 /// The media type of a stream: one JSON object on each line.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 

@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_audit::ACTOR;
 use quorate_convert::require_announced_relationships;
 use quorate_core::model::{Error, ErrorCode, Language};
+use quorate_gate::authzen::{CONSISTENCY, METADATA_PREFIX, ZOOKIE};
 use quorate_wire::metadata;
 
 use super::keys::KEY;
@@ -39,6 +40,18 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
             Err(Error::new(ErrorCode::Unsupported, message))
         }
     }
+}
+
+/// [`check`] for a query of AuthZEN. A node also takes contextual relationships and their count from headers with a prefix, so
+/// the edge must not overlook those.
+pub(super) fn check_http(shared: &Shared, headers: &HeaderMap) -> Result<(), Error> {
+    let contextual = headers.iter().filter_map(|(name, value)| {
+        let name = name.as_str().strip_prefix(METADATA_PREFIX)?;
+        let known = [metadata::RELATIONSHIP, metadata::RELATIONSHIP_COUNT].into_iter().find(|known| *known == name)?;
+        Some((HeaderName::from_static(known), value.clone()))
+    });
+    check(shared, headers, &[ZOOKIE, CONSISTENCY])?;
+    check(shared, &contextual.collect(), &[])
 }
 
 /// Checks that a query of AuthZEN, for a store of this language, does not name a model: an edge has only the latest one.

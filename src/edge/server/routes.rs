@@ -138,7 +138,7 @@ async fn only_grpc(request: Request, next: Next) -> Response {
 /// not know yet which names its store can have, and the answer about an impossible name is a denial.
 async fn only_answerable(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
-    let supported = metadata::check(&shared, headers, &[authzen::ZOOKIE, authzen::CONSISTENCY]);
+    let supported = metadata::check_http(&shared, headers);
     let answerable = supported.and_then(|()| match shared.state.load().as_ref() {
         None => Err(shared.refuse(NoAnswer::Unavailable)),
         Some(state) => metadata::check_model(state.language(), headers),
@@ -273,6 +273,10 @@ mod tests {
             ("quorate-consistency", "full", 503),
             ("quorate-store", "other", 400),
             ("quorate-max-staleness", "1s", 400),
+            ("x-quorate-relationship-count", "1", 400),
+            ("grpc-metadata-x-quorate-relationship-count", "0", 503),
+            ("grpc-metadata-x-quorate-relationship-count", "1", 400),
+            ("grpc-metadata-quorate-relationship-bin", "CgA", 400),
         ] {
             let request = http::Request::post("/access/v1/evaluation").header("quorate-key", "key").header(name, value);
             let request = request.header("content-type", "application/json").body(Body::from(QUERY));
