@@ -88,8 +88,7 @@ impl TracesSection {
             // The message omits the value, because it may contain a password.
             return Err(invalid(
                 "traces.endpoint",
-                "is not the address of a collector; use http://HOST:PORT, \
-                                                   https://HOST:PORT, or off",
+                "is not the address of a collector; use http://HOST:PORT, https://HOST:PORT, or off",
             ));
         }
         if self.service.is_empty() {
