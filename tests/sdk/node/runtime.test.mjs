@@ -186,3 +186,12 @@ test("closing a store's client frees the connection, but not the original's watc
   await quorate.grant(...ANN);
   assert.equal((await first).done, false);
 });
+
+test('the hedges of many revocations share one new connection', { timeout: PATIENT_MS }, async (t) => {
+  const [count, server, stop, sessions] = [20, createHttp2Server(), new AbortController(), []];
+  server.on('stream', (stream) => sessions.push(stream.on('error', () => {}).session) === 2 * count && stop.abort());
+  const quorate = clientOf(t, { endpoints: await listen(t, server), waitTimeoutMs: 20_000 });
+  const revoke = (_, number) => quorate.revoke(`note:${number}`, 'viewer', 'user:ann', { signal: stop.signal });
+  await Promise.allSettled(Array.from({ length: count }, revoke));
+  assert.equal(new Set(sessions).size, 2);
+});

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import grpc
 import pytest
 from quorate_client import (
     AlreadyExists,
@@ -295,6 +296,36 @@ def test_the_package_works_beside_authzed(client: Client, modules: str) -> None:
     program += "quorate_client.Client.from_env().grant('note:1', 'owner', 'user:ann')"
     subprocess.run([sys.executable, "-c", program], check=True)
     assert client.check(*ANN)
+
+
+def test_the_hedges_of_many_revocations_share_one_new_connection() -> None:
+    count, peers, have_arrived = 20, list[str](), asyncio.Event()
+
+    async def hold(_request: bytes, context: Any) -> None:
+        peers.append(context.peer())
+        if len(peers) == 2 * count:
+            have_arrived.set()
+        await asyncio.Event().wait()
+
+    async def revoke_all() -> None:
+        handlers: Any = {"WriteRelationships": grpc.unary_unary_rpc_method_handler(hold)}
+        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("authzed.api.v1.PermissionsService", handlers)])
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        async with AsyncClient(f"127.0.0.1:{port}", wait_timeout=20) as quorate:
+
+            async def revoke(number: int) -> None:
+                await quorate.revoke(f"note:{number}", "viewer", "user:ann")
+
+            revocations = [asyncio.create_task(revoke(number)) for number in range(count)]
+            await asyncio.wait_for(have_arrived.wait(), 60)
+            for revocation in revocations:
+                revocation.cancel()
+            await asyncio.wait(revocations)
+        await server.stop(None)
+
+    asyncio.run(revoke_all())
+    assert len(set(peers[: 2 * count])) == 2
 
 
 PRELOADED = """

@@ -35,7 +35,7 @@ _SERVED_SECONDS = 1
 # A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five.
 _STALLED_SECONDS = 4
 # A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout.
-_ZOOKIE_SECONDS = 10
+_ZOOKIE_SECONDS = 2
 _STALLED = "two streams of the watch have ended without the next change, which may be too large for the link or a proxy's timeout"
 _DIALECTS = ("postgresql", "mysql", "sqlite", "elasticsearch")
 

@@ -184,8 +184,8 @@ class _HedgedCall:
             return None
         endpoint = yield from connected(endpoint, self._deadline - start, busy)
         is_awaited = not self._method.is_read and "quorate-await" in dict(self._metadata)
-        if is_awaited and endpoint in busy:
-            # Behind a balancer of connections, the old one may lead to a leader that is cut off.
+        if is_awaited and any(it.endpoint is endpoint and it.connection_number == endpoint.connection_number for it in self._running):
+            # Behind a balancer of connections, the old one may lead to a leader that is cut off. Other hedges share the new one.
             endpoint.connection_number += 1
         least = 0 if edge else _MIN_AWAITED_SERIAL_SECONDS if is_awaited else _MIN_SERIAL_SECONDS
         attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)

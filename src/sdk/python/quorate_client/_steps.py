@@ -37,10 +37,11 @@ class Attempt:
     """A list if the method streams its responses."""
     headers: Metadata = ()
     started_at: float = field(init=False)
+    connection_number: int = field(init=False)
     _cancel: Callable[[], object] | None = None
 
     def __post_init__(self) -> None:
-        self.started_at = time.monotonic()
+        self.started_at, self.connection_number = time.monotonic(), self.endpoint.connection_number
 
     def timeout(self, is_serial: bool) -> float:
         return min(self.deadline - self.started_at, self.serial_seconds if is_serial else math.inf)

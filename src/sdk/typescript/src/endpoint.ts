@@ -114,6 +114,8 @@ export class Host implements Server {
 export class Endpoint {
   /** When the endpoint last failed, unless it has answered since. */
   failedAt: number | undefined;
+  /** Changes whenever the shared connection is closed. */
+  connectionNumber = 0;
   readonly #lateAfterMs = new Map<string, number>();
   #openSockets = 0;
   #lastSocketClosedAt = -Infinity;
@@ -191,6 +193,7 @@ export class Endpoint {
   close(): void {
     this.#connection?.close();
     this.#connection = undefined;
+    this.connectionNumber++;
   }
 
   toString(): string {

@@ -63,6 +63,7 @@ interface Attempt {
   readonly endpoint: Endpoint;
   readonly action: 'send' | 'probe';
   readonly startedAt: number;
+  readonly connectionNumber: number;
   /** Undefined while the name is looked up. */
   pending?: Pending<unknown>;
   outcome?: { result: unknown } | { error: unknown };
@@ -158,8 +159,9 @@ export class Failover<T> {
     }
     const endpoint = this.#choose();
     if (endpoint) {
-      // Behind a balancer of connections, the old one may lead to a leader that is cut off.
-      if (slow?.endpoint === endpoint && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
+      // Behind a balancer of connections, the old one may lead to a leader that is cut off. Other hedges share the new one.
+      const hasSlowConnection = slow?.endpoint === endpoint && slow.connectionNumber === endpoint.connectionNumber;
+      if (hasSlowConnection && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
       this.#next = this.#hedgeOf(this.#start(endpoint, this.#needsProbe ? 'probe' : 'send'));
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };
@@ -202,7 +204,7 @@ export class Failover<T> {
   }
 
   #start(endpoint: Endpoint, action: Attempt['action']): Attempt {
-    const attempt: Attempt = { endpoint, action, startedAt: performance.now() };
+    const attempt: Attempt = { endpoint, action, startedAt: performance.now(), connectionNumber: endpoint.connectionNumber };
     const settle = (outcome: Attempt['outcome']): void => {
       attempt.outcome ??= outcome;
       this.#wake();

@@ -42,7 +42,7 @@ const RESUME_PAUSE_MS = 100;
 /** A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five. */
 const STALLED_MS = 4_000;
 /** A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout. */
-const ZOOKIE_MS = 10_000;
+const ZOOKIE_MS = 2_000;
 const STALLED = "two streams of the watch ended without the next change, which may be too large for the link or a proxy's timeout";
 const LEFT_BEHIND = new Failure(Code.UNAVAILABLE, 'the node repeats its checkpoint, but the cluster has a newer state');
 const WATCH = WatchService.method.watch;
