@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
+use super::broker::PartitionEnd;
 use super::broker_state::{BrokerState, ExcusedLoss};
 use super::change_batches::BatchBuilder;
 use super::held_rows::OpenReconcile;
@@ -73,7 +74,16 @@ pub async fn test_change<C: ConnectorApi>(
         position: found.position_for_reload(&stored, &truncations),
         reconcile: stored.reconcile,
     };
-    test.run(&found, listener).await
+    test.run(found, listener).await
+}
+
+fn passes<'p>(found: &'p BrokerState, on_read: &'p (dyn Fn(u64) + Sync)) -> ReadOnlyPasses<'p> {
+    ReadOnlyPasses { found, ends: &found.last, same_row: SameRow::ByKeyBytes, on_read }
+}
+
+/// What the test has left out if retention has deleted messages during a pass.
+fn expired_meanwhile(reason: &str) -> String {
+    format!("all messages, because some have expired meanwhile ({reason}); run the check again")
 }
 
 /// A newest message that does not fit the mapping.
@@ -102,20 +112,35 @@ struct MessageTest<'t, C> {
 }
 
 impl<C: ConnectorApi> MessageTest<'_, C> {
-    async fn run(&mut self, found: &BrokerState, listener: TestListener<'_>) -> Result<Tested, ConnectorError> {
+    async fn run(&mut self, mut found: BrokerState, listener: TestListener<'_>) -> Result<Tested, ConnectorError> {
         let (total, read) = (2 * found.offset_count(), AtomicU64::new(0));
         let on_read =
             |more: u64| listener(TestEvent::Progress { read: read.fetch_add(more, Ordering::Relaxed) + more, total });
-        let passes = ReadOnlyPasses { found, ends: &found.last, same_row: SameRow::ByKeyBytes, on_read: &on_read };
-        let mut newest = passes.first(&mut self.builder).await?;
+        let mut newest = match passes(&found, &on_read).first(&mut self.builder).await {
+            Err(ConnectorError::Altered(reason)) => {
+                listener(TestEvent::Untested(expired_meanwhile(&reason)));
+                return Ok(Tested::NotAll);
+            }
+            newest => newest?,
+        };
         let (mut untested, mut problems) = (Vec::new(), Vec::new());
         if let parts @ 2.. = newest.share.parts() {
             untested.push(format!(
                 "all rows: the topics have more than {MAX_KEYS} keys, so the test samples one in {parts} of them"
             ));
         }
-        for topic in found.topics.keys() {
-            match self.test_topic(passes.second(topic, &mut newest).await?).await? {
+        for topic in Vec::from_iter(found.topics.keys().cloned()) {
+            // Retention may have deleted messages since the last pass.
+            found.first = found.broker.offsets(&found.topics, PartitionEnd::First).await?;
+            let passes = passes(&found, &on_read);
+            let result = match self.test_topic(passes.second(&topic, &mut newest).await?).await {
+                Err(ConnectorError::Altered(reason)) => {
+                    untested.push(expired_meanwhile(&reason));
+                    continue;
+                }
+                result => result?,
+            };
+            match result {
                 TopicResult::Fits => {}
                 TopicResult::Stops(problem) => problems.push(problem),
                 TopicResult::MayStop(problem) => untested.push(format!(

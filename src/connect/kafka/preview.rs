@@ -10,6 +10,7 @@ use super::address::Address;
 use super::broker::{Broker, Offsets, PartitionEnd};
 use super::change_batches::{BatchBuilder, Message};
 use super::mapping_change::Tested;
+use super::message::{DecodedMessage, RowEvent};
 use super::newest_messages::NewestMessages;
 use super::offset_range::OffsetRange;
 use super::position::TopicsPosition;
@@ -50,15 +51,19 @@ fn partition_note(prefix: &str, mapped: &[String], mut topics: Vec<String>) -> O
     })
 }
 
-/// Passes the last `messages` of `topic` to the builder. A message need not fit the mapping if a later message has replaced it, or
-/// if the test of a changed mapping has accepted all messages.
+/// Passes the last `messages` of `topic` to the builder. The last row must fit the mapping, even if it was deleted since: the next
+/// rows will have its columns. An earlier row need not fit if a later message has replaced it, or if the test of a changed mapping
+/// has accepted all messages.
 fn read_sample(builder: &mut BatchBuilder, topic: &str, messages: &[Message], tested: Tested) -> Result<(), String> {
     let mut newest = NewestMessages::default();
     messages.iter().for_each(|message| newest.note(message));
     let mut newest = newest.take_topic(topic);
-    for message in messages {
+    let last_row = messages.iter().rposition(|message| {
+        matches!(builder.decode(message), Ok(Some(DecodedMessage { row_event: RowEvent::Row(_), .. })))
+    });
+    for (at, message) in messages.iter().enumerate() {
         let is_latest = newest.take(message).is_some_and(|record| newest.later_event(message, &record).is_none());
-        let must_fit = is_latest && tested == Tested::NotAll;
+        let must_fit = Some(at) == last_row || (is_latest && tested == Tested::NotAll);
         if must_fit || builder.misfit(message).is_none() {
             builder.read(message)?;
         }

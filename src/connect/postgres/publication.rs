@@ -13,6 +13,9 @@ use crate::mapping::{Mapping, TableName};
 /// Whether the row `r` of `pg_publication_rel` is in the `EXCEPT` list of a publication, which exists from version 19 on.
 const IS_EXCEPTION: &str = "to_jsonb(r) @> '{\"prexcept\": true}'";
 
+/// Whether the catalog does not tell who may publish a table. Supabase's extension lets a role publish tables that it does not own.
+const HAS_OTHER_RULES: &str = "current_setting('supautils.privileged_role', true) <> ''";
+
 /// The names of our objects on the server.
 pub(super) struct ServerObjects {
     pub(super) slot: String,
@@ -74,7 +77,11 @@ pub(super) async fn test_publication(
         return Err(PostgresError::Setup(message));
     }
     let are_allowed = Vec::from_iter(repairs.iter().map(|repair| repair.is_allowed.as_str())).join(" AND ");
-    if connection.is_true(&are_allowed).await? { Ok(()) } else { Err(forbidden(&sql)) }
+    if connection.is_true(&format!("{HAS_OTHER_RULES} OR {are_allowed}")).await? {
+        Ok(())
+    } else {
+        Err(forbidden(&sql))
+    }
 }
 
 fn incomplete(publication: &str, sql: &str) -> PostgresError {

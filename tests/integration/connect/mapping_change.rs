@@ -122,6 +122,10 @@ async fn a_changed_mapping_is_refused_exactly_if_the_server_would_refuse_to_publ
     assert!(blind.code == Some(0) && blind.err.contains("could not test whether publication"), "{blind:?}");
     bench.postgres.sql("GRANT SELECT ON pg_publication_rel TO PUBLIC");
 
+    bench.postgres.sql("ALTER ROLE reader SET supautils.privileged_role = 'reader'");
+    assert!(!bench.warns(&[PASSES, FOLDERS]).await, "an extension decides, so a refusal is not certain");
+    bench.postgres.sql("ALTER ROLE reader RESET ALL");
+
     let create = PUBLISH.replace("passes", "passes, folders");
     let alter = "ALTER PUBLICATION quorate_crm SET TABLE passes, folders";
     let create_again = format!("{PUBLISH}; ALTER PUBLICATION quorate_crm OWNER TO owners");

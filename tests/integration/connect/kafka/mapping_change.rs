@@ -2,6 +2,8 @@
 //! reload itself: the check must fail exactly if the reload stops.
 
 use krafka::Record;
+use krafka::error::ErrorCode;
+use krafka::testing::{ApiKey, Control};
 use serde_json::{Value, json};
 
 use super::super::stop;
@@ -233,4 +235,26 @@ async fn the_check_passes_the_placeholder_of_an_unchanged_value() {
     let checked = database.succeeds("", &["check"]).await;
     assert!(checked.err.contains("the row 1 of topic crm.public.passes is not shown"), "{checked:?}");
     assert!(checked.out.contains("21: pass:21#holder@user:tom"), "{checked:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_finds_a_wrong_column_of_a_table_whose_rows_were_deleted() {
+    let mut database = Database::new().await;
+    database.send(TOPIC, "c", "false", &old_row(1)).await;
+    database.send(TOPIC, "d", "false", &old_row(1)).await;
+    for when in ["at a first start", "for a changed mapping"] {
+        let checked = database.with_mapping(NEW_COLUMN, &["check"]).await;
+        assert!(checked.code == Some(2) && checked.err.contains("suspended"), "{when}: {checked:?}");
+        database.follow().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_that_expire_during_the_check_do_not_fail_it() {
+    let mut database = Database::new().await;
+    database.send(TOPIC, "c", "false", &new_row(1)).await;
+    database.follow().await;
+    database.bench.broker.on_once(ApiKey::Fetch, |_| Control::Error(ErrorCode::OffsetOutOfRange));
+    let checked = database.succeeds(NEW_COLUMN, &["check"]).await;
+    assert!(checked.err.contains("some have expired meanwhile"), "{checked:?}");
 }
