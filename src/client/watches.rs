@@ -25,7 +25,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::client::{Client, MAX_RESPONSE_BYTES};
 use crate::error::{Error, ErrorKind};
-use crate::internal::{Attempt, CallError, CallKind, DEFAULT_TIMEOUT, Health, MAX_TIMEOUT, NodeChannel};
+use crate::internal::{Attempt, CallError, CallKind, DEFAULT_TIMEOUT, Health, MAX_SILENCE, MAX_TIMEOUT, NodeChannel};
 use crate::nodes::ServingNode;
 use crate::relationships::Relationship;
 
@@ -221,7 +221,7 @@ struct Follower {
     history_hash: AsciiMetadataValue,
     /// Whether the application has a part of the existing relationships. No other stream can continue those.
     is_in_snapshot: bool,
-    /// How many streams in a row have timed out without a message.
+    /// How many streams in a row have timed out without a message, although the cluster had a change for them.
     fruitless_streams: usize,
     stream: Option<OpenStream>,
 }
@@ -238,8 +238,13 @@ impl Follower {
                         return Ok(self.advance(response));
                     }
                     Err(error) => {
-                        self.count_fruitless(&stream)?;
-                        if stream.opened.elapsed() >= MIN_SERVED {
+                        let (lasted, is_fruitless) =
+                            (stream.opened.elapsed(), stream.has_timed_out && !stream.has_delivered);
+                        drop(stream.responses);
+                        let is_fruitless =
+                            is_fruitless && has_missed_a_change(&stream.client, self.after.as_deref()).await;
+                        self.count_fruitless(is_fruitless)?;
+                        if lasted >= MIN_SERVED {
                             deadline = Instant::now() + patience;
                             backoff.reset();
                         } else if may_resume(&error) {
@@ -270,8 +275,7 @@ impl Follower {
     }
 
     /// Counts a stream that has ended. Fails if further streams would probably time out too.
-    fn count_fruitless(&mut self, ended: &OpenStream) -> Result<(), Error> {
-        let is_fruitless = ended.has_timed_out && !ended.has_delivered;
+    fn count_fruitless(&mut self, is_fruitless: bool) -> Result<(), Error> {
         self.fruitless_streams = if is_fruitless { self.fruitless_streams + 1 } else { 0 };
         if self.fruitless_streams < MAX_FRUITLESS_STREAMS {
             return Ok(());
@@ -425,12 +429,23 @@ async fn wait_for_fault(node: &ServingNode) -> NodeFault {
     NodeFault::NoCheckpoints
 }
 
-/// Returns only if the cluster is beyond the `repeated` checkpoint. The cluster's zookie is fully consistent, so if it differs, it is
-/// newer. Without an answer, the stream stays: reopening it would need a quorum.
+/// Whether the cluster has a state after `zookie`. The cluster's zookie is fully consistent, so if it differs, it is newer. False
+/// without an answer.
+async fn is_behind(client: &Client, zookie: Option<&str>) -> bool {
+    client.current_zookie().await.is_ok_and(|newest| Some(newest.as_str()) != zookie)
+}
+
+/// Whether a stream that has timed out had anything to deliver. The stream of a frozen node times out in a quiet cluster too.
+async fn has_missed_a_change(client: &Client, after: Option<&str>) -> bool {
+    // On the stream's connection, the answer would wait behind a large change. After this time, a silent connection is replaced.
+    sleep(MAX_SILENCE).await;
+    is_behind(client, after).await
+}
+
+/// Returns only if the cluster is beyond the `repeated` checkpoint. Without an answer, the stream stays: reopening it would need a
+/// quorum.
 async fn wait_for_lag(client: &Client, repeated: Option<&str>) {
-    if let Some(checkpoint) = repeated
-        && client.current_zookie().await.is_ok_and(|newest| newest != checkpoint)
-    {
+    if repeated.is_some() && is_behind(client, repeated).await {
         return;
     }
     std::future::pending().await

@@ -1,6 +1,7 @@
 """The part of the table of failures that waits for the timers of clients and nodes. main.py runs it beside the other scenarios."""
 
 import math
+import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -11,11 +12,11 @@ from typing import Any
 
 from balancer import Balancer
 from calls import ANN, Store, next_updates
-from drivers import LACKS, Failure, Handle
-from failures import VIEWER, await_not_ready, partitioned
+from drivers import LACKS, PACKAGES, Failure, Handle
+from failures import VIEWER, await_not_ready, in_cluster, partitioned
 from faults import Scenario, together, with_each
 from harness import Cluster, free_ports, wait_for
-from relay import Relay, divert_to
+from relay import Call, Relay, divert_to, freeze
 
 # A driver that waits for a change takes no other call.
 REVOKE = "relationship", "delete", "note:1#viewer@user:ann"
@@ -102,7 +103,7 @@ def a_quiet_watch_keeps_its_stream_also_without_a_quorum(shared: list[Store]) ->
                 assert_quiet(stores, 3)
                 with cluster.cut_off(*cluster.numbers):
                     await_not_ready(cluster, follower)
-                    # A client gives up on GetFloors after ten seconds. The Rust client also leaves a node that is not ready.
+                    # A client gives up on GetFloors within ten seconds. The Rust client also leaves a node that is not ready.
                     assert_quiet([store for store in stores if store.driver.is_package], 12)
             finally:
                 for store in stores:
@@ -171,8 +172,54 @@ def a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails(store:
         changes.close()
 
 
-def on_a_slow_link(_driver: str) -> list[Scenario]:
-    return [a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails]
+@with_each
+def a_question_for_the_zookie_holds_up_a_watch_only_briefly(store: Store) -> None:
+    """A package reads no change while it waits for GetFloors."""
+    limits: list[float] = []
+
+    def hold(call: Call) -> Iterator[bytes]:
+        limits.append(call.context.time_remaining())
+        return freeze(call)
+
+    with Relay(store.cluster.clients[0]) as relay:
+        relay.script("GetFloors", then=hold)
+        [changes] = running_watches(store, [relay.port])
+        with started([partial(next_updates, changes, 1)]) as [step]:
+            try:
+                wait_for("GetFloors", lambda: limits)
+            finally:
+                store.command(*REVOKE)
+        assert step.result() == REVOKED
+        # gRPC rounds a timeout up.
+        assert max(limits) < 2.5, limits
+        changes.close()
+
+
+def a_quiet_watch_outlasts_a_node_that_freezes_twice(shared: list[Store]) -> None:
+    """Two streams in a row time out without a message, but no change is waiting."""
+    with Cluster(shared[0].cluster.folder / "freezing", shared[0].cluster.binary, 1) as cluster:
+        stores = in_cluster(cluster, shared)
+        zookies = [store.client.grant(*VIEWER)["zookie"] for store in stores]
+        watches = [store.connect(timeouts={}).watch(after=zookie) for store, zookie in zip(stores, zookies, strict=True)]
+        with started([partial(next_updates, changes, 1) for changes in watches]) as steps:
+            # The Rust client leaves a silent node after ten seconds.
+            for sent, seconds in [(signal.SIGCONT, 3), (signal.SIGSTOP, 13)] * 2:
+                cluster.processes[0].send_signal(sent)
+                wait(steps, seconds)
+            cluster.processes[0].send_signal(signal.SIGCONT)
+            for store in stores:
+                store.command(*REVOKE)
+        assert [step.result() for step in steps] == [REVOKED] * len(stores)
+        for changes in watches:
+            changes.close()
+
+
+def with_a_stalled_watch(driver: str) -> list[Scenario]:
+    return [
+        a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
+        *([a_question_for_the_zookie_holds_up_a_watch_only_briefly] if driver in PACKAGES else []),
+        *([] if "floors" in LACKS.get(driver, ()) else [a_quiet_watch_outlasts_a_node_that_freezes_twice]),
+    ]
 
 
 def in_a_partition(driver: str) -> list[Scenario]:

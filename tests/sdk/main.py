@@ -50,7 +50,7 @@ BY_DRIVER: dict[str, list[Scenario]] = {
 # The lasting failures mostly wait, so they run beside the other scenarios. Each lane has drivers and nodes of its own.
 LANES = [BY_DRIVER] + [
     {name: [] if name in TRACED else scenarios_for(name) for name in BY_DRIVER}
-    for scenarios_for in (lasting_failures.on_a_slow_link, lasting_failures.in_a_partition)
+    for scenarios_for in (lasting_failures.with_a_stalled_watch, lasting_failures.in_a_partition)
 ]
 # By a scenario's name: the scenario, and the drivers that take part.
 Plan = dict[str, tuple[Scenario, set[str]]]

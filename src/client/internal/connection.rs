@@ -16,7 +16,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use super::proxy_errors::with_proxy_errors;
 
 /// After a probe or an abandoned call has had no answer for this long, the next use opens a new connection. Calls under way go on.
-pub(super) const MAX_SILENCE: Duration = Duration::from_secs(3);
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// The largest flow-control window of HTTP/2. With hyper's default, three streams that nobody reads fill the window of their
 /// connection, and stop every other call on it. The window of each stream still bounds the memory of that stream.
 const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;

@@ -10,6 +10,7 @@ mod proxy_errors;
 mod request_headers;
 
 pub use call_error::{CallError, CallKind, Fault};
+pub(crate) use connection::MAX_SILENCE;
 pub(crate) use endpoint::refuse_exposed_key;
 pub use endpoint::{HTTP, HTTPS, SetupError, TlsSource, authorization, endpoint};
 pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, Timeout};
