@@ -192,8 +192,9 @@ public final class QuorateConnection {
     /**
      * Passes each transaction and each checkpoint to {@code handle}, once and in order, and resumes after failures.
      * Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
-     * Throws when the thread is interrupted, {@code handle} throws, a snapshot breaks, a node refuses the watch, or no node has
-     * accepted it for a minute. After {@code shutdownNow} of the channel it throws at once, unless the stub has interceptors.
+     * Throws when the thread is interrupted, {@code handle} throws, a snapshot breaks, a node refuses the watch, no node has
+     * accepted it for a minute, or two streams in a row have timed out without a message although a change was waiting.
+     * After {@code shutdownNow} of the channel it throws at once, unless the stub has interceptors.
      */
     public static void callWatch(WatchServiceBlockingStub stub, WatchRequest request, Consumer<WatchResponse> handle)
             throws InterruptedException {
@@ -201,12 +202,17 @@ public final class QuorateConnection {
         var checkpoints = UnknownFieldSet.newBuilder().addField(4, UnknownFieldSet.Field.newBuilder().addVarint(3).build()).build();
         var next = request.toBuilder().mergeUnknownFields(checkpoints);
         boolean canResume = true;
+        // Whether the next message was already waiting before the current stream.
+        boolean isOverdue = false;
         for (Deadline end = Deadline.after(1, MINUTES); ; ) {
             var accepted = new AtomicReference<Metadata>();
             var capturing = stub.withInterceptors(MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
             boolean hasToken = !next.getOptionalStartCursor().getToken().isEmpty();
             var watcher = hasToken ? capturing : capturing.withInterceptors(header("quorate-watch-snapshot", "true"));
             StatusRuntimeException failure = null;
+            boolean isSilent = true;
+            // A node that has news sends a message within a second.
+            Deadline firstMessage = Deadline.after(4, SECONDS);
             // Closing the context ends the stream. The calls that `handle` makes stay outside of that context.
             try (var attempt = Context.current().withCancellation()) {
                 Iterator<WatchResponse> stream;
@@ -225,6 +231,7 @@ public final class QuorateConnection {
                         failure = resetAsUnavailable(error);
                         break;
                     }
+                    isSilent = isOverdue = false;
                     handle.accept(response);
                     canResume = response.hasChangesThrough();
                     if (!canResume) continue;
@@ -240,11 +247,44 @@ public final class QuorateConnection {
             }
             if (accepted.get() != null) end = Deadline.after(1, MINUTES);
             if (failure == null) continue;
+            boolean hasTimedOut = accepted.get() != null && isSilent && firstMessage.isExpired();
             Status.Code code = failure.getStatus().getCode();
             boolean isTransient = TRANSIENT.contains(code) || code == Status.Code.RESOURCE_EXHAUSTED;
             boolean isClosed = stub.getChannel() instanceof ManagedChannel channel && channel.isShutdown();
             if (!isTransient || !canResume || isClosed || end.isExpired()) throw failure;
             pauseOrThrow(stub, 500, failure);
+            if (!hasTimedOut) continue;
+            if (isOverdue) {
+                String problem = "two streams of the watch have ended without the next change, "
+                        + "which may be too large for the link or a proxy's timeout";
+                throw Status.UNAVAILABLE.withDescription(problem).withCause(failure).asRuntimeException();
+            }
+            isOverdue = isBehind(stub, next.build());
+        }
+    }
+
+    /**
+     * Whether a node has a message for this watch: in a quiet cluster, streams time out too, at a proxy or a frozen node.
+     * Watches an object that does not exist, and so gets a small checkpoint in place of a large change. False without an answer.
+     */
+    private static boolean isBehind(WatchServiceBlockingStub stub, WatchRequest request) {
+        if (request.getOptionalStartCursor().getToken().isEmpty()) return true; // A snapshot always has a message.
+        var probe = request.toBuilder().clearOptionalObjectTypes().clearOptionalRelationshipFilters();
+        // The key may be limited to the types of the request.
+        var nothing = probe.addOptionalRelationshipFiltersBuilder().setOptionalResourceId("quorate-watch-probe");
+        if (request.getOptionalObjectTypesCount() > 0) {
+            nothing.setResourceType(request.getOptionalObjectTypes(0));
+        } else if (request.getOptionalRelationshipFiltersCount() > 0) {
+            nothing.setResourceType(request.getOptionalRelationshipFilters(0).getResourceType());
+        }
+        var attempt = Context.current().withCancellation();
+        Context outer = attempt.attach();
+        try {
+            return stub.withDeadline(withinDeadline(stub, 5_000)).watch(probe.build()).hasNext();
+        } catch (StatusRuntimeException error) {
+            return false;
+        } finally {
+            attempt.detachAndCancel(outer, null);
         }
     }
 

@@ -216,12 +216,14 @@ func resetAsUnavailable(err error) error {
 
 // CallWatch passes each transaction and each checkpoint to handle, once and in order, and resumes after failures.
 // Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
-// It returns when ctx ends, the connection is closed, handle fails, a snapshot breaks, a node refuses the watch, or no node has
-// accepted it for a minute.
+// It returns when ctx ends, the connection is closed, handle fails, a snapshot breaks, a node refuses the watch, no node has
+// accepted it for a minute, or two streams in a row have timed out without a message although a change was waiting.
 func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest, handle func(*v1.WatchResponse) error) error {
 	request = proto.Clone(request).(*v1.WatchRequest)
 	request.OptionalUpdateKinds = append(request.OptionalUpdateKinds, v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS)
 	canResume, lastOpen := true, time.Now()
+	// isSilent: a node has accepted the last stream, but no message came. isOverdue: the next message was already waiting before.
+	var isSilent, isOverdue bool
 
 	// follow reads one stream. It returns nil if the stream should be replaced.
 	follow := func() error {
@@ -237,6 +239,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			return err
 		}
 		if accepted, _ := stream.Header(); accepted != nil {
+			isSilent = true
 			defer func() { lastOpen = time.Now() }()
 		}
 		for advanced := time.Now(); ; {
@@ -244,6 +247,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			if err != nil {
 				return resetAsUnavailable(err)
 			}
+			isSilent, isOverdue = false, false
 			token := response.ChangesThrough.GetToken()
 			if err := handle(response); err != nil {
 				canResume = false
@@ -262,10 +266,14 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 	}
 
 	for {
+		isSilent = false
+		start := time.Now()
 		err := follow()
 		if err == nil {
 			continue
 		}
+		// A node that has news sends a message within a second.
+		hasTimedOut := isSilent && time.Since(start) > 4*time.Second
 		isTransient := slices.Contains(transient, status.Code(err)) || status.Code(err) == codes.ResourceExhausted
 		if !isTransient || !canResume || time.Since(lastOpen) > time.Minute {
 			return err
@@ -275,5 +283,38 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			return err
 		case <-time.After(500 * time.Millisecond):
 		}
+		if hasTimedOut {
+			if isOverdue {
+				return status.Errorf(codes.Unavailable, "two streams of the watch have ended without the next change, "+
+					"which may be too large for the link or a proxy's timeout (%v)", err)
+			}
+			isOverdue = isBehind(ctx, client, request)
+		}
 	}
+}
+
+// isBehind tells whether a node has a message for this watch: in a quiet cluster, streams time out too, at a proxy or a frozen node.
+// It watches an object that does not exist, and so gets a small checkpoint in place of a large change. Without an answer, it is false.
+func isBehind(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest) bool {
+	if request.OptionalStartCursor.GetToken() == "" {
+		return true // A snapshot always has a message.
+	}
+	// The key may be limited to the types of the request.
+	nothing := &v1.RelationshipFilter{OptionalResourceId: "quorate-watch-probe"}
+	if types := request.OptionalObjectTypes; len(types) > 0 {
+		nothing.ResourceType = types[0]
+	} else if filters := request.OptionalRelationshipFilters; len(filters) > 0 {
+		nothing.ResourceType = filters[0].GetResourceType()
+	}
+	probe, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	stream, err := client.Watch(probe, &v1.WatchRequest{
+		OptionalStartCursor:         request.OptionalStartCursor,
+		OptionalRelationshipFilters: []*v1.RelationshipFilter{nothing},
+		OptionalUpdateKinds:         []v1.WatchKind{v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS},
+	})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return err == nil
 }

@@ -1,17 +1,25 @@
 """Scenarios for the connection files for Go and Java, besides the table of failures.
 
-Their drivers' `connect` also has the option `health_checks`, and their `watch` without `after` begins with a snapshot.
+Their drivers' `connect` also has the option `health_checks`, and their `watch` without `after` begins with a snapshot. That
+call also has `types`, and `filters` with the resource type of each filter.
 """
 
+import json
+import subprocess
+import threading
 import time
+from collections.abc import Iterator
 
 from calls import ANN, Store, next_updates
 from drivers import Handle, raises
 from failover import succeeds_once
-from failures import CHECK, VIEWER, await_not_ready, await_prompt_checks, partitioned
+from failures import CHECK, VIEWER, await_not_ready, await_prompt_checks, in_cluster, partitioned
 from faults import Scenario, together, with_each
-from harness import KEY, call, free_ports, wait_for
-from relay import Call, Relay, cut_after, freeze, lose_request, reset_when_idle
+from harness import KEY, Cluster, call, free_ports, wait_for
+from relay import Call, Relay, cut_after, freeze, lose_request, pass_on, reset_when_idle
+
+# A relationship whose change `time_out` does not pass on.
+LARGE = (f"note:{'1' * 1000}", "viewer", "user:ann")
 
 
 @with_each
@@ -110,6 +118,67 @@ def a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster(st
             changes.close()
 
 
+def time_out(call: Call) -> Iterator[bytes]:
+    """Like a proxy that cancels each stream after five seconds, on a link that carries less than 1,000 bytes in that time."""
+    call.context.send_initial_metadata([("server", "relay")])
+    limit = threading.Timer(5, call.context.cancel)
+    limit.start()
+    for message in call.forward():
+        if len(message) >= 1000:
+            break
+        yield message
+    limit.join()
+
+
+def a_watch_raises_after_two_streams_that_time_out_during_a_change(shared: list[Store]) -> None:
+    """Also during a snapshot, and with a key that may only watch one type."""
+    folder, binary = shared[0].cluster.folder, shared[0].cluster.binary
+    keys, limits = folder / "watching-keys.toml", ["--scope=read", "--only-type=note", "--only-call=Watch"]
+    create = [binary, "key", "create", "notes", *limits, f"--append-to={keys}", "--json"]
+    limited = json.loads(subprocess.run(create, check=True, capture_output=True).stdout)["key"]
+
+    def watch(store: Store) -> None:
+        start = store.client.grant(*VIEWER)["zookie"]
+        store.client.grant(*LARGE)
+        after, notes = {"after": start}, ["note"]
+        for key, options in (KEY, after), (KEY, {}), (limited, after | {"types": notes}), (limited, after | {"filters": notes}):
+            with Relay(store.cluster.clients[0]) as proxy:
+                # Two streams, and the probe between them, which a snapshot does not need. Then the change would arrive.
+                proxy.script("Watch", *[time_out] * (3 if options else 2))
+                with raises("Unavailable", code="UNAVAILABLE"):
+                    store.connect(proxy.port, key=key).watch(**options).next(1)
+                assert len(proxy.calls) == (3 if options else 2)
+
+    with Cluster(folder / "watching", binary, 1, [f"--key-file={keys}"]) as cluster:
+        with_each(watch)(in_cluster(cluster, shared))
+
+
+@with_each
+def a_watch_outlasts_one_stream_that_times_out_during_each_change(store: Store) -> None:
+    start = store.client.grant(*VIEWER)["zookie"]
+    store.client.grant(*LARGE)
+    store.client.revoke(*LARGE)
+    with Relay(store.cluster.clients[0]) as proxy:
+        # For each change: a stream, the probe, and a stream that brings the change.
+        proxy.script("Watch", time_out, pass_on, cut_after(1), time_out)
+        changes = store.connect(proxy.port).watch(after=start)
+        assert [update.split()[0] for update in next_updates(changes, 2)] == ["touch", "delete"]
+        assert len(proxy.calls) == 6
+        changes.close()
+
+
+@with_each
+def a_quiet_watch_outlasts_streams_that_time_out(store: Store) -> None:
+    start = store.client.grant(*VIEWER)["zookie"]
+    with Relay(store.cluster.clients[0]) as proxy:
+        proxy.script("Watch", then=time_out)
+        changes = store.connect(proxy.port).watch(after=start)
+        wait_for("three streams, with a probe after each of the first two", lambda: len(proxy.calls) >= 5)
+        store.client.revoke(*VIEWER)
+        assert next_updates(changes, 1) == ["delete note:1#viewer@user:ann"]
+        changes.close()
+
+
 def watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off(shared: list[Store]) -> None:
     with partitioned(shared) as (cluster, follower, stores):
         [port], hosts = free_ports(1), [f"127.0.0.{number + 2}" for number in cluster.numbers]
@@ -159,5 +228,8 @@ SCENARIOS: list[Scenario] = [
     a_watch_ends_when_its_connection_is_closed,
     a_transaction_over_4_mib_arrives,
     a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster,
+    a_watch_raises_after_two_streams_that_time_out_during_a_change,
+    a_watch_outlasts_one_stream_that_times_out_during_each_change,
+    a_quiet_watch_outlasts_streams_that_time_out,
     watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off,
 ]

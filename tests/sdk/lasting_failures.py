@@ -202,8 +202,9 @@ def a_quiet_watch_outlasts_a_node_that_freezes_twice(shared: list[Store]) -> Non
         zookies = [store.client.grant(*VIEWER)["zookie"] for store in stores]
         watches = [store.connect(timeouts={}).watch(after=zookie) for store, zookie in zip(stores, zookies, strict=True)]
         with started([partial(next_updates, changes, 1) for changes in watches]) as steps:
-            # The Rust client leaves a silent node after ten seconds.
-            for sent, seconds in [(signal.SIGCONT, 3), (signal.SIGSTOP, 13)] * 2:
+            # The Rust client leaves a silent node after ten seconds. A connection file probes for five before its next stream.
+            running = 3 if all(store.driver.has("floors") for store in stores) else 8
+            for sent, seconds in [(signal.SIGCONT, running), (signal.SIGSTOP, 13)] * 2:
                 cluster.processes[0].send_signal(sent)
                 wait(steps, seconds)
             cluster.processes[0].send_signal(signal.SIGCONT)
@@ -218,7 +219,7 @@ def with_a_stalled_watch(driver: str) -> list[Scenario]:
     return [
         a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
         *([a_question_for_the_zookie_holds_up_a_watch_only_briefly] if driver in PACKAGES else []),
-        *([] if "floors" in LACKS.get(driver, ()) else [a_quiet_watch_outlasts_a_node_that_freezes_twice]),
+        a_quiet_watch_outlasts_a_node_that_freezes_twice,
     ]
 
 

@@ -24,6 +24,7 @@ type fields = map[string]any
 type options struct {
 	Endpoints                      any
 	Key, Store, Consistency, After string
+	Types, Filters                 []string
 	Timeout                        float64
 	WaitTimeout                    float64 `json:"wait_timeout"`
 	IdempotencyKey                 string  `json:"idempotency_key"`
@@ -78,11 +79,14 @@ func updates(response *v1.WatchResponse) fields {
 	return fields{"updates": all}
 }
 
-func watch(connection *grpc.ClientConn, after string) *iterator {
+func watch(connection *grpc.ClientConn, with options) *iterator {
 	ctx, cancel := context.WithCancel(context.Background())
-	changes, request := &iterator{items: make(chan any, 1000), cancel: cancel}, &v1.WatchRequest{}
-	if after != "" {
-		request.OptionalStartCursor = &v1.ZedToken{Token: after}
+	changes, request := &iterator{items: make(chan any, 1000), cancel: cancel}, &v1.WatchRequest{OptionalObjectTypes: with.Types}
+	if with.After != "" {
+		request.OptionalStartCursor = &v1.ZedToken{Token: with.After}
+	}
+	for _, it := range with.Filters {
+		request.OptionalRelationshipFilters = append(request.OptionalRelationshipFilters, &v1.RelationshipFilter{ResourceType: it})
 	}
 	go func() {
 		changes.err = CallWatch(ctx, v1.NewWatchServiceClient(connection), request, func(response *v1.WatchResponse) error {
@@ -178,7 +182,7 @@ func perform(given command) (any, error) {
 	case "next":
 		return iterators[given.Client].next(int(given.Args[0].(float64)))
 	case "watch":
-		iterators[given.As] = watch(target.connection, with.After)
+		iterators[given.As] = watch(target.connection, with)
 	case "check", "lookup_resources", "grant", "revoke":
 		return ask(target.connection, given, with)
 	default:

@@ -51,9 +51,11 @@ public class ScenarioDriver {
                         update.getRelationship().getRelation(), subject.getObjectType(), subject.getObjectId()));
     }
 
-    static Items watch(ManagedChannel channel, String after) {
+    static Items watch(ManagedChannel channel, JsonObject options) {
         var request = WatchRequest.newBuilder();
-        if (!after.isEmpty()) request.getOptionalStartCursorBuilder().setToken(after);
+        if (options.has("after")) request.getOptionalStartCursorBuilder().setToken(text(options, "after"));
+        if (options.has("types")) request.addAllOptionalObjectTypes(texts(options.get("types")));
+        if (options.has("filters")) texts(options.get("filters")).forEach(it -> request.addOptionalRelationshipFiltersBuilder().setResourceType(it));
         var queue = new LinkedBlockingQueue<Object>();
         var watcher = new Thread(() -> {
             try {
@@ -133,7 +135,7 @@ public class ScenarioDriver {
                 else if (!client.channel.shutdownNow().awaitTermination(1, TimeUnit.MINUTES)) throw new TimeoutException("shutdownNow");
             }
             case "next" -> { return next(ITERATORS.get(name), args.get(0).getAsInt()); }
-            case "watch" -> ITERATORS.put(text(command, "as"), watch(client.channel, text(options, "after")));
+            case "watch" -> ITERATORS.put(text(command, "as"), watch(client.channel, options));
             case "check", "lookup_resources", "grant", "revoke" -> { return ask(client.channel, command, options); }
             default -> throw new IllegalArgumentException("the driver has no call " + text(command, "call"));
         }
