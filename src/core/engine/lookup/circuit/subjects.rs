@@ -112,6 +112,14 @@ struct Change {
     value: Value,
 }
 
+/// The state of the evaluation for one subject.
+struct Propagation {
+    /// The baseline that the subject's changes are relative to.
+    baseline: usize,
+    /// The value of the root, if it differs from that baseline.
+    of_root: Option<Value>,
+}
+
 /// How far a change spread for one subject.
 #[derive(Debug)]
 struct Spread {
@@ -145,6 +153,8 @@ pub(super) struct SubjectCircuit {
     /// Buffers for the current subject, which are reused to save allocations.
     pending: BinaryHeap<Reverse<ChangedOperand>>,
     spreads: Vec<Spread>,
+    /// The values in the baseline of one gate's changed operands.
+    replaced: Vec<Value>,
 }
 
 impl SubjectCircuit {
@@ -171,6 +181,7 @@ impl SubjectCircuit {
             costly: HashMap::default(),
             pending: BinaryHeap::new(),
             spreads: Vec::new(),
+            replaced: Vec::new(),
         }
     }
 
@@ -188,6 +199,7 @@ impl SubjectCircuit {
             + self.costly.capacity() * size_of::<(Change, CostlyChange)>()
             + self.pending.capacity() * size_of::<ChangedOperand>()
             + self.spreads.capacity() * size_of::<Spread>()
+            + self.replaced.capacity() * size_of::<Value>()
             + self.named.memory_bytes()
     }
 
@@ -199,9 +211,9 @@ impl SubjectCircuit {
             steps += work * STEPS_PER_READ;
             (*gate, value)
         });
-        let own = self.named.of(&source.subject.object.object_id).chain(calls);
-        self.pending
-            .extend(own.map(|(gate, after)| Reverse(ChangedOperand { gate, cause: None, before: None, after })));
+        for (gate, after) in self.named.of(&source.subject.object.object_id).chain(calls) {
+            self.pending.push(Reverse(ChangedOperand { gate, cause: None, before: None, after }));
+        }
         let value = self.propagate(&mut steps);
         self.add_baselines(&mut steps);
         (value, steps)
@@ -210,45 +222,65 @@ impl SubjectCircuit {
     /// Evaluates the gates whose operands changed, in their order. So the gates before a change have the same values in the
     /// baseline that includes the change, and the pending operands remain valid there.
     fn propagate(&mut self, steps: &mut u64) -> Value {
-        let Self { circuit, root, readers, baselines, costly, pending, spreads, .. } = self;
-        let (mut baseline, mut of_root) = (0, None);
-        while let Some(Reverse(ChangedOperand { gate, cause, .. })) = pending.peek() {
-            let (cycle, cause) = (circuit.cycles[*gate as usize].clone(), *cause);
-            let outer = cycle.clone().map(|gate| {
-                let (mut tally, of) = (baselines[baseline].tally(circuit, gate, steps), &circuit.gates[gate as usize]);
-                let mut changed = of.operator.neutral();
-                while let Some(Reverse(operand)) = pending.peek_mut().filter(|it| it.0.gate == gate).map(PeekMut::pop) {
-                    tally.iter_mut().filter(|(value, _)| Some(*value) == operand.before).for_each(|it| it.1 -= 1);
-                    changed = of.operator.apply(changed, operand.after);
-                    *steps += 1;
-                }
-                of.combine(tally.iter().filter(|(_, count)| *count > 0).map(|(value, _)| *value).chain([changed]))
-            });
-            let outer = outer.collect();
-            for (gate, value) in cycle.clone().zip(circuit.solve(cycle, outer, steps)) {
-                let (change, before) = (Change { baseline, gate, value }, baselines[baseline].values[gate as usize]);
-                if value == before {
-                    continue;
-                }
-                if let Some(with_change) = costly.get(&change).and_then(|costly| costly.baseline) {
-                    if Mutant::CircuitKeepsBaseline.is_on() {
-                        continue;
-                    }
-                    baseline = with_change;
-                    continue;
-                }
-                if gate == *root {
-                    of_root = Some(value);
-                }
-                let (readers, at) = (&readers[gate as usize], Some(spreads.len()));
-                spreads.push(Spread { change, cause, operands: readers.len(), largest_part: 0 });
-                pending.extend(readers.iter().map(|reader| {
-                    let (before, after) = (Some(reader.passes(before)), reader.passes(value));
-                    Reverse(ChangedOperand { gate: reader.gate, cause: at, before, after })
-                }));
+        let mut subject = Propagation { baseline: 0, of_root: None };
+        while let Some(&Reverse(ChangedOperand { gate, cause, .. })) = self.pending.peek() {
+            let cycle = self.circuit.cycles[gate as usize].clone();
+            if cycle.len() == 1 {
+                let value = self.take_operands(gate, subject.baseline, steps);
+                self.spread(&mut subject, gate, value, cause);
+                continue;
+            }
+            let outer = cycle.clone().map(|gate| self.take_operands(gate, subject.baseline, steps)).collect();
+            for (gate, value) in cycle.clone().zip(self.circuit.solve(cycle, outer, steps)) {
+                self.spread(&mut subject, gate, value, cause);
             }
         }
-        of_root.unwrap_or(baselines[baseline].values[*root as usize])
+        subject.of_root.unwrap_or(self.baselines[subject.baseline].values[self.root as usize])
+    }
+
+    /// Takes the pending operands of `gate`. Returns the result of its constant and of all operands from before its cycle.
+    fn take_operands(&mut self, gate: GateIx, baseline: usize, steps: &mut u64) -> Value {
+        let Self { circuit, baselines, pending, replaced, .. } = self;
+        let Gate { operator, constant, .. } = circuit.gates[gate as usize];
+        let mut value = constant;
+        replaced.clear();
+        while let Some(Reverse(operand)) = pending.peek_mut().filter(|it| it.0.gate == gate).map(PeekMut::pop) {
+            value = operator.apply(value, operand.after);
+            replaced.extend(operand.before);
+            *steps += 1;
+        }
+        // One true operand decides a union, and one false operand an intersection.
+        if value == operator.neutral().negated() {
+            return value;
+        }
+        let tally = baselines[baseline].tally(circuit, gate, steps);
+        let is_left =
+            |(input, count): &&(Value, u32)| replaced.iter().filter(|it| *it == input).count() < *count as usize;
+        tally.iter().filter(is_left).fold(value, |value, (input, _)| operator.apply(value, *input))
+    }
+
+    /// If the subject's `value` of `gate` differs from the baseline, passes the value on to the gates that read it.
+    fn spread(&mut self, subject: &mut Propagation, gate: GateIx, value: Value, cause: Option<usize>) {
+        let change = Change { baseline: subject.baseline, gate, value };
+        let before = self.baselines[subject.baseline].values[gate as usize];
+        if value == before {
+            return;
+        }
+        if let Some(with_change) = self.costly.get(&change).and_then(|costly| costly.baseline) {
+            if !Mutant::CircuitKeepsBaseline.is_on() {
+                subject.baseline = with_change;
+            }
+            return;
+        }
+        if gate == self.root {
+            subject.of_root = Some(value);
+        }
+        let (readers, at) = (&self.readers[gate as usize], Some(self.spreads.len()));
+        self.spreads.push(Spread { change, cause, operands: readers.len(), largest_part: 0 });
+        for reader in readers {
+            let (before, after) = (Some(reader.passes(before)), reader.passes(value));
+            self.pending.push(Reverse(ChangedOperand { gate: reader.gate, cause: at, before, after }));
+        }
     }
 
     /// Charges the last subject's cost to the changes at which it branched out, and gives a baseline to those that have paid for one.
