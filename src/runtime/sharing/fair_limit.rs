@@ -18,9 +18,11 @@
 //! others. No claim that does not wait overtakes a waiter of its own client.
 //! Invariant 1 holds for reads only while nobody waits. The reserve serves clients below their share at any time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_io::gauge_value;
@@ -187,17 +189,19 @@ impl Holdings {
     }
 
     fn remove(&mut self, client: &Client, less: Holding) {
-        let name = key_of(client);
-        let key = self.keys.get_mut(&name).expect("a claim has an entry");
-        let store = self.stores.get_mut(&client.store).expect("a claim has an entry");
-        key.remove(less);
-        store.borrowed -= less.borrowed;
+        let (Entry::Occupied(mut key), Entry::Occupied(mut store)) =
+            (self.keys.entry(key_of(client)), self.stores.entry(Arc::clone(&client.store)))
+        else {
+            unreachable!("a claim has an entry")
+        };
+        key.get_mut().remove(less);
+        store.get_mut().borrowed -= less.borrowed;
         self.total.remove(less);
-        if key.held == 0 {
-            self.keys.remove(&name);
-            store.keys -= 1;
-            if store.keys == 0 {
-                self.stores.remove(&client.store);
+        if key.get().held == 0 {
+            key.remove();
+            store.get_mut().keys -= 1;
+            if store.get().keys == 0 {
+                store.remove();
             }
         }
     }
