@@ -205,7 +205,7 @@ impl ResourceLookup {
                 None => {
                     uses_circuit = false;
                     let outcome = checks.decide(*wanted, &object, spent.budget())?;
-                    circuit.checked(outcome.work());
+                    circuit.checked(outcome.work(), 0);
                     spent.checked(outcome.work())?;
                     outcome.decision
                 }

@@ -166,6 +166,11 @@ impl SubjectWalk {
         self.candidates.pop_front()
     }
 
+    /// An estimate of the candidates to come: those that are known, and one for each member or scan that is still to be read.
+    pub(super) fn waiting(&self) -> usize {
+        self.candidates.len() + self.nodes.len() + self.pending_scans.len()
+    }
+
     pub(super) fn seen_objects(&self) -> usize {
         self.seen.len()
     }

@@ -299,7 +299,7 @@ impl SubjectLookup {
         if !(asks_for_objects && self.walk.wildcards_take_part()) {
             return Ok(Stage::ByName);
         }
-        match self.decide(deciders, ObjectId::wildcard(), None)? {
+        match self.decide(deciders, ObjectId::wildcard(), None, 0)? {
             // A list that began with a wildcard keeps its order, even if the wildcard has expired since.
             Decision::Denied if self.after.is_none() => Ok(Stage::ByName),
             everyone @ (Decision::Denied | Decision::Allowed | Decision::Conditional { .. }) => {
@@ -339,7 +339,10 @@ impl SubjectLookup {
             let is_certain = status.certain.at(self.check_context.now.latest);
             let decision = match status.rest.filter(|_| is_certain) {
                 None if is_certain => Decision::Allowed,
-                rest => self.decide(deciders, object.clone(), rest.as_deref())?,
+                rest => {
+                    let waiting = self.walk.waiting().min(self.limit - found.len() - 1);
+                    self.decide(deciders, object.clone(), rest.as_deref(), waiting)?
+                }
             };
             if decision != Decision::Denied {
                 found.push(FoundSubject { id: object, decision, excluded: Vec::new(), position: Some(position) });
@@ -408,7 +411,7 @@ impl SubjectLookup {
                 if self.holds_until.is_some_and(|expires_at| expires_at <= self.check_context.now.latest) {
                     // The subjects that the wildcard stands for may have changed since the first of them was checked.
                     self.holds_until = None;
-                    self.stage = match self.decide(deciders, ObjectId::wildcard(), None)? {
+                    self.stage = match self.decide(deciders, ObjectId::wildcard(), None, 0)? {
                         Decision::Denied => Stage::Done,
                         everyone @ (Decision::Allowed | Decision::Conditional { .. }) => self.deciding_stage(everyone),
                     };
@@ -419,7 +422,9 @@ impl SubjectLookup {
                 return Ok(Some(found));
             };
             let SubjectEvidence { given, taken_away, sure, rest, .. } = self.met.get(&id).cloned().unwrap_or_default();
-            let decision = if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref())? };
+            let waiting = left.len().min(self.limit - found.len() - 1);
+            let decision =
+                if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref(), waiting)? };
             if self.collects_exceptions
                 && let Some(missing) = exclusion(&everyone, &decision, taken_away)
             {
@@ -439,12 +444,14 @@ impl SubjectLookup {
         Ok(Some(found))
     }
 
-    /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices.
+    /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices. About `waiting` candidates follow
+    /// in this batch.
     fn decide(
         &mut self,
         deciders: &mut Deciders<'_>,
         id: ObjectId,
         rest: Option<&Residual>,
+        waiting: usize,
     ) -> Result<Decision, LookupError> {
         let subject = self.query.subject(id);
         let batch = Batch { seen_objects: self.walk.seen_objects() + self.met.len(), spent: &mut self.spent };
@@ -457,7 +464,7 @@ impl SubjectLookup {
             return Ok(decision);
         }
         let outcome = deciders.checks.decide(&subject, rest, self.spent.budget())?;
-        self.circuit.checked(outcome.work());
+        self.circuit.checked(outcome.work(), waiting);
         // A check that reads nothing is still work.
         self.spent.read(outcome.work().max(1))?;
         Ok(outcome.decision)
