@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ecow::EcoString;
 use futures::future::Either;
 use http::{Extensions, HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
@@ -72,7 +73,7 @@ impl RequireKey {
         method: Option<&'static Method>,
     ) -> Result<Admission, Status> {
         let holder = self.admit(extensions, headers, method)?;
-        let owner = || Some(connection_owner(Arc::clone(&holder.name), method));
+        let owner = || Some(connection_owner(holder.name.clone(), method));
         if extensions.get::<ConnectionHandle>().is_some_and(|handle| !handle.prove_as(owner)) {
             const FULL: &str = "this node has no room for the connection; see limits.connections";
             return Err(to_status(Error::new(ErrorCode::Unavailable, FULL)));
@@ -112,7 +113,7 @@ impl RequireKey {
     }
 
     /// The name of the holder of such a key.
-    pub(crate) fn holder_name(&self, headers: &HeaderMap) -> Option<Arc<str>> {
+    pub(crate) fn holder_name(&self, headers: &HeaderMap) -> Option<EcoString> {
         match self.keyring.admit(bearer(headers), Scope::Read) {
             Ok(KeyHolder { name, .. }) | Err(Denied::Scope { name, .. } | Denied::TokenScope { name, .. }) => {
                 Some(name)

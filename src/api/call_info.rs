@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ecow::EcoString;
 use http::Extensions;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, SourceName, StoreRef};
 use quorate_runtime::security::{PointQuota, TokenIdentity};
@@ -17,7 +18,7 @@ pub(crate) struct CallInfo {
     /// The called method; `None` if it is not served.
     pub(crate) method: Option<&'static Method>,
     /// The name of the request's key.
-    pub(crate) key: Option<Arc<str>>,
+    pub(crate) key: Option<EcoString>,
     /// Who holds the token, if the key is one.
     pub(crate) token: Option<Arc<TokenIdentity>>,
     /// The stores that this key may access; `None` for all of them.

@@ -2,8 +2,7 @@
 //! authenticated (is *proved*). Until the client has, only a few calls may be open on the connection at the same time:
 //! each could occupy memory with an answer that the client does not read.
 
-use std::sync::Arc;
-
+use ecow::EcoString;
 use http::{HeaderMap, Request, Response};
 use quorate_runtime::security::{ConnectionHandle, ConnectionOwner, OpenCall};
 use tonic::body::Body;
@@ -30,7 +29,7 @@ pub(crate) fn note_request(
     handle.open_call(MAX_UNAUTHENTICATED_CALLS)
 }
 
-pub(crate) fn connection_owner(key: Arc<str>, method: Option<&Method>) -> ConnectionOwner {
+pub(crate) fn connection_owner(key: EcoString, method: Option<&Method>) -> ConnectionOwner {
     ConnectionOwner { key, is_administration: method.is_some_and(Method::is_administration) }
 }
 
@@ -71,6 +70,7 @@ impl<In> Middleware<In> for ConnectionAuth {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::sync::Arc;
     use std::time::Duration;
 
     use http_body_util::Full;

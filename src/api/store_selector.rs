@@ -5,9 +5,10 @@
 //! Invariant: a key that is bound to stores can access no others, whatever the call names, and does not learn whether
 //! others exist. Calls of one key that name no store never write to one store and read from another.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Instant;
 
+use ecow::{EcoString, eco_format};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, HeaderName};
@@ -66,11 +67,10 @@ pub(crate) fn read_store(
 
 /// What a request's headers call its store, for the limits that apply before the store is looked up. A key that is `bound` to stores
 /// cannot claim the share of any other.
-pub(crate) fn presumed_store(headers: &HeaderMap, bound: Option<&[StoreRef]>) -> Arc<str> {
-    static DEFAULT: LazyLock<Arc<str>> = LazyLock::new(|| StoreName::of_default().as_str().into());
+pub(crate) fn presumed_store(headers: &HeaderMap, bound: Option<&[StoreRef]>) -> EcoString {
     let named = headers.get(&STORE_HEADER).and_then(|value| value.to_str().ok()?.parse::<StoreRef>().ok());
     let named = named.as_ref().filter(|named| bound.is_none_or(|bound| bound.contains(named)));
-    named.or_else(|| bound?.first()).map_or_else(|| Arc::clone(&DEFAULT), |store| store.to_string().into())
+    named.or_else(|| bound?.first()).map_or_else(|| StoreName::DEFAULT.into(), |store| eco_format!("{store}"))
 }
 
 /// The data of a request that determines its store.

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use ecow::EcoString;
 use quorate_audit::TokenHolder;
 use quorate_core::model::{Error, KeyBinding, SourceName, StoreRef, TypeName};
 
@@ -12,7 +13,7 @@ use super::{RateLimits, Scope, Usage};
 #[derive(Debug, Clone)]
 pub struct KeyHolder {
     /// The name of the key; for a token `token SUBJECT of ISSUER`, which no key can have.
-    pub name: Arc<str>,
+    pub name: EcoString,
     /// Who holds the token; `None` for a key.
     pub token: Option<Arc<TokenIdentity>>,
     /// The current use of the key's limits.
@@ -72,9 +73,9 @@ pub enum Denied {
     /// The presented key is unknown.
     Wrong,
     /// The key is known, but lacks a scope.
-    Scope { name: Arc<str>, needs: Scope },
+    Scope { name: EcoString, needs: Scope },
     /// The token is invalid, or cannot be verified now.
     Token(Error),
     /// The token is valid, but no grant gives it a scope.
-    TokenScope { name: Arc<str>, token: Arc<TokenIdentity>, needs: Scope },
+    TokenScope { name: EcoString, token: Arc<TokenIdentity>, needs: Scope },
 }

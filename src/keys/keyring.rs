@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ecow::EcoString;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_audit::Credential;
@@ -37,7 +38,7 @@ pub struct Keyring {
 
 #[derive(Clone)]
 struct HashedKey {
-    name: Arc<str>,
+    name: EcoString,
     hash: blake3::Hash,
     /// Its entry in the file; `None` for a fixed key.
     entry: Option<KeyEntry>,
@@ -262,7 +263,7 @@ impl Keyring {
         let Some(found) = find(&current, presented) else { return self.tokens().admit(key, presented, needs, now_s()) };
         found.last_use.note(now_s());
         let holder = found.holders.iter().find(|(scope, _)| *scope == needs).map(|(_, holder)| holder.clone());
-        holder.ok_or_else(|| Denied::Scope { name: Arc::clone(&found.name), needs })
+        holder.ok_or_else(|| Denied::Scope { name: found.name.clone(), needs })
     }
 
     /// When each key was last presented, whether or not its call was admitted.
@@ -328,7 +329,7 @@ mod tests {
     use super::*;
     use crate::{KEY_USE_FILE, LimitExceeded};
 
-    fn admitted(keyring: &Keyring, key: Option<&str>, needs: Scope) -> Result<Arc<str>, Denied> {
+    fn admitted(keyring: &Keyring, key: Option<&str>, needs: Scope) -> Result<EcoString, Denied> {
         keyring.admit(key, needs).map(|holder| holder.name)
     }
 

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::sync::Arc;
 
+use ecow::EcoString;
 use futures::FutureExt as _;
 use quorate_audit::{AnswerSummary, AuditPolicy, Decisions, FurtherItems, MAX_PARTS, RequestSummary};
 use quorate_core::model::{StoreName, StoreUlid};
@@ -29,7 +30,7 @@ pub struct RequestAttributes {
     /// The consistency in effect; `none` for a call that reads no state.
     pub consistency: &'static str,
     /// The name of the API key in the call.
-    pub key: Option<Arc<str>>,
+    pub key: Option<EcoString>,
     /// The store that the call named, or that its key is bound to; `None` if neither names a store.
     pub store: Option<StoreUlid>,
     pub store_name: Option<StoreName>,
@@ -203,8 +204,8 @@ pub(crate) fn take_unread_answer() -> Option<UnreadAnswer> {
 }
 
 /// Notes the name of the API key in the call.
-pub fn note_key(name: &Arc<str>) {
-    note(|notes| notes.key = Some(Arc::clone(name)));
+pub fn note_key(name: &EcoString) {
+    note(|notes| notes.key = Some(name.clone()));
 }
 
 /// Notes the store that the call named, or that its key is bound to.

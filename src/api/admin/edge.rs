@@ -157,7 +157,7 @@ impl EdgeService for Handlers {
 fn point_limits(extensions: &Extensions) -> Result<PointLimits, Status> {
     let called = CallInfo::from_extensions(extensions).map_err(to_status)?;
     let of_key = called.points.as_ref().clone();
-    let key = called.key.clone().unwrap_or_default();
+    let key = called.key.as_deref().unwrap_or_default().into();
     Ok(PointLimits { key, types: of_key.types, most: of_key.max_points })
 }
 

@@ -13,6 +13,7 @@ mod store_rates;
 
 use std::sync::{Arc, OnceLock};
 
+use ecow::EcoString;
 pub(crate) use memory::{MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
 pub(crate) use overload::{delayed_refusal, queues, refusal, sheds};
@@ -148,9 +149,9 @@ impl RequestPermit {
 }
 
 /// Whom a call of `holder` in `store` counts for.
-pub(crate) fn client_of(holder: &KeyHolder, store: Arc<str>, method: Option<&Method>) -> Client {
+pub(crate) fn client_of(holder: &KeyHolder, store: EcoString, method: Option<&Method>) -> Client {
     let (is_token, is_change) = (holder.token.is_some(), method.is_some_and(Method::changes));
-    Client { store, key: Arc::clone(&holder.name), is_token, is_change }
+    Client { store, key: holder.name.clone(), is_token, is_change }
 }
 
 #[derive(Debug)]
@@ -204,7 +205,7 @@ impl Quotas {
     pub(crate) fn begin(
         &self,
         holder: &KeyHolder,
-        store: Arc<str>,
+        store: EcoString,
         method: Option<&Method>,
     ) -> Result<RequestPermit, Error> {
         let client = client_of(holder, store, method);

@@ -8,6 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ecow::{EcoString, eco_format};
 use foldhash::HashMap;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -37,7 +38,7 @@ pub(crate) struct TokenRing {
     issuers: Vec<Issuer>,
     remembered: RwLock<HashMap<Fingerprint, Arc<Verified>>>,
     /// The use of the limits, by the holder's name: a new token of a subject does not refill them.
-    usages: Mutex<HashMap<Arc<str>, Arc<Usage>>>,
+    usages: Mutex<HashMap<EcoString, Arc<Usage>>>,
 }
 
 struct Issuer {
@@ -62,7 +63,7 @@ struct Verified {
     keys: Arc<Keys>,
     /// The positions of its grants.
     grants: Vec<usize>,
-    name: Arc<str>,
+    name: EcoString,
     identity: Arc<TokenIdentity>,
     holders: Vec<(Scope, KeyHolder)>,
 }
@@ -172,7 +173,7 @@ impl TokenRing {
         verified.grants.iter().for_each(|at| last_uses[*at].1.note(now_s));
         let holder = verified.holders.iter().find(|(scope, _)| *scope == needs).map(|(_, holder)| holder.clone());
         holder.ok_or_else(|| Denied::TokenScope {
-            name: Arc::clone(&verified.name),
+            name: verified.name.clone(),
             token: Arc::clone(&verified.identity),
             needs,
         })
@@ -233,12 +234,12 @@ impl TokenRing {
                 return Err(invalid(&format!("the token has no subject ({claim}) of 1 to {MAX_SUBJECT_BYTES} bytes")));
             }
         };
-        let name: Arc<str> = format!("token {} of {}", shortened(&subject), entry.name).into();
+        let name = eco_format!("token {} of {}", shortened(&subject), entry.name);
         let identity =
             Arc::new(TokenIdentity { holder: TokenHolder { issuer: entry.url.clone(), subject }, ends_at_s });
         let mut holder =
             KeyHolder { token: Some(Arc::clone(&identity)), ..KeyHolder::unbound(&name, issuer.rate_limits) };
-        holder.usage = Arc::clone(self.usages.lock().entry(Arc::clone(&name)).or_insert(holder.usage));
+        holder.usage = Arc::clone(self.usages.lock().entry(name.clone()).or_insert(holder.usage));
         let (grants, rights) = grants::rights(&entry.grants, &claims);
         let in_scope = |(scope, Rights { limits, sources }): (Scope, Rights)| {
             (scope, KeyHolder { sources: sources.map(Arc::from), ..scope_limits::limited(&holder, scope, limits) })

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use ecow::EcoString;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
@@ -35,7 +36,7 @@ const LONG_IDLE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConnectionOwner {
     /// The name of the key's holder.
-    pub key: Arc<str>,
+    pub key: EcoString,
     /// Administration counts apart, since an operator may share a key with the application that has filled the listener.
     pub is_administration: bool,
 }
@@ -261,7 +262,7 @@ impl Admission {
 
 impl ConnectionTable {
     /// The connection that yields to `new`, whose owner has `owned` connections with it, and the key of that connection.
-    fn displaced_by(&self, new: &ConnectionEntry, owned: usize) -> Option<(Arc<str>, Arc<ConnectionEntry>)> {
+    fn displaced_by(&self, new: &ConnectionEntry, owned: usize) -> Option<(EcoString, Arc<ConnectionEntry>)> {
         let now = Instant::now();
         let all =
             self.authenticated.values().flat_map(|entries| entries.values().map(move |entry| (entries.len(), entry)));
@@ -271,7 +272,7 @@ impl ConnectionTable {
             let yields = count > owned || (is_idle && (count == owned || unused >= LONG_IDLE));
             yields.then_some(((count, is_idle, unused), entry.owner.get()?, entry))
         });
-        yielding.max_by_key(|(rank, ..)| *rank).map(|(_, owner, entry)| (Arc::clone(&owner.key), Arc::clone(entry)))
+        yielding.max_by_key(|(rank, ..)| *rank).map(|(_, owner, entry)| (owner.key.clone(), Arc::clone(entry)))
     }
 
     /// Removes a connection from the strangers, or from its owner's connections.

@@ -1,29 +1,23 @@
 //! Identifies the client that a request is charged to when a node divides its limits fairly: one API key, or one
 //! subject of tokens, in one store.
 
-use std::sync::{Arc, LazyLock};
-
+use ecow::EcoString;
 use futures::FutureExt as _;
 
 use crate::request_attributes::{note_client, noted, with_notes};
 
 /// Whom a request counts for. The default stands for the node's own work.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+///
+/// A request clones its client several times. Names of up to 15 bytes are inline, so a clone writes to no memory that threads share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Client {
     /// The name of the store. Until the store is found, it is what the request calls the store.
-    pub store: Arc<str>,
+    pub store: EcoString,
     /// The name of the key's holder.
-    pub key: Arc<str>,
+    pub key: EcoString,
     pub is_token: bool,
     /// Whether the request changes something. Any change may be a revocation, so reads must never keep one out.
     pub is_change: bool,
-}
-
-impl Default for Client {
-    fn default() -> Self {
-        static NOBODY: LazyLock<Arc<str>> = LazyLock::new(Arc::default);
-        Self { store: Arc::clone(&NOBODY), key: Arc::clone(&NOBODY), is_token: false, is_change: false }
-    }
 }
 
 impl Client {

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use ecow::EcoString;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -66,8 +67,8 @@ struct Waiter {
 #[derive(Debug, Default)]
 struct Holdings {
     total: Holding,
-    stores: HashMap<Arc<str>, StoreHolding>,
-    keys: HashMap<(Arc<str>, Arc<str>), Holding>,
+    stores: HashMap<EcoString, StoreHolding>,
+    keys: HashMap<(EcoString, EcoString), Holding>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -181,7 +182,7 @@ impl Ledger {
 impl Holdings {
     fn add(&mut self, client: &Client, more: Holding) {
         let key = self.keys.entry(key_of(client)).or_default();
-        let store = self.stores.entry(Arc::clone(&client.store)).or_default();
+        let store = self.stores.entry(client.store.clone()).or_default();
         store.keys += usize::from(key.held == 0);
         store.borrowed += more.borrowed;
         key.add(more);
@@ -190,7 +191,7 @@ impl Holdings {
 
     fn remove(&mut self, client: &Client, less: Holding) {
         let (Entry::Occupied(mut key), Entry::Occupied(mut store)) =
-            (self.keys.entry(key_of(client)), self.stores.entry(Arc::clone(&client.store)))
+            (self.keys.entry(key_of(client)), self.stores.entry(client.store.clone()))
         else {
             unreachable!("a claim has an entry")
         };
@@ -207,8 +208,8 @@ impl Holdings {
     }
 }
 
-fn key_of(client: &Client) -> (Arc<str>, Arc<str>) {
-    (Arc::clone(&client.store), Arc::clone(&client.key))
+fn key_of(client: &Client) -> (EcoString, EcoString) {
+    (client.store.clone(), client.key.clone())
 }
 
 impl FairLimit {

@@ -13,9 +13,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ecow::EcoString;
 use quorate_runtime::sharing::Client;
 
 use super::wait_queue::{Dequeued, Wait, WaitQueue};
@@ -31,10 +31,10 @@ const MAX_SPARE_THREADS: usize = 16;
 const IDLE_MEMBERS: usize = 64;
 
 /// The name of a store, and whether the jobs are its changes.
-type Group = (Arc<str>, bool);
+type Group = (EcoString, bool);
 
 /// The name of a key, and which of its queues.
-type QueueName = (Arc<str>, Work);
+type QueueName = (EcoString, Work);
 
 /// The kinds of work that wait apart, so that too much of one kind gets no other refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -145,11 +145,11 @@ impl<J> FairQueue<J> {
 }
 
 fn group_of(client: &Client) -> Group {
-    (Arc::clone(&client.store), client.is_change)
+    (client.store.clone(), client.is_change)
 }
 
 fn queue_name(client: &Client, work: Work) -> QueueName {
-    (Arc::clone(&client.key), work)
+    (client.key.clone(), work)
 }
 
 /// A virtual time, and a number that orders equal times by arrival.

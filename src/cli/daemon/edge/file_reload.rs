@@ -92,7 +92,7 @@ impl quorate_edge::Keyring for EdgeKeys {
         let KeyHolder { name, token: None, points, binding, .. } = self.admit(key, Scope::Edge)? else {
             return Err(Error::new(ErrorCode::Unauthenticated, TOKEN));
         };
-        Ok((PointLimits { key: name, types: points.types.clone(), most: points.max_points }, binding))
+        Ok((PointLimits { key: name.as_str().into(), types: points.types.clone(), most: points.max_points }, binding))
     }
 
     fn pending(&self, key: &str) -> Option<BoxFuture<'static, ()>> {
