@@ -27,11 +27,22 @@ struct Scan<'a> {
     filter: &'a TupleFilter,
     rows: usize,
     visit: VisitRow<'a>,
+    /// Whether the filter matches either all entries of a kind in this group, or none. Each kind is then tested once.
+    is_decided_by_kind: bool,
+    /// Whether the filter matches `last`.
+    is_match: bool,
     passed: usize,
     last: Option<Entry>,
     /// The row of `last`, which becomes that of the next entry.
     row: Option<TupleRow>,
     more: bool,
+}
+
+impl Scan<'_> {
+    /// Whether the filter is known to treat `entry` like the last one.
+    fn is_like_last(&self, entry: &Entry) -> bool {
+        self.is_decided_by_kind && self.last.is_some_and(|last| last.kind == entry.kind)
+    }
 }
 
 impl GraphView {
@@ -131,13 +142,16 @@ impl GraphView {
             return ControlFlow::Break(());
         }
         scan.passed += 1;
-        let written_at = entry.written_at();
+        let (written_at, is_like_last) = (entry.written_at(), scan.is_like_last(&entry));
         let row = scan.row.get_or_insert_with(|| TupleRow { tuple: Tuple::unqualified(self.key(&entry)), written_at });
         if let Some(before) = scan.last.replace(entry) {
             self.rename(&mut row.tuple.key, &before, &entry);
         }
         let qualifiers = self.state.qualifiers(&entry);
-        if !scan.filter.matches_qualified(&row.tuple.key, qualifiers) {
+        if !is_like_last {
+            scan.is_match = scan.filter.matches_qualified(&row.tuple.key, qualifiers);
+        }
+        if !scan.is_match {
             return ControlFlow::Continue(());
         }
         row.tuple.qualifiers = qualifiers.clone();
@@ -188,7 +202,10 @@ impl GraphView {
             (resource_type, resource_id),
             relation,
             |entry| of_fixed(entry).is_lt() || is_passed(entry),
-            |entry| if of_fixed(entry).is_eq() { self.pass(scan, *entry) } else { ControlFlow::Break(()) },
+            |entry| {
+                let is_within = scan.is_like_last(entry) || of_fixed(entry).is_eq();
+                if is_within { self.pass(scan, *entry) } else { ControlFlow::Break(()) }
+            },
         );
     }
 
@@ -234,8 +251,20 @@ impl GraphView {
             return Err(StoreError::NotInMemory);
         };
         self.held(resource_type, relation)?;
-        let mut scan = Scan { filter, rows, visit, passed: 0, last: None, row: None, more: false };
-        match (ScanOrder::for_filter(filter), &filter.resource_id, &filter.subject) {
+        let order = ScanOrder::for_filter(filter);
+        let is_decided_by_kind = filter.traits.is_none() && !tests_varying_id(filter, order);
+        let mut scan = Scan {
+            filter,
+            rows,
+            visit,
+            is_decided_by_kind,
+            is_match: false,
+            passed: 0,
+            last: None,
+            row: None,
+            more: false,
+        };
+        match (order, &filter.resource_id, &filter.subject) {
             (ScanOrder::ByResource, Some(id), _) => {
                 self.scan_subjects(resource_type, id.as_str(), relation, after, &mut scan);
             }
@@ -252,6 +281,17 @@ impl GraphView {
             (ScanOrder::ByResource | ScanOrder::BySubject, _, _) => return Err(StoreError::NotInMemory),
         }
         Ok(scan.last.filter(|_| scan.more).map(|last| self.key(&last)))
+    }
+}
+
+/// Whether `filter` has a condition on the id that differs among the entries of a group.
+fn tests_varying_id(filter: &TupleFilter, order: ScanOrder) -> bool {
+    match order {
+        ScanOrder::ByResource => filter
+            .subject
+            .as_ref()
+            .is_some_and(|subject| subject.subject_id.is_some() || subject.relation == SubjectRelationFilter::Concrete),
+        ScanOrder::BySubject => filter.resource_id.is_some() || filter.resource_id_prefix.is_some(),
     }
 }
 

@@ -230,18 +230,19 @@ impl Plan {
         object_type: &str,
         name: Option<&str>,
     ) -> Option<MemberId> {
+        let name = name?;
         // Comparing a few names takes less time than hashing one. Where members exist twice, the userset may also lead to a
         // member that no query can name.
         if relation.usersets.len() <= LINEAR_SEARCH_USERSETS || self.twins > 0 {
             let is_named = |userset: &&Userset| {
                 self.type_name(userset.object_type).as_str() == object_type
-                    && name == Some(self.member(userset.member).name.as_str())
+                    && self.member(userset.member).name.as_str() == name
             };
             return relation.usersets.iter().find(is_named).map(|userset| userset.member);
         }
         // Looks names up by their text, which needs no allocation.
         let object_type = *self.type_ids.get(object_type)?;
-        let member = *self.types[object_type.index()].members.get(name?)?;
+        let member = *self.types[object_type.index()].members.get(name)?;
         relation.admits(SubjectKind::Userset(member)).then_some(member)
     }
 
