@@ -228,7 +228,7 @@ impl Middleware<Body> for RequireKey {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let method = Method::from_request(&mut request);
+        let method = Method::from_request(&request);
         let write = WriteCall::of(method, request.headers());
         let is_stream = method.is_some_and(|method| [CallKind::Import, CallKind::Follow].contains(&method.kind));
         let admitted = match request.extensions_mut().remove::<RequestPermit>() {

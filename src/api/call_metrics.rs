@@ -36,9 +36,8 @@ pub(crate) struct CallTimer {
 
 impl CallTimer {
     /// Begins to measure the call of `request`.
-    pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
+    pub(crate) fn begin<In>(request: &Request<In>, method: Option<&Method>) -> Self {
         let begin = arrival(request.extensions());
-        let method = Method::from_request(request);
         let open = CallCounter { method: method.map_or(OTHER, |method| method.name), code: "CANCELLED" };
         Self { begin, group: method.and_then(Method::latency_group), open }
     }
@@ -71,8 +70,8 @@ impl CallTimer {
 }
 
 /// Counts a call that has ended before it was begun.
-pub(crate) fn count_call<In>(request: &mut Request<In>, code: Code) {
-    CallTimer::begin(request).stop(RequestAttributes::NONE.consistency).ends_with(code);
+pub(crate) fn count_call<In>(request: &Request<In>, code: Code) {
+    CallTimer::begin(request, Method::from_request(request)).stop(RequestAttributes::NONE.consistency).ends_with(code);
 }
 
 /// Charges the client of a sample of calls for the CPU time of `answer`.

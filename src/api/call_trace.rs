@@ -36,8 +36,8 @@ where
 }
 
 /// The span of a call; disabled if nobody traces, and for unknown calls.
-pub(crate) fn span_of<In>(request: &mut Request<In>) -> Span {
-    let Some(method) = Method::from_request(request).filter(|_| may_trace()) else { return Span::none() };
+pub(crate) fn span_of<In>(request: &Request<In>, method: Option<&Method>) -> Span {
+    let Some(method) = method.filter(|_| may_trace()) else { return Span::none() };
     let span = tracing::trace_span!(
         target: TRACE,
         "request",

@@ -101,7 +101,7 @@ mod tests {
     fn a_request_that_was_not_admitted_has_no_rights() {
         let mut request = http::Request::new(());
         *request.uri_mut() = "/authzed.api.v1.WatchService/Watch".parse().expect("a path");
-        assert!(Method::from_request(&mut request).is_some());
+        assert!(Method::from_request(&request).is_some());
         let mut request = Request::from_http(request);
         assert_eq!(binding(&request).map_err(|status| status.code()), Err(tonic::Code::Internal));
         request.extensions_mut().insert(CallInfo::unlimited());

@@ -81,7 +81,7 @@ impl Handler for ClientCalls {
         self.connection.is_proved()
     }
 
-    fn classify<B>(&self, request: &mut Request<B>, timeout: Option<Duration>) -> CallClass {
+    fn classify<B>(&self, request: &Request<B>, timeout: Option<Duration>) -> CallClass {
         // The other classes wait for their bodies before any limit counts them, so their clients must have authenticated.
         let method = self.connection.is_proved().then(|| Method::from_request(request)).flatten();
         let Some(method) = method.filter(|method| method.takes_turns()) else { return CallClass::Other };
@@ -92,11 +92,11 @@ impl Handler for ClientCalls {
         if is_short { CallClass::Short } else { CallClass::Queueable }
     }
 
-    fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
+    fn queues(&self, request: &Request<Body>, has_backlog: bool) -> Option<Queued> {
         quotas::queues(&self.server.key, request, has_backlog)
     }
 
-    fn sheds(&self, request: &mut Request<Body>) -> Option<Client> {
+    fn sheds(&self, request: &Request<Body>) -> Option<Client> {
         quotas::sheds(&self.server.key, request)
     }
 
@@ -106,13 +106,13 @@ impl Handler for ClientCalls {
 
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
         let server = &*self.server;
-        let method = Method::from_request(&mut request);
+        let method = Method::from_request(&request);
         let headers = request.headers();
         server.key.await_issuer(headers).await;
         let call = note_request(&self.connection, &server.key, headers, method);
         request.extensions_mut().insert(self.connection.clone());
         let mut additions = server.meta.begin(&request);
-        let answer = observed(request, |request| server.route(request, whole));
+        let answer = observed(request, method, |request| server.route(request, method, whole));
         let (mut response, mut counter) = answer.await.unwrap_or_else(|never| match never {});
         if let Some(code) = additions.add_to_headers(response.headers_mut()) {
             counter.ends_with(code);
@@ -128,8 +128,8 @@ impl Handler for ClientCalls {
 }
 
 impl GrpcServer {
-    fn route(&self, mut request: Request<Body>, whole: Option<Bytes>) -> AnswerFuture<Infallible> {
-        match (&self.direct_routes, Method::from_request(&mut request)) {
+    fn route(&self, request: Request<Body>, method: Option<&Method>, whole: Option<Bytes>) -> AnswerFuture<Infallible> {
+        match (&self.direct_routes, method) {
             (Some(direct_routes), Some(method)) if DirectRoutes::serves(method) => {
                 direct_routes.call(request, method, whole)
             }
@@ -148,7 +148,8 @@ impl<In> Middleware<In> for GatewayMiddleware {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let answer = observed(request, call);
+        let method = Method::from_request(&request);
+        let answer = observed(request, method, call);
         Box::pin(answer.map_ok(|(response, mut open)| follow(response, move |code| open.ends_with(code))))
     }
 }
@@ -156,14 +157,15 @@ impl<In> Middleware<In> for GatewayMiddleware {
 /// Metrics, trace and id.
 fn observed<In, E, F>(
     mut request: Request<In>,
+    method: Option<&Method>,
     call: impl FnOnce(Request<In>) -> F,
 ) -> impl Future<Output = Result<(Response<Body>, CallCounter), E>> + Send + 'static
 where
     E: Send + 'static,
     F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
 {
-    let metered = CallTimer::begin(&mut request);
-    let span = span_of(&mut request);
+    let metered = CallTimer::begin(&request, method);
+    let span = span_of(&request, method);
     let (named, name) = RequestId::begin(&mut request);
     let answer = named.end(call(request));
     let answer = if span.is_disabled() { Either::Left(answer) } else { Either::Right(traced(span, answer)) };
@@ -184,14 +186,15 @@ impl Middleware<Body> for ServiceMiddleware {
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let Self { key, decompression } = self;
-        let call = |mut request: Request<Body>| {
+        let method = Method::from_request(&request);
+        let call = |request: Request<Body>| {
             // A check has no stream, and saves the allocation.
-            let is_check = Method::from_request(&mut request).is_some_and(|method| method.has(Property::OneCheck));
+            let is_check = method.is_some_and(|method| method.has(Property::OneCheck));
             let answer = call(request);
             if is_check { boxed(answer) } else { boxed(answer.map_ok(encode_detached_stream)) }
         };
         let serve = |request: Request<Body>| {
-            with_own_metadata(request, |request| {
+            with_own_metadata(request, method, |request| {
                 HistoryMetadata(key).handle(request, |request| decompression.handle(request, call))
             })
         };
@@ -203,10 +206,11 @@ impl Middleware<Body> for ServiceMiddleware {
 /// depends.
 fn with_own_metadata<E: Send + 'static>(
     mut request: Request<Body>,
+    method: Option<&Method>,
     call: impl FnOnce(Request<Body>) -> AnswerFuture<E>,
 ) -> AnswerFuture<E> {
     let refuse = |status: Status| -> AnswerFuture<E> { Box::pin(std::future::ready(Ok(status.into_http()))) };
-    let Some(method) = Method::from_request(&mut request) else { return refuse(Status::unimplemented("")) };
+    let Some(method) = method else { return refuse(Status::unimplemented("")) };
     if has_own_names(request.headers()) {
         if let Err(error) = refuse_unsupported_names(request.headers(), method) {
             return refuse(to_status(error));

@@ -90,8 +90,8 @@ struct KeyRouter {
 }
 
 impl KeyRouter {
-    async fn answer(self, mut request: Request<Body>) -> Response<Body> {
-        let is_ours = Method::from_request(&mut request).is_some();
+    async fn answer(self, request: Request<Body>) -> Response<Body> {
+        let is_ours = Method::from_request(&request).is_some();
         let own = is_ours.then(|| bearer(request.headers()).unwrap_or_default());
         let mut routes = match own.map(|key| self.per_key.services(key)) {
             None => self.open,

@@ -130,10 +130,10 @@ impl<H: Handler> Call<H> {
         if !is_whole {
             return self.spawn(Request::from_parts(head, stream), received);
         }
-        let mut request = Request::from_parts(head, Body::empty());
-        if let Some(queued) = self.shared.handler.queues(&mut request, self.shared.backlog.has_calls()) {
+        let request = Request::from_parts(head, Body::empty());
+        if let Some(queued) = self.shared.handler.queues(&request, self.shared.backlog.has_calls()) {
             Arc::clone(&self.shared.backlog).push(self, request, received, queued);
-        } else if let Some(client) = self.shared.handler.sheds(&mut request) {
+        } else if let Some(client) = self.shared.handler.sheds(&request) {
             self.shed(request, received, &client, Shed::NoRoom);
         } else {
             self.answer(request, Some(received)).await;
@@ -141,11 +141,11 @@ impl<H: Handler> Call<H> {
     }
 
     /// Answers a call that has waited, on a task of its own, unless its client has cancelled it meanwhile.
-    pub(super) fn resume(mut self, mut request: Request<Body>, whole: Bytes) {
+    pub(super) fn resume(mut self, request: Request<Body>, whole: Bytes) {
         if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
-            return count_call(&mut request, Code::Cancelled);
+            return count_call(&request, Code::Cancelled);
         }
-        match self.shared.handler.sheds(&mut request) {
+        match self.shared.handler.sheds(&request) {
             Some(client) => self.shed(request, whole, &client, Shed::NoRoom),
             None => self.spawn_whole(request, whole),
         }

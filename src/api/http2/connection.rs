@@ -223,7 +223,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
     fn begin(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
         let timeout = client_timeout(request.headers());
         request.extensions_mut().insert(Arrival(arrived.into_std()));
-        let class = self.shared.handler.classify(&mut request, timeout);
+        let class = self.shared.handler.classify(&request, timeout);
         let mut call =
             Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, class, place: Place::OwnTask };
         match class {

@@ -67,13 +67,13 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn is_authenticated(&self) -> bool;
 
     /// `timeout` is the client's time limit.
-    fn classify<B>(&self, request: &mut Request<B>, timeout: Option<Duration>) -> CallClass;
+    fn classify<B>(&self, request: &Request<B>, timeout: Option<Duration>) -> CallClass;
 
     /// Whether a short or queueable call must wait for its turn. `has_backlog` says whether other calls are waiting.
-    fn queues(&self, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued>;
+    fn queues(&self, request: &Request<Body>, has_backlog: bool) -> Option<Queued>;
 
     /// The client of a call that is to be shed, now that its turn has come.
-    fn sheds(&self, request: &mut Request<Body>) -> Option<Client>;
+    fn sheds(&self, request: &Request<Body>) -> Option<Client>;
 
     /// The answer to a call of `client` that is shed. It has no body. With `None`, [`Handler::answer`] refuses the call.
     fn refusal(&self, request: &mut Request<Body>, client: &Client, why: Shed) -> Option<Response<Body>>;

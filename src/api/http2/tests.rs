@@ -56,7 +56,7 @@ impl Handler for Echo {
         self.has_key.load(Ordering::Relaxed)
     }
 
-    fn classify<B>(&self, request: &mut Request<B>, _: Option<Duration>) -> CallClass {
+    fn classify<B>(&self, request: &Request<B>, _: Option<Duration>) -> CallClass {
         match request.uri().path() {
             path if path.starts_with("/short") => CallClass::Short,
             path if path.contains("/wait/") => CallClass::Queueable,
@@ -66,7 +66,7 @@ impl Handler for Echo {
 
     /// `/WAY/wait/STORE/SECONDS` is a read that waits for the turn of that store, with that timeout. `/WAY/wait/STORE/change`
     /// is a change.
-    fn queues(&self, request: &mut Request<Body>, _: bool) -> Option<Queued> {
+    fn queues(&self, request: &Request<Body>, _: bool) -> Option<Queued> {
         let (store, seconds) = request.uri().path().split_once("/wait/")?.1.split_once('/')?;
         let timeout = seconds.parse().ok().map(Duration::from_secs);
         let client = Client { is_change: timeout.is_none(), ..Client::new(store, "app") };
@@ -75,7 +75,7 @@ impl Handler for Echo {
         Some(Queued { client, wait })
     }
 
-    fn sheds(&self, _: &mut Request<Body>) -> Option<Client> {
+    fn sheds(&self, _: &Request<Body>) -> Option<Client> {
         None
     }
 

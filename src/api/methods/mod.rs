@@ -1,5 +1,4 @@
-//! Looks up the static properties of a gRPC method, such as the key scope that it needs, in the table in `table.rs`. A
-//! method is looked up once, when its request arrives, and the result is attached to the request.
+//! Looks up the static properties of a gRPC method, such as the key scope that it needs, in the table in `table.rs`.
 
 mod table;
 #[cfg(test)]
@@ -46,10 +45,6 @@ pub(crate) enum Checks {
     Many,
 }
 
-/// The result of the lookup of a request's path.
-#[derive(Debug, Clone, Copy)]
-struct RequestedMethod(Option<&'static Method>);
-
 impl Method {
     fn from_row(service: &'static str, row: Row) -> Self {
         let (name, scope, extent, type_rule, properties) = row;
@@ -75,14 +70,9 @@ impl Method {
         METHODS.get(path)
     }
 
-    /// The call that `request` makes, if it is served; looked up on first use.
-    pub(crate) fn from_request<B>(request: &mut Request<B>) -> Option<&'static Self> {
-        if let Some(RequestedMethod(method)) = request.extensions().get() {
-            return *method;
-        }
-        let method = Self::at(request.uri().path());
-        request.extensions_mut().insert(RequestedMethod(method));
-        method
+    /// The call that `request` makes, if it is served.
+    pub(crate) fn from_request<B>(request: &Request<B>) -> Option<&'static Self> {
+        Self::at(request.uri().path())
     }
 
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {

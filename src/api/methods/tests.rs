@@ -158,12 +158,3 @@ fn only_calls_that_change_nothing_are_about_the_past_or_open_to_all_types() {
         assert!(!method.takes_past() || method.scope == Scope::Read, "{}", method.full_name);
     }
 }
-
-#[test]
-fn a_call_is_looked_up_once() {
-    let mut request = Request::new(());
-    *request.uri_mut() = "/authzed.api.v1.WatchService/Watch".parse().expect("a path");
-    assert_eq!(Method::from_request(&mut request).map(|method| method.kind), Some(CallKind::Watch));
-    *request.uri_mut() = "/no/such".parse().expect("a path");
-    assert_eq!(Method::from_request(&mut request).map(|method| method.name), Some("Watch"));
-}

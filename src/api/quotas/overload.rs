@@ -40,7 +40,7 @@ fn headers_of(error: Error) -> HeaderMap {
 }
 
 /// A call without a valid key does not wait, since the middleware refuses it.
-pub(crate) fn queues(key: &RequireKey, request: &mut Request<Body>, has_backlog: bool) -> Option<Queued> {
+pub(crate) fn queues(key: &RequireKey, request: &Request<Body>, has_backlog: bool) -> Option<Queued> {
     let node = key.admission_control().filter(|node| has_backlog || !node.has_time())?;
     let method = Method::from_request(request)?;
     let client = key.client_of(request.headers(), method)?;
@@ -49,7 +49,7 @@ pub(crate) fn queues(key: &RequireKey, request: &mut Request<Body>, has_backlog:
 }
 
 /// An audit log has a line for each failed change. So with one, a write is decoded before it is shed.
-pub(crate) fn sheds(key: &RequireKey, request: &mut Request<Body>) -> Option<Client> {
+pub(crate) fn sheds(key: &RequireKey, request: &Request<Body>) -> Option<Client> {
     let method = Method::from_request(request).filter(|method| method.changes() && !key.recorder().is_on())?;
     let client = || key.client_of(request.headers(), method);
     key.admission_control()?.sheds_write(&client).then(client)?
@@ -93,11 +93,11 @@ pub(crate) fn refusal(
 /// client would otherwise be back at once.
 pub(crate) fn delayed_refusal<E: Send + 'static>(
     key: &RequireKey,
-    mut request: Request<Body>,
+    request: Request<Body>,
     status: Status,
 ) -> AnswerFuture<E> {
     let is_excess = |method: &&Method| method.kind == CallKind::Evaluated && status.code() == Code::ResourceExhausted;
-    let delay = Method::from_request(&mut request).filter(is_excess).and_then(|method| {
+    let delay = Method::from_request(&request).filter(is_excess).and_then(|method| {
         let (node, client) = (key.admission_control()?, key.client_of(request.headers(), method)?);
         node.refusal_delay(&client, deadline(request.headers(), request.extensions(), node.request_timeout()))
     });

@@ -270,8 +270,8 @@ async fn both_paths_give_the_same_answers_and_audit_lines() {
         for fields in [&answer.headers, last] {
             assert_eq!(fields["x-request-id"], id.to_string(), "{case:?}");
         }
-        let mut request = case.request(id, short.timeout);
-        let method = Method::from_request(&mut request);
+        let request = case.request(id, short.timeout);
+        let method = Method::from_request(&request);
         short_calls += usize::from(method.is_some_and(|method| DirectRoutes::is_short(method, request.headers())));
         outcomes.insert((case.path, last["grpc-status"] == "0"));
     }
