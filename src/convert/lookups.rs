@@ -102,7 +102,11 @@ pub fn encode_found_subject(zookie: &str, found: FoundSubject, cursor: Option<&s
 /// Writes the tag and the length of a string or a message. `number` is below 16, so the tag is one byte.
 fn begin_field(number: u8, length: usize, out: &mut Vec<u8>) {
     const LENGTH_DELIMITED: u8 = 2;
-    out.push((number << 3) | LENGTH_DELIMITED);
+    let tag = (number << 3) | LENGTH_DELIMITED;
+    if let Ok(one_byte @ ..0x80) = u8::try_from(length) {
+        return out.extend_from_slice(&[tag, one_byte]);
+    }
+    out.push(tag);
     prost::encode_length_delimiter(length, out).expect(GROWS);
 }
 
