@@ -9,9 +9,13 @@ use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::metadata;
 use tonic::Request;
+use tonic::codegen::http::{HeaderMap, HeaderName};
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::{StalenessBound, ZookieList};
+
+static CONSISTENCY_HEADER: HeaderName = HeaderName::from_static(metadata::CONSISTENCY);
+static ZOOKIE_HEADER: HeaderName = HeaderName::from_static(metadata::ZOOKIE);
 
 /// The consistency mode of a read. The default is for requests that ask for none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -76,7 +80,9 @@ pub struct RequiredFreshness {
 impl RequiredFreshness {
     /// Combines the mode in the message of a request with its headers.
     pub fn resolve(own: Consistency, metadata: &MetadataMap) -> Result<Self, Error> {
-        let is_full = match single(metadata, metadata::CONSISTENCY)? {
+        let no_headers = MetadataMap::new();
+        let metadata = if has_own_names(metadata.as_ref()) { metadata } else { &no_headers };
+        let is_full = match single(metadata.as_ref(), &CONSISTENCY_HEADER)? {
             None | Some("fast") => false,
             Some("full") => true,
             Some(_) => {
@@ -86,7 +92,7 @@ impl RequiredFreshness {
                 ));
             }
         };
-        let header = single(metadata, metadata::ZOOKIE)?;
+        let header = single(metadata.as_ref(), &ZOOKIE_HEADER)?;
         let named = header.map(ZookieList::decode).transpose();
         let named =
             named.map_err(|error| Error::new(error.code, format!("{}: {}", metadata::ZOOKIE, error.message)))?;
@@ -135,9 +141,14 @@ impl RequiredFreshness {
     }
 }
 
+/// Whether any name has Quorate's prefix. Most requests have none, and then need no search for each name.
+pub fn has_own_names(headers: &HeaderMap) -> bool {
+    headers.keys().any(|name| name.as_str().starts_with(metadata::PREFIX))
+}
+
 /// An empty value counts as none: clients send one before their first write.
-fn single<'m>(metadata: &'m MetadataMap, name: &'static str) -> Result<Option<&'m str>, Error> {
-    let mut values = metadata.get_all(name).iter().filter(|value| !value.is_empty());
+fn single<'m>(headers: &'m HeaderMap, name: &HeaderName) -> Result<Option<&'m str>, Error> {
+    let mut values = headers.get_all(name).iter().filter(|value| !value.is_empty());
     let Some(first) = values.next() else { return Ok(None) };
     let text = first.to_str().ok().filter(|_| values.next().is_none());
     text.map(Some)

@@ -28,7 +28,7 @@ pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use filters::to_column_storage;
-pub use freshness::{Consistency, RequiredFreshness, from_consistency, to_consistency};
+pub use freshness::{Consistency, RequiredFreshness, from_consistency, has_own_names, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use long_integers::LongIntegers;
 pub use lookups::{

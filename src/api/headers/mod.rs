@@ -14,13 +14,12 @@ pub(crate) use history::{
     author, ensure_operation, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past, with_undo,
 };
 pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, is_single_use, may_shorten};
-pub(crate) use names::{
-    NAMES, Treatment, has_own_names, is_read, refuse_malformed_freshness, refuse_unsupported_names,
-};
+pub(crate) use names::{NAMES, Treatment, is_read, refuse_malformed_freshness, refuse_unsupported_names};
 pub(crate) use raised_floor::respond;
 
 /// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
 pub(crate) fn bearer(headers: &http::HeaderMap) -> Option<&str> {
-    let (scheme, key) = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| key.trim())
+    const SCHEME: &str = "bearer ";
+    let (scheme, key) = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?.split_at_checked(SCHEME.len())?;
+    scheme.eq_ignore_ascii_case(SCHEME).then(|| key.trim_ascii())
 }

@@ -98,11 +98,6 @@ fn with_snapshot(call: &Method) -> Treatment {
     if call.has(Property::NoSnapshot) { Treatment::Refused(ADVICE) } else { obeyed_if(call.kind == CallKind::Watch) }
 }
 
-/// Whether any name has the prefix. Most requests have none, and then need no search for each name.
-pub(crate) fn has_own_names(headers: &HeaderMap) -> bool {
-    headers.keys().any(|name| name.as_str().starts_with(metadata::PREFIX))
-}
-
 /// Refuses a read whose headers about freshness are malformed, before its message is read.
 pub(crate) fn refuse_malformed_freshness(headers: &mut HeaderMap, call: &Method) -> Result<(), Error> {
     if !is_read(call) {

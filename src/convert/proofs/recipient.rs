@@ -15,6 +15,7 @@ use quorate_core::model::KeyBinding;
 use quorate_wire::authzed::v1::{CheckDebugTrace, DebugInformation};
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::Explanation;
+use tonic::codegen::http::{HeaderMap, HeaderName};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{IntoRequest, Request};
 
@@ -43,7 +44,9 @@ pub enum ProofForm {
 impl ProofForm {
     /// The form that a request with this metadata asks for.
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
-        match metadata.get(metadata::PROOF).and_then(|form| form.to_str().ok()) {
+        static PROOF_HEADER: HeaderName = HeaderName::from_static(metadata::PROOF);
+        let headers: &HeaderMap = metadata.as_ref();
+        match headers.get(&PROOF_HEADER).and_then(|form| form.to_str().ok()) {
             Some(TYPED) => Self::Typed,
             Some(JSON) => Self::Json,
             Some(_) | None => Self::Trace,
