@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::DATE;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body as HttpBody, Bytes, Frame};
 use jiff::Timestamp;
@@ -33,6 +33,7 @@ use tonic::{Code, Status, TimeoutExpired};
 use super::backlog::Backlog;
 use super::{CallClass, Handler, Shed};
 use crate::call_metrics::count_call;
+use crate::request_id::never_indexed;
 
 /// A short call that is still open after at most this time moves to a task of its own.
 pub(super) const SHORT_TIME: Duration = Duration::from_millis(100);
@@ -52,6 +53,7 @@ pub(super) struct Shared<H> {
     pub(super) moves: AtomicU64,
     /// Each task of a call has a clone.
     tasks: Arc<()>,
+    has_sent_trailers: AtomicBool,
 }
 
 impl<H> Shared<H> {
@@ -62,6 +64,7 @@ impl<H> Shared<H> {
             last_heard: Arc::new(Mutex::new(Instant::now())),
             moves: AtomicU64::new(0),
             tasks: Arc::new(()),
+            has_sent_trailers: AtomicBool::new(false),
         }
     }
 
@@ -75,6 +78,15 @@ impl<H> Shared<H> {
 
     pub(super) fn has_tasks(&self) -> bool {
         Arc::strong_count(&self.tasks) > 1
+    }
+
+    /// Puts all fields of the connection's first trailers into HPACK's table, also those that are [`never_indexed`]. Later answers
+    /// then refer to names such as `x-request-id` by their index, instead of encoding them again.
+    fn index_if_first(&self, trailers: &mut HeaderMap) {
+        if !self.has_sent_trailers.load(Ordering::Relaxed) {
+            self.has_sent_trailers.store(true, Ordering::Relaxed);
+            trailers.values_mut().for_each(|value| value.set_sensitive(false));
+        }
     }
 
     /// Whether a call that began at `place` has a task of its own by now.
@@ -188,13 +200,14 @@ impl<H: Handler> Call<H> {
             .await
         };
         let Some((response, ending)) = answered else { return };
-        if let Err(error) = send::<H>(&mut respond, response, ending).await {
+        if let Err(error) = send(&shared, &mut respond, response, ending).await {
             log_debug!(%error, "an answer was not sent completely");
         }
     }
 }
 
 async fn send<H: Handler>(
+    shared: &Shared<H>,
     respond: &mut SendResponse<Bytes>,
     response: Response<Body>,
     ending: Option<H::Ending>,
@@ -208,7 +221,7 @@ async fn send<H: Handler>(
     }
     let unread = head.extensions.remove::<UnreadAnswer>();
     let mut stream = respond.send_response(Response::from_parts(head, ()), false)?;
-    let sent = send_body::<H>(&mut stream, body, ending, unread.as_ref()).await;
+    let sent = send_body(shared, &mut stream, body, ending, unread.as_ref()).await;
     if let Err(error) = &sent {
         // This also drops the bytes that wait for the client.
         stream.send_reset(error.reason().unwrap_or(Reason::CANCEL));
@@ -217,6 +230,7 @@ async fn send<H: Handler>(
 }
 
 async fn send_body<H: Handler>(
+    shared: &Shared<H>,
     stream: &mut SendStream<Bytes>,
     mut body: Body,
     ending: Option<H::Ending>,
@@ -236,6 +250,7 @@ async fn send_body<H: Handler>(
     if let Some(ending) = ending {
         H::end(ending, &mut trailers);
     }
+    shared.index_if_first(&mut trailers);
     stream.send_trailers(trailers)?;
     drop(body);
     match unread {
@@ -289,7 +304,8 @@ fn poll_next_frame(
     }
 }
 
-/// The value of the header `date` (RFC 9110, 5.6.7).
+/// The value of the header `date` (RFC 9110, 5.6.7). If dates were indexed, they would fill HPACK's table within a minute, and each
+/// answer would compare its date with all of them.
 fn date() -> HeaderValue {
     thread_local! {
         static LAST: RefCell<Option<(i64, HeaderValue)>> = const { RefCell::new(None) };
@@ -299,7 +315,7 @@ fn date() -> HeaderValue {
         last.take_if(|(second, _)| *second != now.as_second());
         let (_, date) = last.get_or_insert_with(|| {
             let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
-            (now.as_second(), HeaderValue::try_from(text).expect("a date is plain text"))
+            (now.as_second(), never_indexed(HeaderValue::try_from(text).expect("a date is plain text")))
         });
         date.clone()
     })

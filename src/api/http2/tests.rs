@@ -25,6 +25,7 @@ use super::*;
 const TOGETHER: usize = 8;
 const HOUR: Duration = Duration::from_secs(3600);
 const LARGE: usize = 200 << 10;
+const UNIQUE_TRAILER: &str = "a-trailer-whose-value-hardly-ever-repeats";
 
 struct Charged {
     bytes: Vec<u8>,
@@ -117,6 +118,7 @@ impl Handler for Echo {
 
     fn end(_: Self::Ending, trailers: &mut HeaderMap) {
         trailers.insert("ended", HeaderValue::from_static("true"));
+        trailers.insert(UNIQUE_TRAILER, crate::request_id::never_indexed(rand::random::<u16>().into()));
     }
 }
 
@@ -227,6 +229,25 @@ async fn a_burst_of_short_calls_is_spread_over_tasks() {
         inline += usize::from(answer.await.expect("an answer").headers()["task"] == served.task.to_string());
     }
     assert_eq!(inline, MAX_SHORT_CALLS);
+}
+
+#[tokio::test]
+async fn only_the_first_answer_spells_out_the_name_of_a_trailer_that_is_never_indexed() {
+    let (client, served) = connect(1 << 16).await;
+    ask(&client, "/refused", None).await.0.await.expect("an answer without trailers");
+    for _ in 0..3 {
+        assert_eq!(body(ask(&client, "/short", None).await.0).await, b"message");
+    }
+    let written = served.writes.lock().concat();
+    let (mut rest, mut is_spelled_out) = (written.as_slice(), Vec::new());
+    while let Some((&[high, middle, low, kind, flags, ..], after)) = rest.split_first_chunk::<9>() {
+        let length = u32::from_be_bytes([0, high, middle, low]) as usize;
+        if kind == frames::HEADERS && flags & frames::END_STREAM != 0 {
+            is_spelled_out.push(length > UNIQUE_TRAILER.len() / 2);
+        }
+        rest = &after[length..];
+    }
+    assert_eq!(is_spelled_out[1..], [true, false, false]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -15,7 +15,7 @@ const RESET: u8 = 3;
 pub(in crate::http2) const SETTINGS: u8 = 4;
 const GO_AWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
-const END_STREAM: u8 = 1;
+pub(super) const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// A message of an import with one relationship, whose names have three letters and whose ids have one.
 const SMALLEST_MESSAGE: [u8; 34] = [0; 34];
