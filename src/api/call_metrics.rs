@@ -9,9 +9,7 @@ use http::{Request, Response};
 use quorate_runtime::clock::thread_cpu_time;
 use quorate_runtime::request_attributes::{RequestAttributes, RequestName, with_notes};
 use quorate_runtime::sharing::{Client, count_cpu};
-use quorate_runtime::telemetry::{
-    CallLabels, LatencyGroup, LatencyLabels, METRICS, count_latency, count_outcome, seconds,
-};
+use quorate_runtime::telemetry::{LatencyGroup, MethodMetrics, count_latency, count_outcome};
 use tonic::Code;
 use tonic::body::Body;
 
@@ -19,8 +17,8 @@ use crate::deadline::arrival;
 use crate::methods::Method;
 use crate::response::code_name;
 
-/// The method name for health, reflection, and unknown calls.
-const OTHER: &str = "other";
+/// For health, reflection, and unknown calls.
+static OTHER: MethodMetrics = MethodMetrics::new("other");
 /// The CPU time of one call in so many is measured: reading that clock costs a good part of a check.
 const CPU_SAMPLE: u32 = 128;
 /// The most that one sample counts for, so that a single large write does not look like a flood.
@@ -36,9 +34,9 @@ pub(crate) struct CallTimer {
 
 impl CallTimer {
     /// Begins to measure the call of `request`.
-    pub(crate) fn begin<In>(request: &Request<In>, method: Option<&Method>) -> Self {
+    pub(crate) fn begin<In>(request: &Request<In>, method: Option<&'static Method>) -> Self {
         let begin = arrival(request.extensions());
-        let open = CallCounter { method: method.map_or(OTHER, |method| method.name), code: "CANCELLED" };
+        let open = CallCounter { metrics: method.map_or(&OTHER, |method| &method.metrics), code: "CANCELLED" };
         Self { begin, group: method.and_then(Method::latency_group), open }
     }
 
@@ -59,9 +57,8 @@ impl CallTimer {
     }
 
     fn stop(self, consistency: &'static str) -> CallCounter {
-        let labels = LatencyLabels { method: self.open.method, consistency };
         let time = self.begin.elapsed();
-        METRICS.call_duration.get_or_create(&labels).observe(seconds(time));
+        self.open.metrics.observe(consistency, time);
         if let Some(group) = self.group {
             count_latency(group, time);
         }
@@ -93,7 +90,7 @@ pub(crate) fn sampling_cpu<F: Future>(answer: F) -> impl Future<Output = F::Outp
 
 /// A call that has not ended. It is counted when this is dropped.
 pub(crate) struct CallCounter {
-    method: &'static str,
+    metrics: &'static MethodMetrics,
     code: &'static str,
 }
 
@@ -105,7 +102,7 @@ impl CallCounter {
 
 impl Drop for CallCounter {
     fn drop(&mut self) {
-        METRICS.calls.get_or_create(&CallLabels { method: self.method, code: self.code }).inc();
+        self.metrics.count(self.code);
         count_outcome(self.code);
     }
 }

@@ -158,7 +158,7 @@ impl<In> Middleware<In> for GatewayMiddleware {
 /// Metrics, trace and id.
 fn observed<In, E, F>(
     mut request: Request<In>,
-    method: Option<&Method>,
+    method: Option<&'static Method>,
     call: impl FnOnce(Request<In>) -> F,
 ) -> impl Future<Output = Result<(Response<Body>, CallCounter), E>> + Send + 'static
 where

@@ -9,10 +9,10 @@ use crate::quotas::MemoryBudget;
 /// A parsed message stays the same after encoding for the wire and as JSON.
 #[test]
 fn a_body_is_a_message_or_refused() {
-    let methods = routes::methods();
+    let inputs: Vec<_> = routes::methods().iter().map(|method| method.descriptor.input()).collect();
     bolero::check!().for_each(|bytes: &[u8]| {
         let Some((choice, text)) = bytes.split_first() else { return };
-        let input = methods[usize::from(*choice) % methods.len()].descriptor.input();
+        let input = inputs[usize::from(*choice) % inputs.len()].clone();
         let Ok(message) = json::parse(input.clone(), text, &mut MemoryBudget::default().share()) else { return };
         let received = DynamicMessage::decode(input.clone(), message.encode_to_vec().as_slice());
         let received = received.expect("what is deeper than the other side takes is refused before");

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use foldhash::HashMap;
 use http::Request;
 use quorate_runtime::security::Scope;
-use quorate_runtime::telemetry::LatencyGroup;
+use quorate_runtime::telemetry::{LatencyGroup, MethodMetrics};
 use quorate_service::StoreUse;
 use table::{ADMINISTRATION, Extent, Row, TABLE, TypeRule};
 pub(crate) use table::{CallKind, Property};
@@ -31,6 +31,7 @@ pub(crate) struct Method {
     pub(crate) kind: CallKind,
     /// How many checks the call has; `None` if it is about something else.
     pub(crate) checks: Option<Checks>,
+    pub(crate) metrics: MethodMetrics,
     scope: Scope,
     extent: Extent,
     type_rule: TypeRule,
@@ -58,6 +59,7 @@ impl Method {
             name,
             kind,
             checks,
+            metrics: MethodMetrics::new(name),
             scope,
             extent,
             type_rule,

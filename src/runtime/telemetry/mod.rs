@@ -9,6 +9,7 @@ mod log_queue;
 mod log_request;
 pub mod log_target;
 mod logging;
+mod method_metrics;
 mod metrics;
 mod older_processes;
 mod process;
@@ -18,10 +19,11 @@ mod warnings;
 pub use events::{Event, EventKind, note_election, recent_events};
 pub use last_hour::{DiskSpace, LastHour, Latency, LatencyGroup, Sample, count_latency, count_outcome};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
+pub use method_metrics::MethodMetrics;
 pub use metrics::{
-    BudgetLabels, CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels,
-    HandoverLabels, IngestLabels, IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics,
-    PartLabels, PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
+    BudgetLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
+    IngestLabels, IssuerLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels, PositionLabels,
+    ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
 pub use older_processes::{OlderProcess, note_process, older_processes};
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};
