@@ -45,6 +45,11 @@ pub(super) struct Status {
 }
 
 impl Status {
+    /// Whether a subject that is found here needs a check, at any time.
+    pub(super) fn needs_check(&self) -> bool {
+        self.rest.is_some() || self.certain == CertainUntil::NEVER
+    }
+
     fn doubtful(&self) -> Self {
         Self { given: self.given, certain: CertainUntil::NEVER, rest: None }
     }
@@ -164,11 +169,6 @@ impl SubjectWalk {
     /// The next candidate that is known without another step. One subject can be returned more than once.
     pub(super) fn take(&mut self) -> Option<Candidate> {
         self.candidates.pop_front()
-    }
-
-    /// An estimate of the candidates to come: those that are known, and one for each member or scan that is still to be read.
-    pub(super) fn waiting(&self) -> usize {
-        self.candidates.len() + self.nodes.len() + self.pending_scans.len()
     }
 
     pub(super) fn seen_objects(&self) -> usize {

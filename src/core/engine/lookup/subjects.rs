@@ -9,6 +9,7 @@
 //! A lookup can continue after any result. Without a wildcard, the position of a result counts the candidates of the walk up
 //! to it; that walk is the same at any later time. With one, results are in order of their ids, and the wildcard is last.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use foldhash::{HashMap, HashMapExt as _};
 
 use super::budget::LookupMeter;
 use super::circuit::{Batch, LookupCircuit, Source};
-use super::memory::table_bytes;
+use super::memory::{queue_bytes, table_bytes};
 use super::scan::CertainUntil;
 use super::subject_walk::{Candidate, SubjectWalk};
 use super::{BatchContext, LookupBudget, LookupError};
@@ -24,6 +25,7 @@ use crate::engine::check::{Residual, ResourceChecks, SubjectChecks, earlier, kin
 use crate::engine::plan::{MemberId, Plan, SubjectKind};
 use crate::engine::{CheckContext, suspension};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs, TypeName};
+use crate::mutant::Mutant;
 use crate::store::TupleReader;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +81,7 @@ pub struct SubjectLookup {
     circuit: LookupCircuit,
     spent: LookupMeter,
     met: HashMap<ObjectId, SubjectEvidence>,
+    undecided: Undecided,
     stage: Stage,
     /// The earliest expiration among what the decisions of earlier batches depend on.
     holds_until: Option<TimestampMs>,
@@ -92,8 +95,31 @@ struct SubjectEvidence {
     sure: bool,
     /// What a subject that is not sure must have besides, if nothing else is in doubt.
     rest: Option<Arc<Residual>>,
-    /// Whether the subject was checked, and returned if it has the permission.
-    is_decided: bool,
+    /// In a list with a wildcard, whether the subject was returned.
+    is_returned: bool,
+}
+
+/// The last candidates that a list without a wildcard has met, in their order.
+#[derive(Debug, Default)]
+struct Undecided {
+    queue: VecDeque<Candidate>,
+    /// How many of them need a check.
+    checks: usize,
+}
+
+impl Undecided {
+    fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    fn push(&mut self, candidate: Candidate) {
+        self.checks += usize::from(candidate.status.needs_check());
+        self.queue.push_back(candidate);
+    }
+
+    fn pop(&mut self) -> Option<Candidate> {
+        self.queue.pop_front().inspect(|candidate| self.checks -= usize::from(candidate.status.needs_check()))
+    }
 }
 
 #[derive(Debug)]
@@ -151,6 +177,7 @@ impl SubjectLookup {
             circuit: LookupCircuit::new(&bounds),
             spent,
             met,
+            undecided: Undecided::default(),
             stage: Stage::New,
             holds_until: None,
         })
@@ -231,7 +258,7 @@ impl SubjectLookup {
             }
             Stage::New | Stage::ByName | Stage::Gathering(_) | Stage::Done => 0,
         };
-        self.walk.memory_bytes() + self.circuit.memory_bytes() + met + sorted
+        self.walk.memory_bytes() + self.circuit.memory_bytes() + met + queue_bytes(&self.undecided.queue) + sorted
     }
 
     /// The work so far, in tuples.
@@ -249,7 +276,8 @@ impl SubjectLookup {
     /// Frees what the lookup remembers. The results stay the same: as for a new page, the next batches repeat the walk.
     pub fn forget(&mut self, plan: &Plan) {
         match self.stage {
-            Stage::ByName => self.skip = self.skip.max(self.met.len() as u64),
+            Stage::ByName if Mutant::LookupSkipsUndecided.is_on() => self.skip = self.skip.max(self.met.len() as u64),
+            Stage::ByName => self.skip = self.skip.max(self.position()),
             Stage::Gathering(_) | Stage::Deciding { .. } => {
                 self.after = self.last.take().or(self.after.take());
                 (self.stage, self.holds_until) = (Stage::New, None);
@@ -257,7 +285,7 @@ impl SubjectLookup {
             Stage::New | Stage::Done => {}
         }
         self.walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, self.walked_at);
-        self.met = HashMap::new();
+        (self.met, self.undecided) = (HashMap::new(), Undecided::default());
         self.circuit = LookupCircuit::new(self.spent.bounds());
         self.spent = LookupMeter::new(*self.spent.bounds());
     }
@@ -266,7 +294,7 @@ impl SubjectLookup {
     pub fn is_over(&self) -> bool {
         match self.stage {
             Stage::Done => true,
-            Stage::ByName => self.walk.is_over(),
+            Stage::ByName => self.walk.is_over() && self.undecided.len() == 0,
             Stage::New | Stage::Gathering(_) | Stage::Deciding { .. } => false,
         }
     }
@@ -299,7 +327,7 @@ impl SubjectLookup {
         if !(asks_for_objects && self.walk.wildcards_take_part()) {
             return Ok(Stage::ByName);
         }
-        match self.decide(deciders, ObjectId::wildcard(), None, 0)? {
+        match self.decide(deciders, ObjectId::wildcard(), None)? {
             // A list that began with a wildcard keeps its order, even if the wildcard has expired since.
             Decision::Denied if self.after.is_none() => Ok(Stage::ByName),
             everyone @ (Decision::Denied | Decision::Allowed | Decision::Conditional { .. }) => {
@@ -318,31 +346,22 @@ impl SubjectLookup {
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
         while !self.spent.batch_is_spent(self.seen_objects()) && found.len() < self.limit {
-            let Some(Candidate { object, status }) = self.walk.take() else {
-                if self.walk.step(plan, view, unnamed, &mut self.spent)? {
+            // The walk runs ahead to learn how many checks follow, but no further than this batch can need.
+            let wanted = if self.circuit.wants_advance() { self.limit - found.len() } else { 1 };
+            if self.undecided.len() < wanted {
+                self.walk_on(plan, view, unnamed)?;
+                if self.undecided.len() < wanted && !self.walk.is_over() {
                     continue;
                 }
+            }
+            let Some(Candidate { object, status }) = self.undecided.pop() else {
                 return Ok((!found.is_empty()).then_some(found));
             };
-            // Without a wildcard, a subject must be granted the permission somewhere to have it.
-            if !status.given {
-                continue;
-            }
-            self.spent.seen(self.met.len())?;
-            if mem::replace(&mut self.met.entry(object.clone()).or_default().is_decided, true) {
-                continue;
-            }
-            let position = self.met.len() as u64;
-            if position <= self.skip {
-                continue;
-            }
+            let position = self.position();
             let is_certain = status.certain.at(self.check_context.now.latest);
             let decision = match status.rest.filter(|_| is_certain) {
                 None if is_certain => Decision::Allowed,
-                rest => {
-                    let waiting = self.walk.waiting().min(self.limit - found.len() - 1);
-                    self.decide(deciders, object.clone(), rest.as_deref(), waiting)?
-                }
+                rest => self.decide(deciders, object.clone(), rest.as_deref())?,
             };
             if decision != Decision::Denied {
                 found.push(FoundSubject { id: object, decision, excluded: Vec::new(), position: Some(position) });
@@ -350,6 +369,32 @@ impl SubjectLookup {
         }
         self.stage = Stage::ByName;
         Ok(Some(found))
+    }
+
+    /// In a list without a wildcard, takes the walk's next candidate, or else a step.
+    fn walk_on<'a>(
+        &mut self,
+        plan: &'a Plan,
+        view: &dyn TupleReader,
+        unnamed: &mut SubjectChecks<'a>,
+    ) -> Result<(), LookupError> {
+        let Some(candidate) = self.walk.take() else {
+            return self.walk.step(plan, view, unnamed, &mut self.spent).map(drop);
+        };
+        // Without a wildcard, a subject must be granted the permission somewhere to have it.
+        if candidate.status.given {
+            self.spent.seen(self.met.len())?;
+            let is_new = self.met.insert(candidate.object.clone(), SubjectEvidence::default()).is_none();
+            if is_new && self.met.len() as u64 > self.skip {
+                self.undecided.push(candidate);
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of candidates that a list without a wildcard has decided or skipped.
+    fn position(&self) -> u64 {
+        (self.met.len() - self.undecided.len()) as u64
     }
 
     fn gather<'a>(
@@ -411,7 +456,7 @@ impl SubjectLookup {
                 if self.holds_until.is_some_and(|expires_at| expires_at <= self.check_context.now.latest) {
                     // The subjects that the wildcard stands for may have changed since the first of them was checked.
                     self.holds_until = None;
-                    self.stage = match self.decide(deciders, ObjectId::wildcard(), None, 0)? {
+                    self.stage = match self.decide(deciders, ObjectId::wildcard(), None)? {
                         Decision::Denied => Stage::Done,
                         everyone @ (Decision::Allowed | Decision::Conditional { .. }) => self.deciding_stage(everyone),
                     };
@@ -422,9 +467,7 @@ impl SubjectLookup {
                 return Ok(Some(found));
             };
             let SubjectEvidence { given, taken_away, sure, rest, .. } = self.met.get(&id).cloned().unwrap_or_default();
-            let waiting = left.len().min(self.limit - found.len() - 1);
-            let decision =
-                if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref(), waiting)? };
+            let decision = if sure { Decision::Allowed } else { self.decide(deciders, id.clone(), rest.as_deref())? };
             if self.collects_exceptions
                 && let Some(missing) = exclusion(&everyone, &decision, taken_away)
             {
@@ -435,7 +478,7 @@ impl SubjectLookup {
                 excluded.push(ExcludedSubject { id: id.clone(), missing });
             }
             let given = given && decision != Decision::Denied && !self.was_returned(&id);
-            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_decided, true) {
+            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_returned, true) {
                 self.last = Some(id.clone());
                 found.push(FoundSubject { id, decision, excluded: Vec::new(), position: None });
             }
@@ -444,14 +487,12 @@ impl SubjectLookup {
         Ok(Some(found))
     }
 
-    /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices. About `waiting` candidates follow
-    /// in this batch.
+    /// Whether a subject has the permission. If a `rest` is given, having all of `rest` suffices.
     fn decide(
         &mut self,
         deciders: &mut Deciders<'_>,
         id: ObjectId,
         rest: Option<&Residual>,
-        waiting: usize,
     ) -> Result<Decision, LookupError> {
         let subject = self.query.subject(id);
         let batch = Batch { seen_objects: self.walk.seen_objects() + self.met.len(), spent: &mut self.spent };
@@ -464,7 +505,7 @@ impl SubjectLookup {
             return Ok(decision);
         }
         let outcome = deciders.checks.decide(&subject, rest, self.spent.budget())?;
-        self.circuit.checked(outcome.work(), waiting);
+        self.circuit.checked(outcome.work(), self.undecided.checks);
         // A check that reads nothing is still work.
         self.spent.read(outcome.work().max(1))?;
         Ok(outcome.decision)

@@ -11,8 +11,8 @@
 //! - If both a circuit and a check decide, their decisions are the same. A circuit has no limit on depth. It leaves to a check what
 //!   depends on a failing caveat, on an exclusion in a cycle with itself, or on a time that is too near an expiration.
 //! - Checks pay for the circuit, with half of the work that expensive checks have done, or would have done. So a short list or a
-//!   small page builds no circuit, or a small part of one. If many candidates are waiting, their checks pay in advance. Should those
-//!   checks never come, the circuit has done at most twice the work of the earlier ones.
+//!   small page builds no circuit, or a small part of one. If many checks are known to follow, they pay in advance. Should they
+//!   all be cheap, the circuit has done at most twice the work of the earlier ones.
 //! - A circuit never fails a lookup. If it cannot be read, or becomes too large, the checks go on alone.
 
 mod draft;
@@ -33,9 +33,9 @@ use crate::mutant::Mutant;
 
 /// A check that reads at most this many tuples earns no credit: a circuit would not be cheaper.
 const CHEAP_CHECK: u64 = 16;
-/// So many waiting candidates pay no advance: they may be duplicates, need no check, or be groups without members.
-const FEW_CANDIDATES: usize = 64;
-/// For the same reason, the advance is at most so many times what checks have paid.
+/// So many of the following checks pay no advance.
+const FEW_CHECKS: usize = 64;
+/// The advance is at most so many times what checks have paid, since the following checks may be cheaper.
 const MAX_ADVANCE: u64 = 3;
 /// Steps from gate to gate that cost about as much as one tuple.
 const STEPS_PER_READ: u64 = 8;
@@ -93,11 +93,11 @@ impl LookupCircuit {
         }
     }
 
-    /// Earns credit for a candidate that a check has decided with this much work, while about `waiting` candidates follow.
-    pub(super) fn checked(&mut self, work: u64, waiting: usize) {
+    /// Earns credit for a candidate that a check has decided with this much work, while at least `following` more need a check.
+    pub(super) fn checked(&mut self, work: u64, following: usize) {
         let payment = work.saturating_sub(CHEAP_CHECK) / 2;
         (self.checks, self.paid) = (self.checks + 1, self.paid + payment);
-        let expected = (self.paid / self.checks).saturating_mul(waiting.saturating_sub(FEW_CANDIDATES) as u64);
+        let expected = (self.paid / self.checks).saturating_mul(following.saturating_sub(FEW_CHECKS) as u64);
         let advance = expected.min(MAX_ADVANCE * self.paid);
         self.credit = self.credit.saturating_add_unsigned(payment + advance).saturating_sub_unsigned(self.advance);
         self.advance = advance;
@@ -106,6 +106,11 @@ impl LookupCircuit {
     /// Whether the circuit may do more work. If not, checks decide the candidates.
     pub(super) fn has_credit(&self) -> bool {
         self.credit >= 0 && !self.is_abandoned
+    }
+
+    /// Whether checks have been expensive, but have not paid enough yet.
+    pub(super) fn wants_advance(&self) -> bool {
+        self.paid > 0 && self.credit < 0 && !self.is_abandoned
     }
 
     /// Whether the subject of `source` has `member` of `object`.

@@ -103,7 +103,7 @@ fn work_of_page(fixture: &Fixture, limit: usize) -> [u64; 2] {
 
 /// Each check reads all teams of the organization. The circuit also reads their ten further people each.
 #[test]
-fn only_candidates_that_follow_pay_in_advance() {
+fn only_checks_that_are_known_to_follow_pay_in_advance() {
     let with_viewers = |viewers: &dyn Fn(usize) -> Option<String>| {
         company(|n| {
             let people = (0..10).map(|person| format!("group:g{n}#member@user:p{n}-{person}"));
@@ -116,22 +116,18 @@ fn only_candidates_that_follow_pay_in_advance() {
     assert!(long < by_checks / 3, "{long} of {by_checks}");
     let one_team = with_viewers(&|n| (n == 0).then(|| in_org(n).remove(0)));
     let same_people = with_viewers(&|n| match n {
-        0..40 => Some(format!("doc:plan#viewer@group:same{n}#member")),
-        40..120 => Some(format!("group:same{}#member@user:a{}", n % 40, n / 40)),
-        _ => None,
+        0..100 => Some(format!("doc:plan#viewer@group:same{n}#member")),
+        _ => Some(format!("group:same{}#member@user:a{}", n % 100, n / 100)),
     });
-    for (fixture, limit) in [(&everybody, 10), (&one_team, 100), (&same_people, 100)] {
+    let empty_groups = with_viewers(&|n| match n {
+        0 => Some("doc:plan#viewer@group:a#member".to_owned()),
+        1..9 => Some(format!("group:a#member@user:a{n}")),
+        _ => Some(format!("doc:plan#viewer@group:empty{n}#member")),
+    });
+    for (fixture, limit) in [(&everybody, 10), (&one_team, 100), (&same_people, 100), (&empty_groups, 100)] {
         let [by_checks, short] = work_of_page(fixture, limit);
         assert!(short <= by_checks * 8 / 5, "{short} beside {by_checks}");
     }
-    // All other groups wait, but have nobody.
-    let empty_groups = with_viewers(&|n| match n {
-        0 => Some("doc:plan#viewer@group:a#member".to_owned()),
-        1 | 2 => Some(format!("group:a#member@user:a{n}")),
-        _ => Some(format!("doc:plan#viewer@group:empty{n}#member")),
-    });
-    let [by_checks, misled] = work_of_page(&empty_groups, 100);
-    assert!(by_checks < misled && misled <= 3 * by_checks, "{misled} beside {by_checks}");
 }
 
 /// One check reads all teams, and the other documents use its result. A batch may remember far less than a circuit would.

@@ -87,6 +87,29 @@ pub(super) fn assert_lists_end(seed: u64) {
             "seed {seed}"
         );
 
+        // With endless credit, the walk never runs ahead. A lookup that forgets such a walk, or continues in a new page, loses nobody.
+        let by_circuit = LookupBudget { circuit_credit: i64::MAX, ..LookupBudget::default() };
+        assert_eq!(all_subjects(&fixture, query, by_circuit).unwrap(), expected, "seed {seed}");
+        let (mut lookup, mut found) = (subject_lookup(&fixture, query, bounds).unwrap(), Vec::new());
+        for batch in 0.. {
+            let limit = 1 + dice.number("limit", batch, 40);
+            let Some(more) = advance_subjects(&mut lookup, data, &BatchContext::default(), limit).unwrap() else {
+                break;
+            };
+            found.extend(more);
+            let position = found.last().and_then(|last: &FoundSubject| last.position);
+            match (dice.number("break", batch, 8), position) {
+                _ if lookup.is_over() => break,
+                (0, _) if batch < 40 => lookup.forget(&fixture.plan),
+                (1, Some(position)) if batch < 40 => {
+                    let page = subject_lookup(&fixture, query, bounds).unwrap();
+                    lookup = page.after_position(&fixture.plan, fixture.check_context.now.earliest, position);
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(found, expected, "seed {seed}");
+
         // Without its exceptions, the list is the same, and their limit does not apply.
         expected.iter_mut().for_each(|found| found.excluded.clear());
         let bounds = LookupBudget { max_excluded: 0, ..bounds };
