@@ -1,5 +1,6 @@
 """Runs a cluster under Valgrind's callgrind, and counts what its nodes execute in user space while some work is done."""
 
+import fnmatch
 import re
 import subprocess
 import time
@@ -12,9 +13,9 @@ from harness import Cluster
 from harness.processes import Key
 
 # Not counted: work on timers that comes in bursts or grows with time, and so cannot be subtracted. None may call another.
-TASKS = ("Probes::run", "run_takeovers", "PlacementTask::run", "PeerService>::status", "run_comparisons", "node::serve::live")
+TASKS = ("Probes::run", "run_takeovers", "PlacementTask::run", "run_comparisons", "node::serve::live")
 BACKGROUND = ["*gc::Collector::step", "*Scrubber::verify", "*DBImpl::DumpStats()"]
-BACKGROUND += ["*" + task + "::{{closure}}" for task in TASKS]
+BACKGROUND += ["*" + task + "::{{closure}}" for task in (*TASKS, "PeerServiceServer<T>*StatusSvc<T>*::call")]
 # Nodes are slow under Valgrind, and stand still during a dump. Rare heartbeats also leave less idle work to subtract.
 SLOW_NODE = [
     "--heartbeat-ms=1000",
@@ -51,6 +52,13 @@ class Window(NamedTuple):
     def disturbance(self) -> float:
         """The estimated part of the instructions that is due to a busy machine."""
         return self.queued * QUEUE_INSTRUCTIONS / self.counts.instructions
+
+
+def missing_symbols(binary: str) -> list[str]:
+    """The functions that this module finds by name, and that the binary lacks: after a rename, or if the compiler has inlined them."""
+    listed = subprocess.run(["nm", "--demangle", binary], capture_output=True, text=True, check=False).stdout
+    names = {line.split(" ", 2)[-1].partition(" (.llvm.")[0].partition(".llvm.")[0] for line in listed.splitlines()}
+    return [pattern for pattern in (*BACKGROUND, OVERLOAD_QUEUE) if not fnmatch.filter(names, pattern)]
 
 
 def read_dump(path: Path) -> tuple[Counts, int]:

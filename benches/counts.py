@@ -38,7 +38,7 @@ from pathlib import Path
 import company
 import grpc_client
 import tables
-from callgrind import CountedCluster, Counts, Window
+from callgrind import CountedCluster, Counts, Window, missing_symbols
 from expiring import say
 from grpc_client import FULLY_CONSISTENT, MINIMIZE_LATENCY, Client, check, check_request, expect
 from harness import end_on_signals, scratch_folder, wait_for
@@ -261,6 +261,8 @@ def main() -> None:
     for path in builds.values():
         if b" mi_malloc_aligned\n" not in subprocess.run(["nm", path], capture_output=True, check=False).stdout:
             parser.error(f"{path} is not a binary with symbols. Those in the packages are stripped; use one of `make build`")
+        for name in missing_symbols(path):
+            say(f"warning: {path} has no function {name}, so its counts may be too high; correct the name in benches/callgrind.py")
     if arguments.keep:
         arguments.keep.mkdir(parents=True, exist_ok=True)
     results: dict[str, tuple[Result, ...]] = {}
