@@ -241,8 +241,6 @@ mutants! {
         CircuitMergesSharedUnion,
         /// A member of a large group is evaluated with the baseline of those outside the group.
         CircuitKeepsBaseline,
-        /// A lookup of subjects that forgets its walk skips the candidates that it has met but not decided.
-        LookupSkipsUndecided,
     }
     /// List filters and permission tables.
     FILTERS {

@@ -205,7 +205,7 @@ impl ResourceLookup {
                 None => {
                     uses_circuit = false;
                     let outcome = checks.decide(*wanted, &object, spent.budget())?;
-                    circuit.checked(outcome.work(), 0);
+                    circuit.checked(outcome.work());
                     spent.checked(outcome.work())?;
                     outcome.decision
                 }

@@ -45,11 +45,6 @@ pub(super) struct Status {
 }
 
 impl Status {
-    /// Whether a subject that is found here needs a check, at any time.
-    pub(super) fn needs_check(&self) -> bool {
-        self.rest.is_some() || self.certain == CertainUntil::NEVER
-    }
-
     fn doubtful(&self) -> Self {
         Self { given: self.given, certain: CertainUntil::NEVER, rest: None }
     }

@@ -9,7 +9,6 @@
 //! A lookup can continue after any result. Without a wildcard, the position of a result counts the candidates of the walk up
 //! to it; that walk is the same at any later time. With one, results are in order of their ids, and the wildcard is last.
 
-use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use foldhash::{HashMap, HashMapExt as _};
 
 use super::budget::LookupMeter;
 use super::circuit::{Batch, LookupCircuit, Source};
-use super::memory::{queue_bytes, table_bytes};
+use super::memory::table_bytes;
 use super::scan::CertainUntil;
 use super::subject_walk::{Candidate, SubjectWalk};
 use super::{BatchContext, LookupBudget, LookupError};
@@ -25,7 +24,6 @@ use crate::engine::check::{Residual, ResourceChecks, SubjectChecks, earlier, kin
 use crate::engine::plan::{MemberId, Plan, SubjectKind};
 use crate::engine::{CheckContext, suspension};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs, TypeName};
-use crate::mutant::Mutant;
 use crate::store::TupleReader;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +79,6 @@ pub struct SubjectLookup {
     circuit: LookupCircuit,
     spent: LookupMeter,
     met: HashMap<ObjectId, SubjectEvidence>,
-    undecided: Undecided,
     stage: Stage,
     /// The earliest expiration among what the decisions of earlier batches depend on.
     holds_until: Option<TimestampMs>,
@@ -95,31 +92,8 @@ struct SubjectEvidence {
     sure: bool,
     /// What a subject that is not sure must have besides, if nothing else is in doubt.
     rest: Option<Arc<Residual>>,
-    /// In a list with a wildcard, whether the subject was returned.
-    is_returned: bool,
-}
-
-/// The last candidates that a list without a wildcard has met, in their order.
-#[derive(Debug, Default)]
-struct Undecided {
-    queue: VecDeque<Candidate>,
-    /// How many of them need a check.
-    checks: usize,
-}
-
-impl Undecided {
-    fn len(&self) -> usize {
-        self.queue.len()
-    }
-
-    fn push(&mut self, candidate: Candidate) {
-        self.checks += usize::from(candidate.status.needs_check());
-        self.queue.push_back(candidate);
-    }
-
-    fn pop(&mut self) -> Option<Candidate> {
-        self.queue.pop_front().inspect(|candidate| self.checks -= usize::from(candidate.status.needs_check()))
-    }
+    /// Whether the subject was checked, and returned if it has the permission.
+    is_decided: bool,
 }
 
 #[derive(Debug)]
@@ -177,7 +151,6 @@ impl SubjectLookup {
             circuit: LookupCircuit::new(&bounds),
             spent,
             met,
-            undecided: Undecided::default(),
             stage: Stage::New,
             holds_until: None,
         })
@@ -258,7 +231,7 @@ impl SubjectLookup {
             }
             Stage::New | Stage::ByName | Stage::Gathering(_) | Stage::Done => 0,
         };
-        self.walk.memory_bytes() + self.circuit.memory_bytes() + met + queue_bytes(&self.undecided.queue) + sorted
+        self.walk.memory_bytes() + self.circuit.memory_bytes() + met + sorted
     }
 
     /// The work so far, in tuples.
@@ -276,8 +249,7 @@ impl SubjectLookup {
     /// Frees what the lookup remembers. The results stay the same: as for a new page, the next batches repeat the walk.
     pub fn forget(&mut self, plan: &Plan) {
         match self.stage {
-            Stage::ByName if Mutant::LookupSkipsUndecided.is_on() => self.skip = self.skip.max(self.met.len() as u64),
-            Stage::ByName => self.skip = self.skip.max(self.position()),
+            Stage::ByName => self.skip = self.skip.max(self.met.len() as u64),
             Stage::Gathering(_) | Stage::Deciding { .. } => {
                 self.after = self.last.take().or(self.after.take());
                 (self.stage, self.holds_until) = (Stage::New, None);
@@ -285,7 +257,7 @@ impl SubjectLookup {
             Stage::New | Stage::Done => {}
         }
         self.walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, self.walked_at);
-        (self.met, self.undecided) = (HashMap::new(), Undecided::default());
+        self.met = HashMap::new();
         self.circuit = LookupCircuit::new(self.spent.bounds());
         self.spent = LookupMeter::new(*self.spent.bounds());
     }
@@ -294,7 +266,7 @@ impl SubjectLookup {
     pub fn is_over(&self) -> bool {
         match self.stage {
             Stage::Done => true,
-            Stage::ByName => self.walk.is_over() && self.undecided.len() == 0,
+            Stage::ByName => self.walk.is_over(),
             Stage::New | Stage::Gathering(_) | Stage::Deciding { .. } => false,
         }
     }
@@ -346,18 +318,24 @@ impl SubjectLookup {
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
         while !self.spent.batch_is_spent(self.seen_objects()) && found.len() < self.limit {
-            // The walk runs ahead to learn how many checks follow, but no further than this batch can need.
-            let wanted = if self.circuit.wants_advance() { self.limit - found.len() } else { 1 };
-            if self.undecided.len() < wanted {
-                self.walk_on(plan, view, unnamed)?;
-                if self.undecided.len() < wanted && !self.walk.is_over() {
+            let Some(Candidate { object, status }) = self.walk.take() else {
+                if self.walk.step(plan, view, unnamed, &mut self.spent)? {
                     continue;
                 }
-            }
-            let Some(Candidate { object, status }) = self.undecided.pop() else {
                 return Ok((!found.is_empty()).then_some(found));
             };
-            let position = self.position();
+            // Without a wildcard, a subject must be granted the permission somewhere to have it.
+            if !status.given {
+                continue;
+            }
+            self.spent.seen(self.met.len())?;
+            if mem::replace(&mut self.met.entry(object.clone()).or_default().is_decided, true) {
+                continue;
+            }
+            let position = self.met.len() as u64;
+            if position <= self.skip {
+                continue;
+            }
             let is_certain = status.certain.at(self.check_context.now.latest);
             let decision = match status.rest.filter(|_| is_certain) {
                 None if is_certain => Decision::Allowed,
@@ -369,32 +347,6 @@ impl SubjectLookup {
         }
         self.stage = Stage::ByName;
         Ok(Some(found))
-    }
-
-    /// In a list without a wildcard, takes the walk's next candidate, or else a step.
-    fn walk_on<'a>(
-        &mut self,
-        plan: &'a Plan,
-        view: &dyn TupleReader,
-        unnamed: &mut SubjectChecks<'a>,
-    ) -> Result<(), LookupError> {
-        let Some(candidate) = self.walk.take() else {
-            return self.walk.step(plan, view, unnamed, &mut self.spent).map(drop);
-        };
-        // Without a wildcard, a subject must be granted the permission somewhere to have it.
-        if candidate.status.given {
-            self.spent.seen(self.met.len())?;
-            let is_new = self.met.insert(candidate.object.clone(), SubjectEvidence::default()).is_none();
-            if is_new && self.met.len() as u64 > self.skip {
-                self.undecided.push(candidate);
-            }
-        }
-        Ok(())
-    }
-
-    /// The number of candidates that a list without a wildcard has decided or skipped.
-    fn position(&self) -> u64 {
-        (self.met.len() - self.undecided.len()) as u64
     }
 
     fn gather<'a>(
@@ -478,7 +430,7 @@ impl SubjectLookup {
                 excluded.push(ExcludedSubject { id: id.clone(), missing });
             }
             let given = given && decision != Decision::Denied && !self.was_returned(&id);
-            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_returned, true) {
+            if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_decided, true) {
                 self.last = Some(id.clone());
                 found.push(FoundSubject { id, decision, excluded: Vec::new(), position: None });
             }
@@ -505,7 +457,7 @@ impl SubjectLookup {
             return Ok(decision);
         }
         let outcome = deciders.checks.decide(&subject, rest, self.spent.budget())?;
-        self.circuit.checked(outcome.work(), self.undecided.checks);
+        self.circuit.checked(outcome.work());
         // A check that reads nothing is still work.
         self.spent.read(outcome.work().max(1))?;
         Ok(outcome.decision)

@@ -10,9 +10,8 @@
 //! Invariants:
 //! - If both a circuit and a check decide, their decisions are the same. A circuit has no limit on depth. It leaves to a check what
 //!   depends on a failing caveat, on an exclusion in a cycle with itself, or on a time that is too near an expiration.
-//! - Checks pay for the circuit, with half of the work that expensive checks have done, or would have done. So a short list or a
-//!   small page builds no circuit, or a small part of one. If many checks are known to follow, they pay in advance. Should they
-//!   all be cheap, the circuit has done at most twice the work of the earlier ones.
+//! - Checks pay for the circuit: it does at most half of the work that expensive checks have done, or would have done. So a short
+//!   list or a first page builds no circuit, or a small part of one.
 //! - A circuit never fails a lookup. If it cannot be read, or becomes too large, the checks go on alone.
 
 mod draft;
@@ -33,10 +32,6 @@ use crate::mutant::Mutant;
 
 /// A check that reads at most this many tuples earns no credit: a circuit would not be cheaper.
 const CHEAP_CHECK: u64 = 16;
-/// So many of the following checks pay no advance.
-const FEW_CHECKS: usize = 64;
-/// The advance is at most so many times what checks have paid, since the following checks may be cheaper.
-const MAX_ADVANCE: u64 = 3;
 /// Steps from gate to gate that cost about as much as one tuple.
 const STEPS_PER_READ: u64 = 8;
 
@@ -50,8 +45,6 @@ pub(super) struct LookupCircuit {
     /// The number of checks, and the credit that they gave.
     checks: u64,
     paid: u64,
-    /// The part of the credit that later checks are expected to pay.
-    advance: u64,
     is_abandoned: bool,
     /// Most lookups never have one.
     state: Option<Box<State>>,
@@ -82,35 +75,19 @@ pub(super) enum ResourceOutcome {
 
 impl LookupCircuit {
     pub(super) fn new(bounds: &LookupBudget) -> Self {
-        Self {
-            credit: bounds.circuit_credit,
-            work: 0,
-            checks: 0,
-            paid: 0,
-            advance: 0,
-            is_abandoned: false,
-            state: None,
-        }
+        Self { credit: bounds.circuit_credit, work: 0, checks: 0, paid: 0, is_abandoned: false, state: None }
     }
 
-    /// Earns credit for a candidate that a check has decided with this much work, while at least `following` more need a check.
-    pub(super) fn checked(&mut self, work: u64, following: usize) {
+    /// Earns credit for a candidate that a check has decided with this much work.
+    pub(super) fn checked(&mut self, work: u64) {
         let payment = work.saturating_sub(CHEAP_CHECK) / 2;
+        self.credit = self.credit.saturating_add_unsigned(payment);
         (self.checks, self.paid) = (self.checks + 1, self.paid + payment);
-        let expected = (self.paid / self.checks).saturating_mul(following.saturating_sub(FEW_CHECKS) as u64);
-        let advance = expected.min(MAX_ADVANCE * self.paid);
-        self.credit = self.credit.saturating_add_unsigned(payment + advance).saturating_sub_unsigned(self.advance);
-        self.advance = advance;
     }
 
     /// Whether the circuit may do more work. If not, checks decide the candidates.
     pub(super) fn has_credit(&self) -> bool {
         self.credit >= 0 && !self.is_abandoned
-    }
-
-    /// Whether checks have been expensive, but have not paid enough yet.
-    pub(super) fn wants_advance(&self) -> bool {
-        self.paid > 0 && self.credit < 0 && !self.is_abandoned
     }
 
     /// Whether the subject of `source` has `member` of `object`.

@@ -103,7 +103,7 @@ fn work_of_page(fixture: &Fixture, limit: usize) -> [u64; 2] {
 
 /// Each check reads all teams of the organization. The circuit also reads their ten further people each.
 #[test]
-fn only_checks_that_are_known_to_follow_pay_in_advance() {
+fn a_list_of_subjects_that_ends_early_costs_little_more_than_its_checks() {
     let with_viewers = |viewers: &dyn Fn(usize) -> Option<String>| {
         company(|n| {
             let people = (0..10).map(|person| format!("group:g{n}#member@user:p{n}-{person}"));
@@ -111,9 +111,6 @@ fn only_checks_that_are_known_to_follow_pay_in_advance() {
         })
     };
     let everybody = with_viewers(&|n| Some(in_org(n).remove(0)));
-    let [by_checks, long] = work_of_page(&everybody, 100);
-    // Without the advance, 30 checks pay for the circuit, and the list takes half of the work.
-    assert!(long < by_checks / 3, "{long} of {by_checks}");
     let one_team = with_viewers(&|n| (n == 0).then(|| in_org(n).remove(0)));
     let same_people = with_viewers(&|n| match n {
         0..100 => Some(format!("doc:plan#viewer@group:same{n}#member")),

@@ -12,7 +12,6 @@ fn each_mutant_fails_a_case_that_passes_without_it() {
     let is_caught = |mutant: Mutant| {
         let (test, seeds): (fn(u64), u64) = match mutant {
             Mutant::BatchIgnoresCancellation
-            | Mutant::LookupSkipsUndecided
             | Mutant::CircuitWaitsForOtherDraft
             | Mutant::CircuitIgnoresExclusionCycle => (assert_lists_end, SEEDS),
             Mutant::CircuitOutlivesExpiration => (|_| what_expires_after_the_circuit_was_read_is_not_listed(), 1),

@@ -87,7 +87,7 @@ pub(super) fn assert_lists_end(seed: u64) {
             "seed {seed}"
         );
 
-        // With endless credit, the walk never runs ahead. A lookup that forgets such a walk, or continues in a new page, loses nobody.
+        // The list is the same with a circuit from the start, and if the lookup forgets its walk or continues in a new page.
         let by_circuit = LookupBudget { circuit_credit: i64::MAX, ..LookupBudget::default() };
         assert_eq!(all_subjects(&fixture, query, by_circuit).unwrap(), expected, "seed {seed}");
         let (mut lookup, mut found) = (subject_lookup(&fixture, query, bounds).unwrap(), Vec::new());
