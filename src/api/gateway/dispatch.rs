@@ -180,8 +180,7 @@ fn accepts_ndjson(headers: &HeaderMap) -> bool {
 async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
     let text = async {
         let mut answer = answer?;
-        let message = answer.messages.try_next().await?;
-        let message = message.ok_or_else(|| Status::internal("a call ended without an answer"))?;
+        let message = answer.only_message().await?;
         Ok::<_, Status>((answer.headers, json::write(&message)?))
     };
     match text.await {
@@ -269,6 +268,17 @@ pub(super) struct ResponseMessages {
     pub(super) messages: BoxStream<'static, Result<DynamicMessage, Status>>,
     /// What the client has not read, and the connection to close if that is evicted.
     unread: Option<(UnreadAnswer, ConnectionHandle)>,
+}
+
+impl ResponseMessages {
+    /// The message of a call that does not stream.
+    pub(super) async fn only_message(&mut self) -> Result<DynamicMessage, Status> {
+        let message = self.messages.try_next().await?;
+        let message = message.ok_or_else(|| Status::internal("a call ended without an answer"))?;
+        // The metrics count a call as cancelled unless its trailers are read.
+        self.messages.next().await;
+        Ok(message)
+    }
 }
 
 /// The error in a body of several messages. The service only knows that the stream was interrupted.

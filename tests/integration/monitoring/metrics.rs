@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use ureq::Agent;
 
-use crate::harness::{Cluster, Fault, Settings, eventually, fully, minimize, touch};
+use crate::harness::{Cluster, Fault, KEY, Settings, eventually, fully, http, minimize, touch};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -64,6 +65,21 @@ async fn metrics_reflect_calls_roles_and_log_positions() {
     assert!(at("quorate_state_age_seconds") < Some(1.0));
     assert!(operator.value(&cluster, leader, "quorate_member_lag_entries{member=\"2\"}").is_some());
     assert_eq!(at("quorate_member_lag_entries{member=\"2\"}"), None, "only the leader knows");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answered_call_over_http_counts_as_ok() {
+    let cluster = Cluster::form_with(1, Settings { gateway: true, ..settings() }).await;
+    let (operator, gateway) = (Operator::new(), cluster.nodes[0].gateway_address());
+    let calls = [("/v1/schema/read", json!({}), "ReadSchema"), ("/stores", json!({ "name": "other" }), "CreateStore")];
+    for (path, body, method) in calls {
+        let count =
+            |code| operator.value(&cluster, 0, &format!("quorate_calls_total{{method=\"{method}\",code=\"{code}\"}}"));
+        let before = count("OK").unwrap_or_default();
+        let (status, text) = http(&gateway, KEY, path, &body);
+        assert!(status < 300, "{text}");
+        assert_eq!((count("OK"), count("CANCELLED")), (Some(before + 1.0), None), "{path}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,15 +74,10 @@ fn refused(status: &Status, is_stream: bool) -> Response<Body> {
 // Answers and errors in the format of OpenFGA.
 
 /// The one answer of a call.
-pub(super) async fn single(answer: ResponseMessages, success: StatusCode) -> Response<Body> {
-    let ResponseMessages { headers, mut messages, .. } = answer;
-    let message = match messages.try_next().await {
-        Ok(message) => message.ok_or_else(|| Status::internal("a call ended without an answer")),
-        Err(status) => Err(status),
-    };
-    match message.and_then(|message| write(&message)) {
-        Ok(_) if success == StatusCode::NO_CONTENT => empty(headers),
-        Ok(text) => respond(success, headers, Body::from(text)),
+pub(super) async fn single(mut answer: ResponseMessages, success: StatusCode) -> Response<Body> {
+    match answer.only_message().await.and_then(|message| write(&message)) {
+        Ok(_) if success == StatusCode::NO_CONTENT => empty(answer.headers),
+        Ok(text) => respond(success, answer.headers, Body::from(text)),
         Err(status) => refuse(&status),
     }
 }
