@@ -20,10 +20,24 @@ const COMPLETIONS_PER_PERMIT: u32 = 2;
 /// a job of 400 workers that retry at once would never recover from an overload.
 const MAX_WAITING_LISTS: usize = 512;
 
-/// The floor of the limit: enough lists to keep the CPUs busy. With one list for each thread of the pool, every list would share its
-/// CPU with several others, which is an overload already for lists that need a tenth of their timeout.
-pub(super) fn min_limit(cpus: usize, concurrent_evaluations: usize) -> usize {
-    cpus.max(2).min(concurrent_evaluations)
+/// How far losses lower the limit.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MinLimit {
+    /// One list for each thread of the pool. After a single timeout, two huge lists must not keep all other lists waiting.
+    after_one_loss: usize,
+    /// Enough lists to keep the CPUs busy. With one list for each thread, every list would share its CPU with several others, which
+    /// is an overload already for lists that need a tenth of their timeout.
+    after_many_losses: usize,
+}
+
+impl MinLimit {
+    /// Without threads, there is no limit.
+    pub(super) fn new(cpus: usize, threads: usize) -> Self {
+        match threads {
+            0 => Self { after_one_loss: usize::MAX, after_many_losses: usize::MAX },
+            _ => Self { after_one_loss: threads, after_many_losses: cpus.max(2).min(threads) },
+        }
+    }
 }
 
 /// One call that lists results: a whole list, or a page.
@@ -51,8 +65,7 @@ pub(super) enum Ending {
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimit<T> {
     limit: usize,
-    /// No loss lowers the limit below this.
-    min_limit: usize,
+    min_limit: MinLimit,
     /// A client that cancels within this time has lost interest, and not patience.
     max_wait: Duration,
     /// Since the limit last rose.
@@ -63,7 +76,7 @@ pub(super) struct ConcurrencyLimit<T> {
 }
 
 impl<T> ConcurrencyLimit<T> {
-    pub(super) fn new(min_limit: usize, max_wait: Duration) -> Self {
+    pub(super) fn new(min_limit: MinLimit, max_wait: Duration) -> Self {
         let (permit_holders, waiting) = (BTreeSet::new(), BTreeMap::new());
         Self { limit: usize::MAX, min_limit, max_wait, completions: 0, permit_holders, waiting }
     }
@@ -111,7 +124,8 @@ impl<T> ConcurrencyLimit<T> {
         let was_waiting = self.waiting.remove(&list.number).is_some();
         let has_given_up = self.has_given_up(list, ending, now);
         if has_given_up && had_permit {
-            self.limit = (self.limit - 1).min(self.permit_holders.len()).max(self.min_limit);
+            let MinLimit { after_one_loss, after_many_losses } = self.min_limit;
+            self.limit = (self.limit - 1).min(self.permit_holders.len().max(after_one_loss)).max(after_many_losses);
         }
         if has_given_up && (had_permit || was_waiting) {
             self.exempt_lists_older_than(list);

@@ -30,7 +30,7 @@ use quorate_runtime::telemetry::{METRICS, part_of_trace};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep_until, timeout_at};
 
-use super::concurrency_limit::min_limit;
+use super::concurrency_limit::MinLimit;
 use super::fair_queue::{FairQueue, Work};
 use super::list_permits::ListPermits;
 use super::runtime_lag::RuntimeLag;
@@ -134,12 +134,11 @@ impl EvaluationPool {
     /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. A read may wait
     /// for `max_wait`.
     pub(crate) fn new(concurrent: usize, max_wait: Duration) -> Self {
-        let min_lists = if concurrent == 0 { usize::MAX } else { min_limit(usable_cpus(), concurrent) };
         let inline = Self {
             admitted: FairLimit::new(concurrent + WAITING),
             unread: UnreadMemory::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES)),
             walks: WalkMemory::default(),
-            lists: ListPermits::new(min_lists, max_wait),
+            lists: ListPermits::new(MinLimit::new(usable_cpus(), concurrent), max_wait),
             queue: None,
             network: Arc::default(),
             delayed_refusals: Arc::new(Semaphore::new(MAX_DELAYED_REFUSALS)),

@@ -18,7 +18,7 @@ use quorate_runtime::sharing::Client;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::concurrency_limit::{ConcurrencyLimit, Ending, List};
+use super::concurrency_limit::{ConcurrencyLimit, Ending, List, MinLimit};
 use super::evaluation_pool::shed;
 use super::fair_queue::Work;
 use crate::stream_sender::StreamError;
@@ -31,7 +31,7 @@ type LimitName = (Client, Work);
 pub(crate) struct ListPermits {
     limits: Mutex<HashMap<LimitName, ConcurrencyLimit<Waiter>>>,
     next_number: AtomicU64,
-    min_limit: usize,
+    min_limit: MinLimit,
     max_wait: Duration,
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct ListPermit {
 }
 
 impl ListPermits {
-    /// At least `min_limit` lists of each client run at once. A cancellation within `max_wait` is no loss.
-    pub(super) fn new(min_limit: usize, max_wait: Duration) -> Arc<Self> {
+    /// A cancellation within `max_wait` is no loss.
+    pub(super) fn new(min_limit: MinLimit, max_wait: Duration) -> Arc<Self> {
         Arc::new(Self { limits: Mutex::default(), next_number: AtomicU64::new(0), min_limit, max_wait })
     }
 
@@ -165,7 +165,7 @@ mod tests {
 
     /// Permits whose limit is one, and the list that has that permit.
     fn after_a_loss() -> (Arc<ListPermits>, ListPermit) {
-        let permits = ListPermits::new(1, MAX_WAIT);
+        let permits = ListPermits::new(MinLimit::new(1, 1), MAX_WAIT);
         let [lost, running] = [(); 2].map(|()| try_acquire(&permits).expect("no limit yet"));
         lost.end(&late());
         (permits, running)
@@ -205,7 +205,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_dropped_list_is_a_loss_only_after_a_long_time() {
         for (age, is_loss) in [(MAX_WAIT / 2, false), (MAX_WAIT * 2, true)] {
-            let permits = ListPermits::new(1, MAX_WAIT);
+            let permits = ListPermits::new(MinLimit::new(1, 1), MAX_WAIT);
             let [dropped, _running] = [(); 2].map(|()| try_acquire(&permits).expect("no limit yet"));
             tokio::time::advance(age).await;
             drop(dropped);
@@ -226,7 +226,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_deadline_that_passes_while_a_list_waits_for_its_reader_is_no_loss() {
-        let permits = ListPermits::new(1, MAX_WAIT);
+        let permits = ListPermits::new(MinLimit::new(1, 1), MAX_WAIT);
         let [unread, _running] = [(); 2].map(|()| try_acquire(&permits).expect("no limit yet"));
         let result = unread.release_while(tokio::time::sleep(MAX_WAIT * 2).map(|()| late())).await;
         unread.end(&result);

@@ -102,6 +102,18 @@ fn a_flood_of_lists_that_need_a_seventh_of_their_timeout_keeps_most_of_the_capac
     Ok(())
 }
 
+/// The two huge lists are younger than the lost list, so they keep their permits.
+#[test]
+fn one_lost_list_leaves_room_beside_two_huge_ones() -> Result<(), Violation> {
+    let huge = ListShape { batches: 2_000, ..LIST };
+    let lost = Flow { workers: 1, ..lists(huge, 0.0, SECOND * 2, SECOND) };
+    let younger = Flow { workers: 2, timeout: None, start: SECOND, ..lost };
+    let medium = Flow { start: SECOND * 3, ..lists(LIST, 0.1, SECOND * 3, SECOND * 5) };
+    let outcomes = run(&[medium, lost, younger], &mut StdRng::seed_from_u64(1))?;
+    ensure(matches!(outcomes[1][..], [Outcome { is_answered: false, .. }]), "one list is lost")?;
+    ensure(!outcomes[0].is_empty() && are_answered(&outcomes[0]), "two huge lists block no medium list")
+}
+
 /// Without a bound on waiting lists, this flood keeps about 2,000 lists open.
 #[test]
 fn a_lasting_flood_leaves_streams_for_revocations() -> Result<(), Violation> {

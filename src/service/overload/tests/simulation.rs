@@ -11,7 +11,7 @@ use quorate_runtime::sharing::Client;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use crate::overload::concurrency_limit::{ConcurrencyLimit, Ending, List, min_limit};
+use crate::overload::concurrency_limit::{ConcurrencyLimit, Ending, List, MinLimit};
 use crate::overload::fair_queue::{FairQueue, Running, Work};
 use crate::overload::turns::Turns;
 use crate::overload::wait_queue::{Dequeued, Wait};
@@ -362,7 +362,7 @@ impl Node<'_> {
     ) -> Vec<CallNumber> {
         let Some(work) = self.calls[call].limit else { return Vec::new() };
         let (name, list) = ((self.flow(call).store, work), self.list(call));
-        let limit = self.limits.entry(name).or_insert_with(|| ConcurrencyLimit::new(min_limit(1, THREADS), SECOND));
+        let limit = self.limits.entry(name).or_insert_with(|| ConcurrencyLimit::new(MinLimit::new(1, THREADS), SECOND));
         let granted = change(limit, list);
         if limit.is_idle() {
             self.limits.remove(&name);
