@@ -264,6 +264,29 @@ def filters(training: Training) -> None:
             expect("the folders in a filter", set(re.findall(r"\bf\d+\b", json.dumps(answer))), {f"f{step % FOLDERS}"})
 
 
+def reads_by_filter(training: Training) -> None:
+    parents = grpc_client.MINIMIZE_LATENCY + field(2, field(1, "doc") + field(3, "parent"))
+    with training.client("ReadRelationships") as client:
+        for step in training.steps():
+            expect("relationships", len(client.call(parents)), DOCUMENTS)
+            expect("relationships in pages", len(grpc_client.pages(client, parents, limit_field=3, cursor_field=3)), DOCUMENTS)
+            requests = [grpc_client.MINIMIZE_LATENCY + field(2, field(1, "doc") + field(2, f"d{n}")) for n in batch(step)]
+            expect("the relationships of a document", {len(each) for each in client.call_together(requests)}, {2})
+
+
+def preconditions_and_deletions(training: Training) -> None:
+    """Gives a new document its viewers, unless it has some, and deletes them by a filter."""
+    create, must_not_match = 1, 1
+    with training.client("WriteRelationships") as writer, training.client("DeleteRelationships") as deleter:
+        for step in training.steps():
+            document = field(1, "doc") + field(2, f"new{step}")
+            viewers = [grpc_client.relationship(f"doc:new{step}", "viewer", f"u{n}") for n in batch(step)]
+            updates = b"".join(field(1, field(1, create) + field(2, viewer)) for viewer in viewers)
+            expect("responses to a write", len(writer.call(updates + field(2, field(1, must_not_match) + field(2, document)))), 1)
+            [deleted] = deleter.call(field(1, document))
+            expect("deleted relationships", grpc_client.fields(deleted)[3], grpc_client.varint(TOGETHER))
+
+
 def watch(training: Training) -> None:
     cluster = training.cluster
     first = cluster.command(0, "relationship", "touch", "doc:watched#viewer@user:writer", f"--store={STORE}", "--json")
@@ -433,6 +456,8 @@ LOADS: dict[str, Callable[[Training], None]] = {
     "attributes": attributes,
     "contextual relationships": contextual_relationships,
     "filters": filters,
+    "reads by a filter": reads_by_filter,
+    "preconditions, and deletions by a filter": preconditions_and_deletions,
     "a watch": watch,
     "checks at an edge": edge,
     "who can view, in a company": who_can_view,
