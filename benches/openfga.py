@@ -12,6 +12,8 @@ from harness import KEY, Postgres, Processes, accepts, free_ports, wait_for
 
 # Off by default.
 CACHES = ("check-query-cache-enabled", "check-iterator-cache-enabled", "cache-controller-enabled")
+# The database has a process for each connection, and a round fails if one of those processes ends. 30 is the default maximum.
+LASTING_CONNECTIONS = ("--datastore-min-open-conns=30", "--datastore-conn-max-idle-time=24h", "--datastore-conn-max-lifetime=24h")
 # Copying a large store takes it minutes.
 PATIENCE_S = 1800
 
@@ -32,7 +34,7 @@ class OpenFGA(Processes):
             self.program, "run", *database, "--grpc-addr", f"127.0.0.1:{self.clients[0]}",
             "--http-addr", f"127.0.0.1:{self.http}", "--playground-enabled=false", "--metrics-enabled=false",
             "--authn-method", "preshared", "--authn-preshared-keys", KEY, "--log-level", "error",
-            *(f"--{cache}" for cache in CACHES),
+            *(f"--{cache}" for cache in CACHES), *LASTING_CONNECTIONS,
         ])
         wait_for("openfga listens", lambda: accepts(self.clients[0]))
 
