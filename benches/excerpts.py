@@ -9,6 +9,7 @@ OMITTED_COLUMNS = re.compile(r".* (ops/s|p50)|p90|not answered|p99 of refusals|w
 OMITTED_TABLES = re.compile(r"Quorate (items/s|first)|well-behaved client.*")
 # The beginnings of the rows' titles, by the mark of the report. Other reports keep all rows.
 ROWS = {
+    "counts": re.compile(r"(?!.*three nodes)"),
     "measured": re.compile(
         r"direct viewer($|, fully)|through 3 groups|one of 81|50 in a bulk|lookup of (10|1,000) resources"
         r"|who can view|write of 100|mix with|loading|memory of each process after|on the disk.*loaded"
