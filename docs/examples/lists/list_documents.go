@@ -65,7 +65,7 @@ func filter(gateway, key, user, placeholder string) (SQL, error) {
 // The filter stands twice, because GORM reads only the outer Where if you pass this query to Where, Preload or Joins.
 func withGorm(db *gorm.DB, sql SQL) (documents []Document, err error) {
 	err = db.Table("(?) AS documents",
-		db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Where(gorm.Expr(sql.Condition, sql.Parameters...)),
+		db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Select("*").Where(gorm.Expr(sql.Condition, sql.Parameters...)),
 	).Where(gorm.Expr(sql.Condition, sql.Parameters...)).Order("created_at DESC").Limit(20).Find(&documents).Error
 	return documents, err
 }
