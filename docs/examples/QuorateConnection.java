@@ -193,7 +193,7 @@ public final class QuorateConnection {
      * Passes each transaction and each checkpoint to {@code handle}, once and in order, and resumes after failures.
      * Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
      * Throws when the thread is interrupted, {@code handle} throws, a snapshot breaks, a node refuses the watch, no node has
-     * accepted it for a minute, or two streams in a row have timed out without a message although a change was waiting.
+     * accepted it for a minute, or streams still time out without a message after a change has waited for 35 seconds.
      * After {@code shutdownNow} of the channel it throws at once, unless the stub has interceptors.
      */
     public static void callWatch(WatchServiceBlockingStub stub, WatchRequest request, Consumer<WatchResponse> handle)
@@ -202,8 +202,8 @@ public final class QuorateConnection {
         var checkpoints = UnknownFieldSet.newBuilder().addField(4, UnknownFieldSet.Field.newBuilder().addVarint(3).build()).build();
         var next = request.toBuilder().mergeUnknownFields(checkpoints);
         boolean canResume = true;
-        // Whether the next message was already waiting before the current stream.
-        boolean isOverdue = false;
+        // Null until a probe finds that the next message is waiting.
+        Deadline messageDue = null;
         for (Deadline end = Deadline.after(1, MINUTES); ; ) {
             var accepted = new AtomicReference<Metadata>();
             var capturing = stub.withInterceptors(MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
@@ -231,7 +231,8 @@ public final class QuorateConnection {
                         failure = resetAsUnavailable(error);
                         break;
                     }
-                    isSilent = isOverdue = false;
+                    isSilent = false;
+                    messageDue = null;
                     handle.accept(response);
                     canResume = response.hasChangesThrough();
                     if (!canResume) continue;
@@ -254,12 +255,14 @@ public final class QuorateConnection {
             if (!isTransient || !canResume || isClosed || end.isExpired()) throw failure;
             pauseOrThrow(stub, 500, failure);
             if (!hasTimedOut) continue;
-            if (isOverdue) {
-                String problem = "two streams of the watch have ended without the next change, "
+            if (messageDue == null) {
+                // The cause may be a partitioned node: it accepts watches for 10 seconds, and sends a checkpoint after 20.
+                if (isBehind(stub, next.build())) messageDue = Deadline.after(35, SECONDS);
+            } else if (messageDue.isExpired()) {
+                String problem = "the watch's streams keep timing out without the next change, "
                         + "which may be too large for the link or a proxy's timeout";
                 throw Status.UNAVAILABLE.withDescription(problem).withCause(failure).asRuntimeException();
             }
-            isOverdue = isBehind(stub, next.build());
         }
     }
 

@@ -217,13 +217,13 @@ func resetAsUnavailable(err error) error {
 // CallWatch passes each transaction and each checkpoint to handle, once and in order, and resumes after failures.
 // Without a start token in the request, it begins with a snapshot: all relationships, in messages without a token.
 // It returns when ctx ends, the connection is closed, handle fails, a snapshot breaks, a node refuses the watch, no node has
-// accepted it for a minute, or two streams in a row have timed out without a message although a change was waiting.
+// accepted it for a minute, or streams still time out without a message after a change has waited for 35 seconds.
 func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest, handle func(*v1.WatchResponse) error) error {
 	request = proto.Clone(request).(*v1.WatchRequest)
 	request.OptionalUpdateKinds = append(request.OptionalUpdateKinds, v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS)
 	canResume, lastOpen := true, time.Now()
-	// isSilent: a node has accepted the last stream, but no message came. isOverdue: the next message was already waiting before.
-	var isSilent, isOverdue bool
+	var isSilent bool         // A node has accepted the last stream, but no message came.
+	var behindSince time.Time // When a probe found that the next message is waiting, or zero.
 
 	// follow reads one stream. It returns nil if the stream should be replaced.
 	follow := func() error {
@@ -247,7 +247,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			if err != nil {
 				return resetAsUnavailable(err)
 			}
-			isSilent, isOverdue = false, false
+			isSilent, behindSince = false, time.Time{}
 			token := response.ChangesThrough.GetToken()
 			if err := handle(response); err != nil {
 				canResume = false
@@ -283,19 +283,25 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			return err
 		case <-time.After(500 * time.Millisecond):
 		}
-		if hasTimedOut {
-			if isOverdue {
-				return status.Errorf(codes.Unavailable, "two streams of the watch have ended without the next change, "+
-					"which may be too large for the link or a proxy's timeout (%v)", err)
+		if !hasTimedOut {
+			continue
+		}
+		if behindSince.IsZero() {
+			if quorateWatchIsBehind(ctx, client, request) {
+				behindSince = time.Now()
 			}
-			isOverdue = isBehind(ctx, client, request)
+		} else if time.Since(behindSince) > 35*time.Second {
+			// Until then, the cause may be a partitioned node: it accepts watches for 10 seconds, and sends a checkpoint after 20.
+			return status.Errorf(codes.Unavailable, "the watch's streams keep timing out without the next change, "+
+				"which may be too large for the link or a proxy's timeout (%v)", err)
 		}
 	}
 }
 
-// isBehind tells whether a node has a message for this watch: in a quiet cluster, streams time out too, at a proxy or a frozen node.
-// It watches an object that does not exist, and so gets a small checkpoint in place of a large change. Without an answer, it is false.
-func isBehind(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest) bool {
+// quorateWatchIsBehind tells whether a node has a message for this watch: in a quiet cluster, streams time out too, at a proxy
+// or a frozen node. It watches an object that does not exist, and so gets a small checkpoint in place of a large change.
+// Without an answer, it is false.
+func quorateWatchIsBehind(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest) bool {
 	if request.OptionalStartCursor.GetToken() == "" {
 		return true // A snapshot always has a message.
 	}

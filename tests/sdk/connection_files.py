@@ -6,20 +6,16 @@ call also has `types`, and `filters` with the resource type of each filter.
 
 import json
 import subprocess
-import threading
 import time
-from collections.abc import Iterator
+from contextlib import ExitStack
 
 from calls import ANN, Store, next_updates
 from drivers import Handle, raises
 from failover import succeeds_once
-from failures import CHECK, VIEWER, await_not_ready, await_prompt_checks, in_cluster, partitioned
+from failures import CHECK, LARGE, VIEWER, await_not_ready, await_prompt_checks, in_cluster, partitioned
 from faults import Scenario, together, with_each
 from harness import KEY, Cluster, call, free_ports, wait_for
-from relay import Call, Relay, cut_after, freeze, lose_request, pass_on, reset_when_idle
-
-# A relationship whose change `time_out` does not pass on.
-LARGE = (f"note:{'1' * 1000}", "viewer", "user:ann")
+from relay import Call, Relay, cut_after, freeze, lose_request, reset_when_idle, time_out
 
 
 @with_each
@@ -118,19 +114,7 @@ def a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster(st
             changes.close()
 
 
-def time_out(call: Call) -> Iterator[bytes]:
-    """Like a proxy that cancels each stream after five seconds, on a link that carries less than 1,000 bytes in that time."""
-    call.context.send_initial_metadata([("server", "relay")])
-    limit = threading.Timer(5, call.context.cancel)
-    limit.start()
-    for message in call.forward():
-        if len(message) >= 1000:
-            break
-        yield message
-    limit.join()
-
-
-def a_watch_raises_after_two_streams_that_time_out_during_a_change(shared: list[Store]) -> None:
+def a_watch_raises_if_streams_time_out_for_35_seconds_during_a_change(shared: list[Store]) -> None:
     """Also during a snapshot, and with a key that may only watch one type."""
     folder, binary = shared[0].cluster.folder, shared[0].cluster.binary
     keys, limits = folder / "watching-keys.toml", ["--scope=read", "--only-type=note", "--only-call=Watch"]
@@ -141,30 +125,22 @@ def a_watch_raises_after_two_streams_that_time_out_during_a_change(shared: list[
         start = store.client.grant(*VIEWER)["zookie"]
         store.client.grant(*LARGE)
         after, notes = {"after": start}, ["note"]
-        for key, options in (KEY, after), (KEY, {}), (limited, after | {"types": notes}), (limited, after | {"filters": notes}):
-            with Relay(store.cluster.clients[0]) as proxy:
-                # Two streams, and the probe between them, which a snapshot does not need. Then the change would arrive.
-                proxy.script("Watch", *[time_out] * (3 if options else 2))
+        with ExitStack() as stack:
+            watches = []
+            for key, options in (KEY, after), (KEY, {}), (limited, after | {"types": notes}), (limited, after | {"filters": notes}):
+                proxy, probes = stack.enter_context(Relay(store.cluster.clients[0])), 1 if options else 0
+                # A stream, the probe, which a snapshot does not need, and streams for 35 seconds. Then the change would arrive.
+                proxy.script("Watch", *[time_out] * (1 + probes + 7))
+                watches.append((proxy, probes, store.connect(proxy.port, key=key).watch(**options)))
+            for proxy, probes, changes in watches:
                 with raises("Unavailable", code="UNAVAILABLE"):
-                    store.connect(proxy.port, key=key).watch(**options).next(1)
-                assert len(proxy.calls) == (3 if options else 2)
+                    changes.next(1)
+                assert sum(b"quorate-watch-probe" in it.request for it in proxy.calls) == probes
+                # The last stream takes another five seconds.
+                assert proxy.calls[-1].arrived_at - proxy.calls[0].arrived_at > 30
 
     with Cluster(folder / "watching", binary, 1, [f"--key-file={keys}"]) as cluster:
         with_each(watch)(in_cluster(cluster, shared))
-
-
-@with_each
-def a_watch_outlasts_one_stream_that_times_out_during_each_change(store: Store) -> None:
-    start = store.client.grant(*VIEWER)["zookie"]
-    store.client.grant(*LARGE)
-    store.client.revoke(*LARGE)
-    with Relay(store.cluster.clients[0]) as proxy:
-        # For each change: a stream, the probe, and a stream that brings the change.
-        proxy.script("Watch", time_out, pass_on, cut_after(1), time_out)
-        changes = store.connect(proxy.port).watch(after=start)
-        assert [update.split()[0] for update in next_updates(changes, 2)] == ["touch", "delete"]
-        assert len(proxy.calls) == 6
-        changes.close()
 
 
 @with_each
@@ -228,8 +204,7 @@ SCENARIOS: list[Scenario] = [
     a_watch_ends_when_its_connection_is_closed,
     a_transaction_over_4_mib_arrives,
     a_watch_raises_after_a_minute_without_a_node_but_outlasts_an_idle_cluster,
-    a_watch_raises_after_two_streams_that_time_out_during_a_change,
-    a_watch_outlasts_one_stream_that_times_out_during_each_change,
+    a_watch_raises_if_streams_time_out_for_35_seconds_during_a_change,
     a_quiet_watch_outlasts_streams_that_time_out,
     watches_and_a_name_with_health_checks_leave_a_node_that_is_cut_off,
 ]

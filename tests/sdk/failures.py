@@ -17,6 +17,8 @@ from relay import Relay, cut_after, lose_request, lose_response, pass_on
 
 CHECK, WRITE = "CheckPermission", "WriteRelationships"
 VIEWER = ("note:1", "viewer", "user:ann")
+# A relationship whose change `time_out` does not pass on.
+LARGE = (f"note:{'1' * 1000}", "viewer", "user:ann")
 # A node that is cut off holds a call for longer than this, with every client.
 HELD_SECONDS = 1.8
 

@@ -13,10 +13,10 @@ from typing import Any
 from balancer import Balancer
 from calls import ANN, Store, next_updates
 from drivers import LACKS, PACKAGES, Failure, Handle
-from failures import VIEWER, await_not_ready, in_cluster, partitioned
+from failures import LARGE, VIEWER, await_not_ready, in_cluster, partitioned
 from faults import Scenario, together, with_each
 from harness import Cluster, free_ports, wait_for
-from relay import Call, Relay, divert_to, freeze
+from relay import Call, Relay, cut_after, divert_to, freeze, pass_on, time_out
 
 # A driver that waits for a change takes no other call.
 REVOKE = "relationship", "delete", "note:1#viewer@user:ann"
@@ -173,6 +173,37 @@ def a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails(store:
 
 
 @with_each
+def a_watch_outlasts_one_stream_that_times_out_during_each_change(store: Store) -> None:
+    """A message ends the wait for a change, so the next timeout needs a new probe."""
+    start = store.client.grant(*VIEWER)["zookie"]
+    store.client.grant(*LARGE)
+    store.client.revoke(*LARGE)
+    probe = [] if store.driver.has("floors") else [pass_on]
+    with Relay(store.cluster.clients[0]) as proxy:
+        # For each change: a stream, the probe, and a stream that brings the change.
+        proxy.script("Watch", time_out, *probe, cut_after(1), time_out)
+        changes = store.connect(proxy.port).watch(after=start)
+        assert [update.split()[0] for update in next_updates(changes, 2)] == ["touch", "delete"]
+        assert len(proxy.calls) == 6
+        changes.close()
+
+
+@with_each
+def a_watch_outlasts_three_streams_that_time_out_while_a_change_waits(store: Store) -> None:
+    """Behind a proxy, streams end like this at a node that is cut off but still ready, while a probe reaches a healthy node."""
+    start = store.client.grant(*VIEWER)["zookie"]
+    store.client.grant(*LARGE)
+    # The probe of a connection file is a watch too.
+    timeouts = 3 if store.driver.has("floors") else 4
+    with Relay(store.cluster.clients[0]) as proxy:
+        proxy.script("Watch", *[time_out] * timeouts)
+        changes = store.connect(proxy.port).watch(after=start)
+        assert next_updates(changes, 1) == ["touch {}#{}@{}".format(*LARGE)]
+        assert sum(it.method == "Watch" for it in proxy.calls) == timeouts + 1
+        changes.close()
+
+
+@with_each
 def a_question_for_the_zookie_holds_up_a_watch_only_briefly(store: Store) -> None:
     """A package reads no change while it waits for GetFloors."""
     limits: list[float] = []
@@ -218,6 +249,7 @@ def a_quiet_watch_outlasts_a_node_that_freezes_twice(shared: list[Store]) -> Non
 def with_a_stalled_watch(driver: str) -> list[Scenario]:
     return [
         a_change_that_is_too_large_for_a_slow_link_arrives_or_the_watch_fails,
+        *([] if driver == "rust" else [a_watch_outlasts_one_stream_that_times_out_during_each_change]),
         *([a_question_for_the_zookie_holds_up_a_watch_only_briefly] if driver in PACKAGES else []),
         a_quiet_watch_outlasts_a_node_that_freezes_twice,
     ]
@@ -227,6 +259,8 @@ def in_a_partition(driver: str) -> list[Scenario]:
     lacking = LACKS.get(driver, set())
     return [
         a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off,
+        # The Rust client gives up after two streams, and does not count those that a proxy resets.
+        *([] if driver == "rust" else [a_watch_outlasts_three_streams_that_time_out_while_a_change_waits]),
         *([] if "floors" in lacking else [a_quiet_watch_keeps_its_stream_also_without_a_quorum]),
         *([] if "suspend" in lacking else [a_suspension_gets_past_a_leader_that_is_cut_off]),
     ]

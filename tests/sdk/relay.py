@@ -87,6 +87,18 @@ def reset_when_idle(call: Call) -> Iterator[bytes]:
     call.fail(grpc.StatusCode.INTERNAL)
 
 
+def time_out(call: Call) -> Iterator[bytes]:
+    """Like a proxy that cancels each stream after five seconds, on a link that carries less than 1,000 bytes in that time."""
+    call.context.send_initial_metadata([("server", "relay")])
+    limit = threading.Timer(5, call.context.cancel)
+    limit.start()
+    for message in call.forward():
+        if len(message) >= 1000:
+            break
+        yield message
+    limit.join()
+
+
 def refusal(code: grpc.StatusCode, reason: str, retry_after_ms: int = 0, **metadata: str) -> Fault:
     """Refuses a call as a node does."""
     details = import_module("google.rpc.error_details_pb2")

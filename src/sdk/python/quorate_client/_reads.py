@@ -34,9 +34,11 @@ _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
 _SERVED_SECONDS = 1
 # A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five.
 _STALLED_SECONDS = 4
+# How long streams may time out while a change waits. A node that is cut off accepts watches for 10 s, and sends a checkpoint after 20 s.
+_BEHIND_SECONDS = 35
 # A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout.
 _ZOOKIE_SECONDS = 2
-_STALLED = "two streams of the watch have ended without the next change, which may be too large for the link or a proxy's timeout"
+_STALLED = "the watch's streams keep timing out without the next change, which may be too large for the link or a proxy's timeout"
 _DIALECTS = ("postgresql", "mysql", "sqlite", "elasticsearch")
 
 
@@ -327,7 +329,7 @@ def watch(
         yield Emit(Change((), after))
     yield from await_addresses(self._nodes, None, limit)
     history_hash, has_emitted, backoff, deadline = "", False, Backoff(self._nodes), None
-    has_stalled = False
+    behind_since: float | None = None
     while True:
         node, metadata = self._nodes.best(), [*self._metadata, ("x-quorate-watch-history-hash", history_hash)]
         if node is None:
@@ -346,7 +348,7 @@ def watch(
                     after = received.changes_through.token
                     entries = received.full_revision_metadata
                     history_hash = entries[2]["history_hash"] if len(entries) > 2 and "history_hash" in entries[2] else ""
-                has_emitted, is_silent, has_stalled, backoff, deadline = True, False, False, Backoff(self._nodes), None
+                has_emitted, is_silent, behind_since, backoff, deadline = True, False, None, Backoff(self._nodes), None
                 yield Emit(Change(tuple(_update(self, it) for it in received.updates), received.changes_through.token or None))
                 if received.is_checkpoint:
                     # A node that is cut off repeats its checkpoint, as the node of a quiet cluster does.
@@ -358,9 +360,10 @@ def watch(
             # A proxy may end each stream before the first checkpoint, so an idle watch cannot wait for a message.
             was_reset, lasted = is_reset(error.code, error.reason), time.monotonic() - accepted_at
             if headers and is_silent and lasted >= _STALLED_SECONDS and error.reason is None:
-                if has_stalled:
+                if behind_since is None:
+                    behind_since = time.monotonic() if (yield from _is_behind(self, after)) else None
+                elif time.monotonic() - behind_since > _BEHIND_SECONDS:
                     raise unavailable(f"{_STALLED} ({error})") from error
-                has_stalled = yield from _is_behind(self, after)
             if was_served := (headers or was_reset) and lasted >= _SERVED_SECONDS:
                 backoff, deadline = Backoff(self._nodes), None
             pause, deadline = backoff.after(error), deadline or time.monotonic() + limit

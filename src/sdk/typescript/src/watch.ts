@@ -41,9 +41,15 @@ const HISTORY_HASH = 'x-quorate-watch-history-hash';
 const RESUME_PAUSE_MS = 100;
 /** A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five. */
 const STALLED_MS = 4_000;
+/**
+ * How long streams may time out while a change waits.
+ * A node that is cut off accepts watches for 10 s, and sends a checkpoint after 20 s.
+ */
+const BEHIND_MS = 35_000;
 /** A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout. */
 const ZOOKIE_MS = 2_000;
-const STALLED = "two streams of the watch ended without the next change, which may be too large for the link or a proxy's timeout";
+const STALLED =
+  "the watch's streams keep timing out without the next change, which may be too large for the link or a proxy's timeout";
 const LEFT_BEHIND = new Failure(Code.UNAVAILABLE, 'the node repeats its checkpoint, but the cluster has a newer state');
 const WATCH = WatchService.method.watch;
 
@@ -94,7 +100,7 @@ async function* follow(
   // With the hash, a node refuses to resume if the cluster was rolled back meanwhile.
   let historyHash = '';
   let isInSnapshot = false;
-  let hasStalled = false;
+  let behindSince: number | undefined;
 
   /** Whether the cluster has a state after the watch's zookie. False if no node can tell, as without a quorum. */
   function isBehind(): Promise<boolean> {
@@ -125,7 +131,8 @@ async function* follow(
     let isLeftBehind = false;
     for await (const response of stream.responses(signal)) {
       if (signal.aborted) return;
-      isSilent = hasStalled = false;
+      isSilent = false;
+      behindSince = undefined;
       const zookie = response.changesThrough?.token;
       isInSnapshot = zookie === undefined;
       after = zookie ?? after;
@@ -151,8 +158,11 @@ async function* follow(
     }
     if (!failure.isTransient) throw failure.toError();
     if (isSilent && performance.now() - acceptedAt >= STALLED_MS && failure.reason === undefined) {
-      if (hasStalled) throw new Failure(Code.UNAVAILABLE, `${STALLED} (${failure.message})`).toError();
-      hasStalled = await isBehind();
+      if (behindSince === undefined) {
+        if (await isBehind()) behindSince = performance.now();
+      } else if (performance.now() - behindSince > BEHIND_MS) {
+        throw new Failure(Code.UNAVAILABLE, `${STALLED} (${failure.message})`).toError();
+      }
     }
     transport.report(WATCH, endpoint, failure);
     await sleep(RESUME_PAUSE_MS);
