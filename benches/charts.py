@@ -69,11 +69,11 @@ def cpu_time(page: Path) -> None:
                 notes = [", cache hits" if system == other and title in CACHE_HITS else "" for title in titles]
                 axes.bar_label(bars, [f"{system} {cell}{note}" for cell, note in zip(cells, notes)], padding=3)
             for at, title in enumerate(titles):
-                axes.annotate(title, (0, at - 0.19), (3, 0), textcoords="offset points")
-            axes.set(xlabel="µs", yticks=[], ylim=(3.6, -0.5))
-        longest = max(axes.dataLim.x1 for axes in panels)
-        for axes in panels:
-            axes.set_xlim(0, 1.5 * longest)
+                axes.annotate(title, (1, at - 0.19), (3, 0), textcoords="offset points")
+            # The right part is left free for the labels.
+            axes.set(xscale="log", xlim=(1, 1e5), xlabel="log scale", yticks=[], ylim=(3.6, -0.5))
+            axes.set_xticks([1, 10, 100, 1000], ["1 µs", "10 µs", "100 µs", "1 ms"])
+            axes.minorticks_off()
 
 
 def overload(page: Path) -> None:

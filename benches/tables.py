@@ -60,14 +60,18 @@ def cells(level):
     return [time_text(level["server_cpu_us_per_operation"]), rate, time_text(latency["p50"]), time_text(latency["p99"])]
 
 
+def ratio_text(ratio: float) -> str:
+    return "under 0.01" if ratio < 0.005 else f"{ratio:.2f}"
+
+
 def ratio(level, peer):
     if not was_measured(level) or not was_measured(peer):
         return "–"
     cost, other = (each["server_cpu_us_per_operation"] for each in (level, peer))
     ratios = level.get("ratios", [])
     is_known = level.get("is_whole") or min(level["operations"], peer["operations"]) >= FEW * max(1, len(ratios))
-    spread = f" ({ratios[0]:.2f} to {ratios[-1]:.2f})" if len(ratios) > 1 else ""
-    return f"{'' if is_known else '≈ '}{cost / other:.2f}{spread}" if other else "–"
+    spread = f" ({ratio_text(ratios[0])} to {ratio_text(ratios[-1])})" if len(ratios) > 1 else ""
+    return f"{'' if is_known else '≈ '}{ratio_text(cost / other)}{spread}" if other else "–"
 
 
 def clients(title, words):
