@@ -10,6 +10,7 @@ With `TEST_FILTER`, the names that somebody asked for, a binary that has no such
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import re
 import select
@@ -20,7 +21,7 @@ import time
 from collections.abc import Iterator
 
 CLEANING_UP_S = 60
-STOPPING_S = 5
+PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 # Rust's test runner has no limit, and on stable Rust no output for programs. It does name a test that has become slow, if it has
 # more than one thread.
 SLOW = re.compile(rb"test (\S+) has been running for over (\d+) seconds")
@@ -47,8 +48,8 @@ def run_script(name: str, command: list[str], limit: int) -> int:
     with contextlib.suppress(subprocess.TimeoutExpired):
         return script.wait(limit)
     print(f"test {name} timed out after {limit} s", flush=True)
-    end_tree(script.pid)
-    return script.wait() or 1
+    end_descendants()
+    return 1
 
 
 def run_rust_tests(command: list[str], limit: int) -> int:
@@ -79,45 +80,46 @@ def run_rust_tests(command: list[str], limit: int) -> int:
             for name, took in late.items():
                 print(f"test {name.decode()} timed out after {took:.0f} s", flush=True)
             print("The other tests of this binary are not run. One that waited for its turn may be named too.", flush=True)
-            end_tree(tests.pid)
-            return tests.wait() or 1
+            end_descendants()
+            return 1
     if is_empty and (wanted := os.environ.get("TEST_FILTER")):
         print(f"no test here has {wanted!r} in its name", flush=True)
         return tests.wait() or 1
     return tests.wait()
 
 
-def end_tree(pid: int) -> None:
-    """Asks a process and all that it started to end, and kills those that do not."""
-    processes = list(freeze_tree(pid))
+def end_descendants() -> None:
+    """Asks all processes that the tests started to end, waits while they clean up, and kills every process that is left."""
+    # A process can start another at any moment, and then end. A subreaper inherits such orphans, so none escapes. Until now orphans
+    # went to init, which reaps the servers that tests run as daemons.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    processes = list(open_descendants(os.getpid()))
     send(processes, signal.SIGTERM)
-    send(processes, signal.SIGCONT)
+    send(processes, signal.SIGCONT)  # Tests pause nodes.
     deadline = time.monotonic() + CLEANING_UP_S
     for process in processes:
         select.select([process], [], [], max(0, deadline - time.monotonic()))
-    send(processes, signal.SIGKILL)
+    while left := children(os.getpid()):
+        for child in left:
+            os.kill(child, signal.SIGKILL)
+            os.waitpid(child, 0)
 
 
-def freeze_tree(pid: int) -> Iterator[int]:
-    """Descriptors of a process and all that it started. Each is stopped, so that it starts no more."""
-    with contextlib.suppress(OSError):  # It has ended meanwhile.
-        yield os.pidfd_open(pid)
-        os.kill(pid, signal.SIGSTOP)
+def open_descendants(pid: int) -> Iterator[int]:
+    """A descriptor for each process that `pid` started, directly or not."""
+    for child in children(pid):
+        with contextlib.suppress(OSError):  # The child has ended meanwhile.
+            yield os.pidfd_open(child)
+        yield from open_descendants(child)
+
+
+def children(pid: int) -> list[int]:
+    found: list[int] = []
+    with contextlib.suppress(OSError):  # The process has ended meanwhile.
         for thread in os.listdir(f"/proc/{pid}/task"):
-            with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{thread}/children") as children:
-                await_stop(f"/proc/{pid}/task/{thread}")
-                for child in children.read().split():
-                    yield from freeze_tree(int(child))
-
-
-def await_stop(thread: str) -> None:
-    """A thread finishes a fork before it stops, so its children are known only then. One that hangs in the kernel never stops."""
-    deadline = time.monotonic() + STOPPING_S
-    while time.monotonic() < deadline:
-        with open(f"{thread}/stat", "rb") as stat:
-            if stat.read().rpartition(b") ")[2][:1] in b"TtZX":
-                return
-        time.sleep(0.001)
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{thread}/children") as listed:
+                found += map(int, listed.read().split())
+    return found
 
 
 def send(processes: list[int], number: int) -> None:

@@ -20,6 +20,17 @@ fn a_test_that_hangs_is_named_and_ended() {
 }
 
 #[test]
+fn a_test_that_hangs_cleans_up_and_leaves_no_process() {
+    // The trap starts one process that must finish, and one that would outlive the test.
+    let slow = "trap '(sleep 9999 &); touch cleaned; exit' TERM; sleep 9999 & \
+        echo 'test a::b has been running for over 60 seconds'; wait";
+    let directory = tempfile::tempdir().unwrap();
+    let (passed, said) = run("tests/time_limit.py", &["bash", "-c", slow], directory.path());
+    assert!(!passed && said.contains("test a::b timed out after "), "{said}");
+    assert!(directory.path().join("cleaned").exists());
+}
+
+#[test]
 fn a_name_that_no_test_has_fails() {
     let this = std::env::current_exe().unwrap();
     let (passed, said) = run("tests/time_limit.py", &[this.to_str().unwrap(), "no-such-name"], Path::new("/"));
