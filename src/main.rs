@@ -11,9 +11,9 @@ use quorate_cli::cli::Invocation;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MIN_THREADS: usize = 4;
-/// The stack size of the runtime's threads. Their deepest work is an edge's explanation for its audit log, which takes about half
-/// of it in a profile-guided build. Deeply nested checks run on other threads. Untouched stack costs no memory.
-const STACK_BYTES: usize = 16 << 20;
+/// The stack size of the runtime's threads. Their deepest work is an edge's explanation for its audit log, which takes about 6 MiB;
+/// deeply nested checks run on other threads. Untouched stack costs no memory.
+const STACK_BYTES: usize = 8 << 20;
 /// For what still runs when the command is done.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -3,8 +3,8 @@
 import re
 from pathlib import Path
 
-# The threads that have a stack of so many MiB. In 1.6.0, evaluations have 24 MiB, and the network has 8.
-KINDS = {48: "evaluation, shadow", 24: "evaluation, shadow", 16: "network", 8: "RocksDB", 2: "Raft and others"}
+# The threads that have a stack of so many MiB. Only binaries before 1.6.0 have stacks of 16 and 4 MiB.
+KINDS = {24: "evaluation, shadow", 16: "queries of an edge", 8: "network, RocksDB", 4: "network", 2: "Raft and others"}
 MAPPING = re.compile(r"^\w+-\w+ (\S+) \S+ \S+ \S+ *(.*)\nSize: +(\d+) kB\n(?:.*\n)*?Rss: +(\d+) kB", re.MULTILINE)
 MAX_GUARD_KIB = 64
 

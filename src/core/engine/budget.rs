@@ -8,9 +8,9 @@ use super::cancel_token::CancelToken;
 /// ensures that.
 pub const DEFAULT_MAX_DEPTH: u32 = 4_000;
 
-/// The stack of every thread that evaluates. The deepest check below the deepest explanation takes about half of it in a
-/// profile-guided build, whose frames differ with each training; `tests/depth` measures that. Untouched stack costs no memory.
-pub const STACK_BYTES: usize = 48 << 20;
+/// The stack of every thread that evaluates: 16 MiB for [`DEFAULT_MAX_DEPTH`], and the rest for its callers, such as the deepest
+/// explanation. Untouched stack costs no memory, but a larger one would keep a node from starting under its `ulimit -v`.
+pub const STACK_BYTES: usize = 24 << 20;
 
 /// Default of [`Budget::max_steps`]: seconds of work, far above what any honest check reads.
 pub const DEFAULT_MAX_STEPS: u64 = 1_000_000;

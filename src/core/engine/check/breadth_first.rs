@@ -61,6 +61,7 @@ pub(super) struct BreadthFirstSearch<'w, 'a> {
 
 impl<'a> BreadthFirstSearch<'_, 'a> {
     /// Whether the subject has `root`, a pure node of which nothing is known.
+    #[inline(never)]
     pub(super) fn has(mut self, root: Node) -> Result<bool, CheckError> {
         let found = self.walk(root)?;
         if let Some(at) = found {

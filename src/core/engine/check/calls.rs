@@ -50,6 +50,7 @@ type CallResult = Option<Result<CaveatOutcome, EvaluationError>>;
 
 impl<'a> Evaluation<'a> {
     /// Whether the call holds for the object of `at` and the subject.
+    #[inline(never)]
     pub(super) fn call(&mut self, call: &CallPlan, at: Node) -> Result<Verdict, CheckError> {
         let verdict = verdict(call, &self.run_call(call, at)?);
         if verdict == Verdict::Open {
@@ -229,6 +230,7 @@ pub(in crate::engine) fn wrong_type(call: &CallPlan, operand: &Operand, reason: 
 // Explains a call: the relationships that it read, and then the call itself with its values.
 
 impl Evaluation<'_> {
+    #[inline(never)]
     pub(super) fn steps_of_call(
         &mut self,
         call: &CallPlan,

@@ -218,6 +218,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    #[inline(never)]
     fn steps_of_edge(
         &mut self,
         edge: &'a Edge,
@@ -239,6 +240,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    #[inline(never)]
     fn steps_of_parts(
         &mut self,
         parts: &[Part<'a>],
@@ -286,6 +288,7 @@ impl<'a> Evaluation<'a> {
         Ok(shown.condition(operator))
     }
 
+    #[inline(never)]
     fn steps_of_exclusion(
         &mut self,
         left: &'a Expr,
@@ -339,6 +342,7 @@ impl<'a> Evaluation<'a> {
         Ok(shown.condition(" || "))
     }
 
+    #[inline(never)]
     fn steps_of_arrow(
         &mut self,
         arrow: &'a Arrow,

@@ -110,6 +110,7 @@ impl Memo {
     }
 
     /// Begins the evaluation of a node of which nothing is known.
+    #[inline(never)]
     pub(super) fn enter(&mut self, node: Node) -> Frame {
         let frame = Frame { position: self.stack.len(), outer_low: self.low };
         self.states.insert(node, State::Open(frame.position));
@@ -119,6 +120,7 @@ impl Memo {
     }
 
     /// Ends the evaluation of a node.
+    #[inline(never)]
     pub(super) fn leave(&mut self, frame: Frame, allowed: bool) {
         let Frame { position, outer_low } = frame;
         if allowed {

@@ -10,6 +10,10 @@
 //! [`memo`] also explains cycles, [`node::TruthBound`] conditions, [`missing_context`] what a conditional answer
 //! depends on, and [`residual`] what remains to check for a candidate of a lookup. `explain.rs` finds the reasons
 //! for a decision.
+//!
+//! A check and an explanation recurse thousands of levels deep, and a function that is inlined into the recursion adds
+//! its variables to every level. So the large functions that they call are `#[inline(never)]`; a profile-guided build
+//! would otherwise overflow the stack.
 
 mod batch;
 mod breadth_first;

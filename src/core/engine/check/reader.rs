@@ -59,6 +59,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether the relation has a tuple that counts and that names the subject itself or everyone of its type.
+    #[inline(never)]
     pub(super) fn holds(&mut self, node: Node, relation: &RelationPlan, subject: &Subject) -> Result<bool, CheckError> {
         self.read_held(node.member, 1, subject)?;
         if let Some(holds) = self.held(node)? {
@@ -221,6 +222,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Visits the usersets of a relation that lie within `reach`.
+    #[inline(never)]
     pub(super) fn usersets(
         &mut self,
         node: Node,
@@ -264,6 +266,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Visits the objects that `arrow` leads to from the object of `node`.
+    #[inline(never)]
     pub(super) fn hops(&mut self, arrow: &Arrow, node: Node, visit: VisitTupleEdge<'_>) -> Result<(), CheckError> {
         let plan = self.plan;
         let Body::Relation(relation) = &plan.member(arrow.tupleset).body else { return Ok(()) };
@@ -353,6 +356,7 @@ fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx,
 
 /// The index of the first waiting node that a tuple without a caveat grants to the subject, as far as reading from the
 /// subject's side shows. If only a few nodes wait, the subject's side is not read.
+#[inline(never)]
 pub(super) fn first_held(
     reader: &mut Reader<'_>,
     knowledge: &SubjectMemo<'_>,
