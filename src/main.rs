@@ -11,7 +11,7 @@ use quorate_cli::cli::Invocation;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const MIN_THREADS: usize = 4;
-/// The stack size of the runtime's threads. Their deepest work is an edge's explanation for its audit log, which takes about 6 MiB;
+/// The stack size of the runtime's threads. Their deepest work is an edge's explanation for its audit log, which takes up to 6 MiB;
 /// deeply nested checks run on other threads. Untouched stack costs no memory.
 const STACK_BYTES: usize = 8 << 20;
 /// For what still runs when the command is done.
