@@ -89,9 +89,9 @@ def run_rust_tests(command: list[str], limit: int) -> int:
 
 
 def end_descendants() -> None:
-    """Asks all processes that the tests started to end, waits while they clean up, and kills every process that is left."""
-    # A process can start another at any moment, and then end. A subreaper inherits such orphans, so none escapes. Until now orphans
-    # went to init, which reaps the servers that tests run as daemons.
+    """Asks the tests' processes to end, waits while they clean up, and kills the rest. Misses a daemon that detached earlier."""
+    # A process can start another at any moment, and then exit; a subreaper inherits such orphans. The runner becomes a subreaper
+    # only here, since it reaps nothing while tests run, and a stopped daemon would stay a zombie.
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     processes = list(open_descendants(os.getpid()))
     send(processes, signal.SIGTERM)
