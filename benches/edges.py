@@ -58,7 +58,7 @@ class Edges(Nodes):
     @contextlib.contextmanager
     def edge(self, question):
         """An edge as a process of its own, once it can answer; and where."""
-        command = [self.binary, "edge", "run", "--question", question, "--listen", "127.0.0.1:0", "--log", "error"]
+        command = [self.binary, "edge", "run", "--permission", question, "--listen", "127.0.0.1:0", "--log", "error"]
         command += self.connection_flags()
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         try:

@@ -165,7 +165,7 @@ def main() -> None:
             served = ["--rules", str(folder / "rules.toml"), "--listen", f"127.0.0.1:{edge}", "--client-key", KEY]
             for words in [
                 ["connect", "run", str(folder / "idp.toml")],
-                ["edge", "run", "--question", "team#member", *served],
+                ["edge", "run", "--permission", "team#member", *served],
             ]:
                 beside.spawn(words[0], [binary, *words, *cluster.connection_flags()])
             wait_for("a connector and an edge", lambda: fetch(scim, "/healthz") and fetch(edge, "/healthz"))

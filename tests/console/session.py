@@ -222,7 +222,7 @@ def changes_appear_as_they_happen(browser):
 def enforcement_points_show_their_state_and_mode(browser):
     page(browser, "points")
     browser.sees("This store has none", "main")
-    command = [BINARY, "edge", "run", "--question", "document#view", "--name", "gateway", "--listen", "127.0.0.1:0"]
+    command = [BINARY, "edge", "run", "--permission", "document#view", "--name", "gateway", "--listen", "127.0.0.1:0"]
     edge = subprocess.Popen([*command, "--exit-with-parent"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
     try:
         point = "tr[data-state=enforcing]"

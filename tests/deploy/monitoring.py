@@ -66,7 +66,7 @@ class Deployment:
         cluster.command(0, "schema", "write", str(EXAMPLE / "schema.zed"))
         database.sql((EXAMPLE / "tables.sql").read_text())
         (folder / "search.toml").write_text('name = "search"\n')
-        self.start("edge", "edge", "run", "--question=document#view", f"--listen=127.0.0.1:{self.edge}")
+        self.start("edge", "edge", "run", "--permission=document#view", f"--listen=127.0.0.1:{self.edge}")
         for number in range(2):
             self.start(f"connector-{number}", "connect", "run", str(EXAMPLE / "crm.toml"), f"--metrics=127.0.0.1:{self.connectors[number]}")
             self.start(f"output-{number}", "connect", "out", "run", str(folder / "search.toml"), f"--metrics=127.0.0.1:{self.outputs[number]}")

@@ -120,9 +120,9 @@ class World:
         cluster = self.cluster
         cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp")
         cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
-        queries = [f"--question=document#{permission}" for permission in PERMISSIONS]
+        queries = [f"--permission=document#{permission}" for permission in PERMISSIONS]
         listen = f"--listen=127.0.0.1:{cluster.edge_port}"
-        cluster.run_beside("edge", "edge", "run", *queries, listen, "--rules=rules.toml", "--folder=edge")
+        cluster.run_beside("edge", "edge", "run", *queries, listen, "--rules=rules.toml", "--data-dir=edge")
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
         eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.wait_for_rows()

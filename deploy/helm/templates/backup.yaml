@@ -26,7 +26,7 @@ spec:
             - run
             - {{ print "--to=" $backup.to | quote }}
             - --keep={{ $backup.keep }}
-            - --base-every={{ $backup.baseEvery }}
+            - --full-every={{ $backup.baseEvery }}
             {{- range $backup.encryptTo }}
             - {{ print "--encrypt-to=" . | quote }}
             {{- end }}

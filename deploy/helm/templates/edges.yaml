@@ -33,9 +33,9 @@ spec:
             - edge
             - run
             - --listen={{ include "quorate.anyAddress" $ }}:50201
-            - --folder=/var/lib/quorate/edge
+            - --data-dir=/var/lib/quorate/edge
             {{- range $edge.questions }}
-            - {{ print "--question=" . | quote }}
+            - {{ print "--permission=" . | quote }}
             {{- end }}
             {{- if $edge.tlsSecret }}
             - --tls-certificate=/etc/quorate/tls/tls.crt

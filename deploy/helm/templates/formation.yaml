@@ -14,8 +14,8 @@ metadata:
 {{- if and .Values.membership.automatic .Values.membership.formOnInstall (eq (int .Values.generation) 1) }}
 {{- $permits := .Release.IsInstall }}
 {{- if not $permits }}
-{{- /* An upgrade may correct an install that has failed. Version 1.0.0 of the chart leaves NAME-first-install behind then. */}}
-{{- $pending := or (lookup "v1" "ConfigMap" $namespace (print $name "-may-form")) (lookup "v1" "ConfigMap" $namespace (print $name "-first-install")).data }}
+{{- /* An upgrade may correct an install that has failed. */}}
+{{- $pending := lookup "v1" "ConfigMap" $namespace (print $name "-may-form") }}
 {{- $ready := dig "status" "readyReplicas" 0 (lookup "apps/v1" "StatefulSet" $namespace $voters) }}
 {{- $permits = and $pending (not $ready) (not (lookup "v1" "ConfigMap" $namespace (print $voters "-formed")).data) }}
 {{- end }}

@@ -84,7 +84,7 @@ impl Cluster {
             KEY,
             "--keep",
             "2m",
-            "--base-every",
+            "--full-every",
             "1m",
             "--endpoint",
             &endpoints.join(","),

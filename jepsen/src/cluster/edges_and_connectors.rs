@@ -67,8 +67,8 @@ impl Cluster {
     /// Arguments of an edge that listens on this address and keeps its copy in this folder.
     fn of_edge(&self, plan: &Plan, number: usize, address: &str, copy: &Path) -> Result<Vec<String>, ClusterError> {
         let copy = copy.display().to_string();
-        let mut words = owned(["edge", "run", "--plaintext", "--listen", address, "--folder", &copy]);
-        words.extend(QUERIES.into_iter().flat_map(|query| owned(["--question", query])));
+        let mut words = owned(["edge", "run", "--plaintext", "--listen", address, "--data-dir", &copy]);
+        words.extend(QUERIES.into_iter().flat_map(|query| owned(["--permission", query])));
         words.extend(owned(COMPARED));
         if self.edges().any(|edge| self.upstreams(edge).contains(&number)) {
             let hash = blake3::hash(KEY.as_bytes());

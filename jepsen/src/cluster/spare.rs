@@ -69,7 +69,7 @@ impl Cluster {
         let mut arguments = like.arguments().to_vec();
         let folder = self.spare_data().display().to_string();
         for (flag, value) in
-            [("--listen", self.spare_address(host)), ("--folder", folder), ("--name", "spare".to_owned())]
+            [("--listen", self.spare_address(host)), ("--data-dir", folder), ("--name", "spare".to_owned())]
         {
             let at = arguments.iter().position(|word| word == flag).expect("every edge has these flags");
             arguments[at + 1] = value;

@@ -95,7 +95,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "COUNT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=10_000))]
     clients: Vec<u16>,
     /// Operations per second, started on schedule; separate several rates with commas, to measure one after the other
-    #[arg(long, alias = "rates", value_name = "RATE", value_delimiter = ',')]
+    #[arg(long, value_name = "RATE", value_delimiter = ',')]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Vec<u32>,
     /// Start with 100 operations per second, and double the rate until the cluster is overloaded

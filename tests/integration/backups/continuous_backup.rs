@@ -307,7 +307,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
 async fn retention_removes_old_full_backups_and_leaves_no_gap() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::directory();
-    let shipper = place.ship(&cluster, &["--keep", "4s", "--base-every", "2s"]);
+    let shipper = place.ship(&cluster, &["--keep", "4s", "--full-every", "2s"]);
     shipper.says("wrote the full backup").await;
     write(&cluster, 0, TOM).await;
     shipper.says("removed ").await;
@@ -321,7 +321,7 @@ async fn retention_removes_old_full_backups_and_leaves_no_gap() {
 async fn no_base_is_removed_in_favour_of_a_damaged_one() {
     let cluster = Cluster::form(1).await;
     let place = Place::directory();
-    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "1s"]);
     shipper.writes_bases(6).await;
     shipper.stop().await;
     let bases = place.bases().await;
@@ -412,7 +412,7 @@ async fn backup_run_below_its_feature_level_advises_an_upgrade() {
 async fn a_restore_does_not_silently_fall_back_to_an_older_full_backup() {
     let cluster = Cluster::form(1).await;
     let place = Place::directory();
-    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "1s"]);
     shipper.writes_bases(2).await;
     shipper.stop().await;
     let shipper = place.ship(&cluster, &[]);

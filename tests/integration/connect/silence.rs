@@ -12,7 +12,7 @@ use crate::harness::{Client, Fault, Proxy, exactly, exchange, metric, touch};
 
 const VIEW: &str = "document:1#view@user:tom";
 const AUDIT: &str = "document:1#audit@user:ada";
-const EDGE: [&str; 5] = ["--client-key", "asks", "--question", "document#audit", "--local-only"];
+const EDGE: [&str; 5] = ["--client-key", "asks", "--permission", "document#audit", "--local-only"];
 
 async fn limit(cluster: &Cluster, flags: &[&str]) -> Ran {
     run_at(cluster, 0, &[&["connect", "sources", "limit", "crm"][..], flags].concat()).await

@@ -74,7 +74,7 @@ async fn frozen_and_killed_nodes_raise_no_alarm_and_ctrl_c_removes_the_store() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("rules.toml"), "subject = \"user:{header:x-user}\"\n").unwrap();
     let nodes: Vec<&str> = cluster.nodes.iter().map(|node| node.client_address.as_str()).collect();
-    let edge = Edge::in_directory(home, &nodes.join(","), KEY, &["--store", STORE, "--question", "doc#viewer"]).await;
+    let edge = Edge::in_directory(home, &nodes.join(","), KEY, &["--store", STORE, "--permission", "doc#viewer"]).await;
 
     let ran = run_command(bench(&cluster, &["--seconds", "8", "--edge", &edge.address]), LIMIT).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");

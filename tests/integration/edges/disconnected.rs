@@ -70,7 +70,7 @@ async fn an_edge_reports_a_permission_that_the_schema_lacks_and_answers_the_othe
     node.write_schema("definition user {}").await.expect("valid");
     let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("rules.toml"), "").expect("writable");
-    let flags = ["--question", "ship#sail", "--client-key", "asks", "--local-only"];
+    let flags = ["--permission", "ship#sail", "--client-key", "asks", "--local-only"];
     let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &flags).await;
     eventually("it is said on standard error", SETTLE_LIMIT, async || {
         let log = edge.log();

@@ -49,8 +49,8 @@ impl Edge {
     pub(crate) async fn in_directory(home: TempDir, endpoint: &str, key: &str, flags: &[&str]) -> Self {
         let mut command = binary();
         command.args(["edge", "run", "--exit-with-parent", "--name", "beside", "--listen", "127.0.0.1:0"]);
-        command.args(["--question", "document#view", "--endpoint", endpoint, "--key", key]).args(flags);
-        command.arg("--folder").arg(home.path().join("copy")).arg("--rules").arg(home.path().join("rules.toml"));
+        command.args(["--permission", "document#view", "--endpoint", endpoint, "--key", key]).args(flags);
+        command.arg("--data-dir").arg(home.path().join("copy")).arg("--rules").arg(home.path().join("rules.toml"));
         // With this file, a test sets the edge's clock ahead.
         command.envs(Some(("QUORATE_CLOCK_AHEAD_FILE", home.path().join("clock"))).filter(|(_, file)| file.exists()));
         command.envs(fs::read_to_string(home.path().join("mutant")).map(|name| ("QUORATE_MUTANT", name)));

@@ -41,7 +41,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_period, default_value = "7d")]
     keep: Duration,
     /// Time between two full backups; a restore applies at most this much of the log
-    #[arg(long, alias = "base-every", value_name = "TIME", value_parser = parse_period, default_value = "1d")]
+    #[arg(long, value_name = "TIME", value_parser = parse_period, default_value = "1d")]
     full_every: Duration,
 }
 

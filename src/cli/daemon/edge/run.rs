@@ -70,8 +70,7 @@ pub(super) struct RunArgs {
 #[serde(default, deny_unknown_fields)]
 struct EdgeSettings {
     /// Permission that the edge answers: TYPE#PERMISSION, or TYPE for all of a type; repeat the flag for several
-    #[arg(long, alias = "question", env = "QUORATE_EDGE_QUESTIONS", value_name = "PERMISSION", value_delimiter = ',')]
-    #[serde(alias = "question")]
+    #[arg(long, env = "QUORATE_EDGE_QUESTIONS", value_name = "PERMISSION", value_delimiter = ',')]
     permission: Vec<String>,
     /// Name of the edge, for `quorate edge status` [default: the name of the machine]
     #[arg(long, env = "QUORATE_EDGE_NAME", value_name = "NAME")]
@@ -84,8 +83,7 @@ struct EdgeSettings {
     #[arg(long, env = "QUORATE_EDGE_ADVERTISE", value_name = "URL")]
     advertise: Option<String>,
     /// Directory for a copy of the edge's data, for a faster restart; each edge needs its own
-    #[arg(long, alias = "folder", env = "QUORATE_EDGE_FOLDER", value_name = "DIR")]
-    #[serde(alias = "folder")]
+    #[arg(long, env = "QUORATE_EDGE_FOLDER", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// When stopped, delete the copy in --data-dir and leave the cluster for good, unless other edges follow this one; for pods
     /// that do not come back
@@ -126,9 +124,6 @@ struct EdgeSettings {
     /// Answer only from the edge's own data, and never ask a node
     #[arg(long, env = "QUORATE_EDGE_LOCAL_ONLY")]
     local_only: bool,
-    /// The earlier name of `local_only`
-    #[arg(long, env = "QUORATE_EDGE_ALONE", hide = true)]
-    alone: bool,
     /// Keep answering without the cluster, from data up to this old: 10m, 2h. No write waits for such an edge [default: off]
     #[arg(long, env = "QUORATE_EDGE_MAX_STALENESS", value_name = "TIME")]
     max_staleness: Option<String>,
@@ -233,8 +228,7 @@ impl EdgeSettings {
             tls_key: self.tls_key.or(file.tls_key),
             tls_ca: self.tls_ca.or(file.tls_ca),
             plaintext: self.plaintext || file.plaintext,
-            local_only: self.local_only || self.alone || file.local_only || file.alone,
-            alone: false,
+            local_only: self.local_only || file.local_only,
             max_staleness: self.max_staleness.or(file.max_staleness),
             compare_one_in: self.compare_one_in.or(file.compare_one_in),
             compare_all_every: self.compare_all_every.or(file.compare_all_every),
@@ -469,19 +463,12 @@ mod tests {
     fn flags_come_before_the_file_and_a_wrong_key_is_named() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("edge.toml");
-        let text = "question = [\"document#view\"]\nname = \"file\"\nlisten = \"127.0.0.1:7\"\nlocal_only = true\n";
-        // `alone` is the earlier name of `local_only`.
-        for text in [text, &text.replace("local_only", "alone")] {
-            fs::write(&file, text).expect("writable");
-            let flags = EdgeSettings { name: Some("flag".to_owned()), ..EdgeSettings::default() };
-            let own = flags.over(EdgeSettings::read(&file).expect("valid"));
-            let port = own.listen.map(|at| at.port());
-            assert_eq!((own.name.as_deref(), port, own.local_only), (Some("flag"), Some(7), true), "{text}");
-        }
-        let flags =
-            EdgeSettings { alone: true, permission: vec!["document#view".to_owned()], ..EdgeSettings::default() };
-        let own = flags.over(EdgeSettings::default());
-        assert!(own.local_only, "the earlier flag and variable work");
+        let text = "permission = [\"document#view\"]\nname = \"file\"\nlisten = \"127.0.0.1:7\"\nlocal_only = true\n";
+        fs::write(&file, text).expect("writable");
+        let flags = EdgeSettings { name: Some("flag".to_owned()), ..EdgeSettings::default() };
+        let own = flags.over(EdgeSettings::read(&file).expect("valid"));
+        let port = own.listen.map(|at| at.port());
+        assert_eq!((own.name.as_deref(), port, own.local_only), (Some("flag"), Some(7), true));
         assert_eq!(own.questions().expect("valid").len(), 1);
         let of_model = EdgeSettings { permission: vec!["Document#can-view".to_owned()], ..EdgeSettings::default() };
         assert_eq!(of_model.questions().expect("its store may have such names").len(), 1);

@@ -17,7 +17,7 @@ async fn the_previous_full_backup_and_both_logs_replace_a_damaged_one_on_a_new_v
     let place = Place::directory();
     fs::create_dir_all(Path::new(&place.address).join("lost+found")).unwrap();
     write(&cluster, 0, TOM).await;
-    let shipper = place.ship(&cluster, &["--base-every", "2s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "2s"]);
     shipper.writes_bases(3).await;
     shipper.stop().await;
     fs::remove_file(Path::new(&place.address).join("quorate-backups")).unwrap();
@@ -42,7 +42,7 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     let mut new = Cluster::form_beside(&old, 1).await;
     let (place, singles, aside) = (Place::directory(), Place::directory(), Place::directory());
     write(&old, 0, TOM).await;
-    let mut old_shipper = place.ship(&old, &["--base-every", "3s"]);
+    let mut old_shipper = place.ship(&old, &["--full-every", "3s"]);
     old_shipper.says("wrote the full backup").await;
     let before_the_restore = now().await;
     shipped(&old, 0, &old.client(0).write([touch(TOM)]).await.unwrap()).await;
@@ -107,7 +107,7 @@ async fn a_shorter_retention_applies_although_no_full_backup_can_be_written() {
     let mut cluster = Cluster::form(1).await;
     let mut place = Place::directory();
     write(&cluster, 0, TOM).await;
-    let shipper = place.ship(&cluster, &["--base-every", "2s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "2s"]);
     shipper.writes_bases(4).await;
     shipper.stop().await;
     cluster.nodes[0].kill();
@@ -118,7 +118,7 @@ async fn a_shorter_retention_applies_although_no_full_backup_can_be_written() {
     let no_directory = place.home.path().join("file");
     fs::write(&no_directory, "").unwrap();
     place.variables.push(("TMPDIR", no_directory.display().to_string()));
-    let shipper = place.ship(&cluster, &["--base-every", "2s", "--keep", "1s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "2s", "--keep", "1s"]);
     shipper.says("cannot write a full backup").await;
     assert!(shipper.said().contains("removed "), "{}", shipper.said());
     drop(shipper);

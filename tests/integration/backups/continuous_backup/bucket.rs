@@ -103,7 +103,7 @@ async fn a_server_that_refuses_checksums_or_manifests_or_loses_an_upload_loses_n
     quirks.lock().refuses = Some("x-amz-checksum-");
     assert_eq!(run_command(place.shipper(&cluster, &[]), LIMIT).await.code, Some(1));
     place.variables.push(("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required".to_owned()));
-    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "1s"]);
     shipper.writes_bases(2).await;
     shipper.stop().await;
 

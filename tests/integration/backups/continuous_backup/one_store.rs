@@ -133,7 +133,7 @@ async fn a_store_is_restored_with_its_last_suspensions_after_its_history_is_coll
     shipper.stop().await;
     restore(&cluster, &place, &noon, "in-the-last-log").await;
 
-    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    let shipper = place.ship(&cluster, &["--full-every", "1s"]);
     shipper.writes_bases(2).await;
     shipper.stop().await;
     restore(&cluster, &place, &noon, "in-an-earlier-log").await;
