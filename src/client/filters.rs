@@ -197,10 +197,6 @@ pub struct Condition {
 
 impl Condition {
     pub(crate) fn new(response: FilterResourcesResponse) -> Result<Self, Error> {
-        if !response.column_types_applied {
-            let message = "the node ignores the types of columns; upgrade it to 1.1 or later";
-            return Err(Error::new(ErrorKind::Internal, message));
-        }
         let (text, parameters) = match response.sql {
             Some(sql) => (sql.condition, sql.parameters),
             None => (response.elasticsearch_query, Vec::new()),
@@ -226,12 +222,10 @@ mod tests {
 
     #[test]
     fn an_answer_that_could_select_forbidden_rows_is_an_error() {
-        for (condition, column_types_applied, is_accepted) in
-            [("1 = 0", true, true), ("1 = 0", false, false), ("", true, false)]
-        {
+        for (condition, is_accepted) in [("1 = 0", true), ("", false)] {
             let sql = Some(SqlFilter { condition: condition.to_owned(), ..Default::default() });
-            let response = FilterResourcesResponse { sql, column_types_applied, ..Default::default() };
-            assert_eq!(Condition::new(response).is_ok(), is_accepted, "{condition:?}, {column_types_applied}");
+            let response = FilterResourcesResponse { sql, ..Default::default() };
+            assert_eq!(Condition::new(response).is_ok(), is_accepted, "{condition:?}");
         }
     }
 }

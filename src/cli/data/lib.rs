@@ -5,7 +5,6 @@
 
 mod batch_reader;
 pub mod floor;
-mod long_integers;
 pub mod permission;
 pub mod relationship;
 mod subject;

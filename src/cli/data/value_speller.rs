@@ -1,13 +1,12 @@
 //! Converts attribute values as people type them, such as `ipaddress:10.0.0.1` and `bool:TRUE`, to their "spelling":
 //! the canonical, escaped id under which a value is sent. In some stores such a text is an ordinary object id, so the
-//! store's schema decides whether to convert it. Also rounds [long integers](long_integers) for a node that needs that.
+//! store's schema decides whether to convert it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::Failure;
-use quorate_convert::{LongIntegers, from_json_text, to_json_text};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{SubjectRef, Tuple};
 use quorate_core::schema::{Schema, spicedb};
@@ -18,19 +17,16 @@ use quorate_wire::authzed::v1::ReadSchemaRequest;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-use crate::long_integers;
-
 /// Turns plain values into ids. Reads the store's schema once, and only if a subject may be a value. Without the schema
 /// nothing is changed, and a node refuses a plain value with its spelling.
 pub(super) struct ValueSpeller {
     connection: ConnectionArgs,
     schema: OnceCell<Option<Schema>>,
-    integers: OnceCell<LongIntegers>,
 }
 
 impl ValueSpeller {
     pub(super) fn new(connection: &ConnectionArgs) -> Self {
-        Self { connection: connection.clone(), schema: OnceCell::new(), integers: OnceCell::new() }
+        Self { connection: connection.clone(), schema: OnceCell::new() }
     }
 
     pub(super) async fn spell(&self, mut tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Failure> {
@@ -41,12 +37,6 @@ impl ValueSpeller {
     }
 
     async fn spell_tuple(&self, tuple: &mut Tuple, dates: Option<DateOrder>) -> Result<(), String> {
-        if let Some(caveat) = tuple.qualifiers.caveat.as_mut().filter(|caveat| has_long_number(&caveat.context_json))
-            && let Some(mut context) = from_json_text(&caveat.context_json).filter(long_integers::has_any)
-        {
-            self.integers.get_or_init(|| long_integers::form_for(&self.connection)).await.adapt_context(&mut context);
-            caveat.context_json = to_json_text(Some(&context)).map_err(|error| error.message)?;
-        }
         self.schema_for(&tuple.key.subject).await.map_or(Ok(()), |schema| spell_tuple(schema, tuple, dates))
     }
 
@@ -92,11 +82,6 @@ impl ValueSpeller {
     }
 }
 
-/// Whether `text` has as many digits in a row as 2⁵³. It spares most contexts a parse.
-fn has_long_number(text: &str) -> bool {
-    text.split(|it: char| !it.is_ascii_digit()).any(|digits| digits.len() >= 16)
-}
-
 /// The relationships of a file, with their values spelled. Must be read outside of `runtime`.
 pub(super) struct SpelledValues<R> {
     pub(super) records: R,
@@ -110,8 +95,7 @@ impl<R: Records<Item = Tuple>> Records for SpelledValues<R> {
 
     fn next(&mut self) -> Result<Option<(u64, Tuple)>, LineError> {
         let Some((line, mut tuple)) = self.records.next()? else { return Ok(None) };
-        let has_integer = tuple.qualifiers.caveat.as_ref().is_some_and(|caveat| has_long_number(&caveat.context_json));
-        if has_integer || unspelled(&tuple.key.subject).is_some() {
+        if unspelled(&tuple.key.subject).is_some() {
             let spelled = self.runtime.block_on(self.speller.spell_tuple(&mut tuple, self.dates));
             spelled.map_err(|problem| LineError::Record { line, problem })?;
         }

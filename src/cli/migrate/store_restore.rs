@@ -7,7 +7,6 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::Language;
 use quorate_wire::quorate::v1::{FillStoreRequest, Store};
-use tonic::Code;
 
 use crate::destination::marked_as_move;
 use crate::restrictions::{RestrictionArgs, RestrictionCopy};
@@ -30,13 +29,8 @@ impl StoreWriter {
 
     pub async fn write(&self, records: Vec<u8>) -> Result<(), Failure> {
         let request = FillStoreRequest { store: self.store.clone(), records };
-        match retry(&self.cluster, PATIENCE, async |node| node.stores().fill_store(request.clone()).await).await {
-            Err(error) if error.code() == Code::Unimplemented => {
-                Err(Failure::new("nothing was restored: the node is older than this command")
-                    .hint("name an upgraded node with --endpoint, or use the `quorate` binary of the node"))
-            }
-            filled => Ok(filled.map(drop)?),
-        }
+        retry(&self.cluster, PATIENCE, async |node| node.stores().fill_store(request.clone()).await).await?;
+        Ok(())
     }
 }
 

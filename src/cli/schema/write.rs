@@ -14,7 +14,7 @@ use quorate_cli_common::write_record::ReasonArgs;
 use quorate_wire::authzed::v1::{ReadSchemaRequest, WriteSchemaRequest};
 use quorate_wire::quorate::v1::{KeepSchemaRequest, ReplaceSchemaRequest};
 use serde_json::{Value, json};
-use tonic::{Code, Response};
+use tonic::Response;
 
 use super::comparison::Comparison;
 use super::requirement::RequirementArgs;
@@ -130,22 +130,13 @@ async fn write_if_proved(connection: &ConnectionArgs, args: WriteArgs, source: &
     }
     let connection = &args.awaits.ask(&args.reason.add_to(connection));
     let key = args.key.key();
-    // A call of its own, since an earlier node would ignore a condition in the metadata of WriteSchema.
     let request =
         ReplaceSchemaRequest { schema: source.text.clone(), replaces: compared.version.clone().unwrap_or_default() };
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = cluster
         .write_once(&key, async |node| node.schema_versions().replace_schema(request.clone()).await)
         .await
-        .map_err(|error| {
-            // The reads for the proof were answered, so the address is right.
-            if error.code() != Code::Unimplemented || error.outcome_unknown() {
-                return source.locate(key.explain(error));
-            }
-            Failure::new("the schema was not changed: the node is of an earlier version, which cannot require a proof")
-                .hint("upgrade the nodes; until then, run `quorate schema diff` with these options before the write")
-                .because("UNIMPLEMENTED")
-        })?;
+        .map_err(|error| source.locate(key.explain(error)))?;
     let (mut document, text) = receipt(Some(answer.model).filter(|model| !model.is_empty()), &answer.zookie);
     document["comparison"] = compared.json();
     let text = format!("the new schema {} (proved)\n{text}", args.requirement.claim());

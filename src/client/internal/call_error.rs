@@ -13,8 +13,6 @@ use rustls::AlertDescription;
 use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt as _;
 
-use super::older_nodes;
-
 /// What messages call a node whose endpoint is not known.
 const UNKNOWN_ENDPOINT: &str = "the node";
 
@@ -242,7 +240,7 @@ impl CallError {
 
     /// A detail of the server's error, by its name in `ErrorInfo.metadata`.
     pub fn detail(&self, name: &str) -> Option<String> {
-        older_nodes::details(&self.status).remove(name)
+        self.status.get_details_error_info()?.metadata.remove(name)
     }
 
     /// The effect of a write, if the node states it. Its message then says the same.

@@ -5,7 +5,6 @@ mod call_error;
 mod connection;
 mod endpoint;
 mod failover;
-mod older_nodes;
 mod proxy_errors;
 mod request_headers;
 

@@ -108,11 +108,6 @@ async fn set(connection: &ConnectionArgs, mut regions: Vec<String>) -> Result<Ex
 
 /// The failure of the call, with what the state of the cluster says about it.
 fn explain(error: CallError, view: Option<&ClusterOverview>, regions: &[String]) -> Failure {
-    if error.code() == Code::Unimplemented {
-        return Failure::new("nothing was changed: the node runs an earlier version, which has no local reads")
-            .hint("upgrade all nodes, then run `quorate cluster upgrade`")
-            .because("UNIMPLEMENTED");
-    }
     let is_refused = error.code() == Code::FailedPrecondition;
     match view.filter(|_| is_refused).and_then(|view| region_hint(view, regions)) {
         Some(hint) => Failure::from(error).hint(hint),

@@ -187,10 +187,6 @@ impl ClusterOverview {
     /// The settings of the whole cluster, and whether its feature level can be raised.
     fn settings(&self) -> String {
         let level = self.asked.feature_level;
-        if level == 0 {
-            // Members are at level 1 or above. This node runs a version without feature levels.
-            return "feature level unknown: this node runs an earlier version".to_owned();
-        }
         let mut text = format!("feature level {level}");
         let everybody = self
             .members
@@ -379,7 +375,6 @@ mod tests {
             view.settings()
         };
         assert_eq!(at(&[Some(1), Some(2)]), "feature level 1");
-        assert!(view(vec![None]).settings().contains("earlier version"), "who tells no level knows of none");
         assert_eq!(at(&[Some(2), None]), "feature level 1", "one does not answer");
         assert!(at(&[Some(2), Some(3)]).contains("every member supports 2"), "{}", at(&[Some(2), Some(3)]));
     }

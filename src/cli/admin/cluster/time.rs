@@ -6,13 +6,11 @@
 
 use std::time::Duration;
 
-use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{counted, print_answer};
 use quorate_wire::quorate::v1::{ConfirmTimeRequest, RepairTimeRequest, RevivedRelationship};
 use serde_json::{Value, json};
-use tonic::Code;
 
 pub(super) const CONFIRM_EXAMPLES: &str = "\
 Examples:
@@ -47,22 +45,9 @@ fn text_of(time: Option<impl ToString>) -> String {
     time.map(|time| time.to_string()).unwrap_or_default()
 }
 
-/// The failure of a call that an earlier version does not have, and answers like a server of something else.
-fn explain(error: CallError) -> Failure {
-    if error.code() != Code::Unimplemented {
-        return error.into();
-    }
-    Failure::new(
-        "nothing was changed: the node runs an earlier version, which follows its clock at once and repairs no time",
-    )
-    .hint("ask an upgraded node with --endpoint; `quorate cluster status` shows the versions")
-    .because("UNIMPLEMENTED")
-}
-
 pub(super) async fn confirm(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let answer =
-        cluster.write(async |node| node.cluster().confirm_time(ConfirmTimeRequest {}).await).await.map_err(explain)?;
+    let answer = cluster.write(async |node| node.cluster().confirm_time(ConfirmTimeRequest {}).await).await?;
     let time = text_of(answer.time);
     let mut lines = vec![format!("it is {time}")];
     if answer.confirmed.is_empty() {
@@ -71,7 +56,7 @@ pub(super) async fn confirm(connection: &ConnectionArgs) -> Result<Exit, Failure
     for (nodes, what) in [
         (&answer.confirmed, "follows its clock now"),
         (&answer.differing, "has another time: correct its clock, or ask that node"),
-        (&answer.unanswered, "did not answer, or runs an earlier version"),
+        (&answer.unanswered, "did not answer"),
     ] {
         lines.extend(nodes.iter().map(|id| format!("node {id} {what}")));
     }
@@ -88,9 +73,9 @@ pub(super) async fn repair(connection: &ConnectionArgs, RepairArgs { dry_run }: 
     let cluster = connection.open(REPAIR_TIMEOUT)?;
     let request = RepairTimeRequest { dry_run };
     let answer = if dry_run {
-        cluster.read(async |node| node.cluster().repair_time(request).await).await.map_err(explain)?
+        cluster.read(async |node| node.cluster().repair_time(request).await).await?
     } else {
-        cluster.write(async |node| node.cluster().repair_time(request).await).await.map_err(explain)?
+        cluster.write(async |node| node.cluster().repair_time(request).await).await?
     };
     let from = text_of(answer.log_time);
     let to = text_of(answer.clock_time);

@@ -115,20 +115,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     });
     let (original, name, display_name) = prepared.await.unwrap_or_else(|| Err(stopped(interrupt.exit())))?;
     let language = original.store.language.clone();
-    let request =
-        CreateStoreRequest { name: String::new(), language, incomplete: true, display_name: display_name.clone() };
+    let request = CreateStoreRequest { name: String::new(), language, incomplete: true, display_name };
     let copy =
         cluster.write(async |node| node.stores().create_store(request.clone()).await).await?.store.unwrap_or_default();
-    let filled = interrupt.unless_interrupted(async {
-        if copy.display_name != display_name {
-            return Err(Failure::new(
-                "nothing was restored: the node is older than this command, and drops the display name",
-            )
-            .hint("name an upgraded node with --endpoint"));
-        }
-        fill(connection, &args, &original, &copy).await
-    });
-    let filled = filled.await;
+    let filled = interrupt.unless_interrupted(fill(connection, &args, &original, &copy)).await;
     let (relationships, unowned) = match filled.unwrap_or_else(|| Err(stopped(interrupt.exit()))) {
         Ok(filled) => filled,
         Err(failure) => {

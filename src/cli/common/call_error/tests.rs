@@ -162,21 +162,16 @@ fn the_message_is_the_servers_with_its_reason() {
 }
 
 #[test]
-fn the_effect_is_read_from_the_details_and_only_without_them_from_the_words() {
+fn the_effect_is_read_from_the_details_and_never_from_the_words() {
     use quorate_core::model::{Error, ErrorCode};
     const NOTHING: &str = "nothing was written: why (UNAVAILABLE)";
-    const UNKNOWN: &str = "the outcome of the write is unknown: why";
     const BY_ATTEMPT: &str = "nothing was written by this attempt: why";
     for (message, stated, effect, printed) in [
         (BY_ATTEMPT, Some(Effect::None), Effect::None, NOTHING.to_owned()),
         ("other words", Some(Effect::None), Effect::None, "other words (UNAVAILABLE)".to_owned()),
         ("nothing was written: why", Some(Effect::Unknown), Effect::Unknown, NOTHING.to_owned()),
         ("why", Some(Effect::Partial), Effect::Partial, "why (UNAVAILABLE)".to_owned()),
-        // Older nodes.
-        (BY_ATTEMPT, None, Effect::None, NOTHING.to_owned()),
-        ("nothing was changed: why", None, Effect::None, "nothing was changed: why (UNAVAILABLE)".to_owned()),
         ("why", None, Effect::None, NOTHING.to_owned()),
-        (UNKNOWN, None, Effect::Unknown, format!("{UNKNOWN} (UNAVAILABLE)")),
     ] {
         let error = stated.into_iter().fold(Error::new(ErrorCode::Unavailable, message), Error::with_effect);
         let error = CallError::new(CallKind::Write, "a:1", quorate_convert::to_status(error));
@@ -184,13 +179,4 @@ fn the_effect_is_read_from_the_details_and_only_without_them_from_the_words() {
         let failure = WriteKey::random().explain(error);
         assert_eq!((failure.message(), failure.exit() == Exit::Unknown), (printed.as_str(), effect == Effect::Unknown));
     }
-}
-
-#[test]
-fn the_limit_of_suspensions_is_recognised_on_older_nodes() {
-    let details = ErrorDetails::with_error_info("RESOURCE_EXHAUSTED", "quorate", HashMap::new());
-    let message = "nobody was suspended: the limit of 9 suspensions in all stores together is reached";
-    let error =
-        CallError::new(CallKind::Write, "a:1", Status::with_error_details(Code::ResourceExhausted, message, details));
-    assert_eq!(error.detail("limit").as_deref(), Some("suspensions"));
 }

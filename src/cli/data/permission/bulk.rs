@@ -65,9 +65,8 @@ impl Count {
     }
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, mut args: BulkArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     let mut consistency = BatchConsistency::new(args.consistency.to_wire()?);
     let (mut input, size) = input_file::open(&args.file)?;
     // Ignore an error: reading the lines reports it.

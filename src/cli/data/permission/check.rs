@@ -70,7 +70,6 @@ fn parse_resource(text: &str) -> Result<ObjectRef, String> {
 
 pub(super) async fn run(connection: &ConnectionArgs, mut args: CheckArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     args.subject = ValueSpeller::new(connection).subject(args.subject).await?;
     if args.content_change {
         return content_change(connection, args).await;

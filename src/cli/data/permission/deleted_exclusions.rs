@@ -237,9 +237,8 @@ impl DeletedExclusions {
             ListDeletedRelationshipsRequest { consistency, filter, all_versions: true, denying, suspensions: false };
         match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
             Ok(listed) => {
-                self.is_incomplete.fetch_or(listed.truncated || !listed.all_versions, Ordering::Relaxed);
-                // A node of an older version ignores `denying`, so the values that it lists were not tested against the check.
-                Ok(if listed.all_versions || request.denying.is_none() { listed.relationships } else { Vec::new() })
+                self.is_incomplete.fetch_or(listed.truncated, Ordering::Relaxed);
+                Ok(listed.relationships)
             }
             Err(error) => self.pass_over(error).map(|()| Vec::new()),
         }

@@ -142,24 +142,16 @@ fn to_request(args: &FilterArgs) -> Result<FilterResourcesRequest, Failure> {
     })
 }
 
-/// Asks for a filter. Refuses the answer of a node that has ignored a part of the request: its bans might match no row.
+/// Asks for a filter.
 pub(super) async fn ask(
     cluster: &Connection,
     request: &FilterResourcesRequest,
 ) -> Result<FilterResourcesResponse, Failure> {
-    let answer = cluster.read(async |node| node.filters().filter_resources(request.clone()).await).await?;
-    let is_described = request.id_type.is_some() || !request.column_types.is_empty();
-    if !answer.column_types_applied
-        && (is_described || !request.fixed_values.is_empty() || request.placeholder_offset > 0)
-    {
-        return Err(Failure::new("the node does not know column types, fixed values or offsets; upgrade it to 1.1"));
-    }
-    Ok(answer)
+    Ok(cluster.read(async |node| node.filters().filter_resources(request.clone()).await).await?)
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, mut args: FilterArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     let request = to_request(&args)?;
     if args.verification.verify.is_some() {
         return filter_verify::run(connection, &args.verification, request).await;

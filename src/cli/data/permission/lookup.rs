@@ -61,9 +61,8 @@ pub(super) struct LookupResourcesArgs {
     consistency: ConsistencyArgs,
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, mut args: LookupResourcesArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, args: LookupResourcesArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     let request = LookupResourcesRequest {
         consistency: Some(args.consistency.to_wire()?),
         resource_object_type: args.resource_type.to_string(),
@@ -221,12 +220,8 @@ pub(super) struct LookupSubjectsArgs {
     consistency: ConsistencyArgs,
 }
 
-pub(super) async fn lookup_subjects(
-    connection: &ConnectionArgs,
-    mut args: LookupSubjectsArgs,
-) -> Result<Exit, Failure> {
+pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSubjectsArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     let (subject_type, relation) = &args.subjects;
     let request = LookupSubjectsRequest {
         consistency: Some(args.consistency.to_wire()?),

@@ -14,8 +14,6 @@ use quorate_convert::from_json_text;
 use quorate_core::model::SchemaVersionId;
 use quorate_validation::text_format::relationship_syntax::look_alike_in;
 
-use crate::long_integers;
-
 mod bulk;
 mod check;
 mod deleted_exclusions;
@@ -100,13 +98,6 @@ pub struct ContextArgs {
 }
 
 impl ContextArgs {
-    /// Gives long integers the form that the node understands.
-    async fn adapt(&mut self, connection: &ConnectionArgs) {
-        if let Some(context) = self.context.as_mut().filter(|context| long_integers::has_any(context)) {
-            long_integers::form_for(connection).await.adapt_context(context);
-        }
-    }
-
     /// Converts the context to the wire format.
     pub fn to_wire(&self) -> Option<Struct> {
         self.context.clone()

@@ -74,9 +74,8 @@ pub(super) struct ReviewArgs {
     consistency: ConsistencyArgs,
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, mut args: ReviewArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, args: ReviewArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    args.context.adapt(connection).await;
     let asked = args.consistency.to_wire_or_full()?;
     let is_named = connection.past().is_some() || matches!(asked.requirement, Some(Requirement::AtExactSnapshot(_)));
     let query = ReviewQuery { connection, args: &args, asked, is_named };

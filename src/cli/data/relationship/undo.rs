@@ -185,10 +185,7 @@ async fn undo(
             tally.last = (part.index, part.write);
         }
         let passed_over = tally.as_before + tally.left;
-        for mut undone in part.relationships {
-            // An earlier version does not say what remains, so all that it leaves may.
-            let is_done = matches!(undone.result(), UndoResult::Restored | UndoResult::Deleted | UndoResult::AsBefore);
-            undone.remains |= !part.marks_remaining && !is_done;
+        for undone in part.relationships {
             tally.add(&undone);
             show(undone)?;
         }

@@ -32,7 +32,7 @@ impl Health {
 /// The voters of the whole cluster, with or without a pod, as one node reports them.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Membership {
-    /// Their current number. Nodes of 1.0 do not report it.
+    /// Their current number; `None` without the metrics of the node.
     voters: Option<f64>,
     /// Whether a voter was down when the node last polled the members, which is some seconds ago.
     has_voter_down: bool,
@@ -43,7 +43,6 @@ pub(super) fn read_metrics(text: &str) -> (Health, Membership) {
     let value =
         |series: &str| text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse::<f64>().ok());
     let is_set = |series: &str| value(series).is_some_and(|value| value > 0.0);
-    let has_problem = |code: &str| text.contains(&format!("\nquorate_problems{{code=\"{code}\""));
     let is_current =
         is_set("quorate_ready") && value("quorate_state_age_seconds").is_some_and(|age| age < MAX_STATE_AGE);
     let roles = [
@@ -58,16 +57,7 @@ pub(super) fn read_metrics(text: &str) -> (Health, Membership) {
         Some((_, health)) if is_current || health.problem().is_some() => health,
         _ => Health::Unhealthy("has not caught up with a leader"),
     };
-    let voters = value("quorate_voters");
-    let has_voter_down = if voters.is_some() {
-        is_set("quorate_voters_down")
-    } else {
-        // A cluster of one or two voters always has NO_RESERVE, and a learner can be the cause of the other problems.
-        let has_member_down =
-            ["NO_ANSWER", "NODE_EMPTY"].into_iter().any(has_problem) || text.contains("warning=\"FENCED\"");
-        has_problem("NO_MAJORITY") || (has_problem("NO_RESERVE") && has_member_down)
-    };
-    (health, Membership { voters, has_voter_down })
+    (health, Membership { voters: value("quorate_voters"), has_voter_down: is_set("quorate_voters_down") })
 }
 
 /// One pod of the set, whether or not it exists.
@@ -244,14 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_the_first_release_report_a_lost_voter_by_their_problems() {
-        let is_down = |codes: &[&str]| {
-            let lines =
-                codes.iter().map(|code| format!("\nquorate_problems{{code=\"{code}\",warning=\"\",runbook=\"a\"}} 1"));
-            read_metrics(&Vec::from_iter(lines).concat()).1.has_voter_down
-        };
-        assert!(is_down(&["NO_RESERVE", "NO_ANSWER"]) && is_down(&["NO_MAJORITY"]));
-        assert!(!is_down(&["NO_RESERVE"]) && !is_down(&["NO_ANSWER"]) && !is_down(&[]));
+    fn a_node_reports_a_voter_that_is_down() {
         assert_eq!(
             read_metrics("quorate_voters 3\nquorate_voters_down 1\n").1,
             Membership { has_voter_down: true, ..THREE }
