@@ -3,12 +3,14 @@
 //!
 //! A digest lets a node and an edge find out whether they have the same relationships. Its bytes are part of the
 //! protocol, since the two may have different versions. Also converts a point's questions (the permissions that it
-//! answers checks for) and its predecessor (the process that used its directory before).
+//! answers checks for) and its predecessor (the process that used its directory before), and refuses points that would
+//! miss bans.
 
 use quorate_core::enforcement::Predecessor;
-use quorate_core::model::{CaveatUse, Error, Language, RelationName, Tuple, TupleKey, TypeName};
+use quorate_core::model::{CaveatUse, Error, ErrorCode, Language, RelationName, Tuple, TupleKey, TypeName};
 use quorate_core::schema::Question;
-use quorate_wire::quorate::v1::{PointQuestion, RegisterPoint};
+use quorate_wire::quorate::v1::{FollowScope, PointQuestion, RegisterPoint};
+use tonic::metadata::MetadataMap;
 
 use crate::json::{from_json_text, to_json_text};
 
@@ -92,6 +94,24 @@ pub fn to_questions(language: Language, questions: Vec<PointQuestion>) -> Result
     questions.into_iter().map(to).collect()
 }
 
+/// Refuses a point that would allow what the cluster denies: one that ignores suspensions, or an edge of 1.2, in which a
+/// stored integer beyond 2⁵³ does not equal the same integer in a check.
+///
+/// The code is `PermissionDenied`, at which an edge discards its data. After most other errors, an edge with a maximum
+/// staleness goes on answering.
+pub fn require_supported_point(metadata: &MetadataMap, scope: &FollowScope) -> Result<(), Error> {
+    const IGNORES_SUSPENSIONS: &str = "this enforcement point would allow suspended subjects: upgrade it to 1.7.0 or \
+                                       later. A point of your own must deny them, and set `knows_suspensions`";
+    const MISSES_BANS: &str = "an edge of 1.2 can miss a ban with an integer beyond 2^53: upgrade it to 1.7.0 or later";
+    if !scope.knows_suspensions {
+        return Err(Error::new(ErrorCode::PermissionDenied, IGNORES_SUSPENSIONS));
+    }
+    if metadata.get("user-agent").is_some_and(|agent| agent.as_bytes().starts_with(b"quorate/1.2.")) {
+        return Err(Error::new(ErrorCode::PermissionDenied, MISSES_BANS));
+    }
+    Ok(())
+}
+
 /// The predecessor that a point names. Edges of earlier builds name only `successor_of`, also from a copied directory.
 pub fn to_predecessor(point: &RegisterPoint) -> Option<Predecessor> {
     let instance = if point.folder_of == 0 { point.successor_of } else { point.folder_of };
@@ -151,6 +171,31 @@ mod tests {
             let stored = tuple("a", context, Some(7));
             let received = to_stored_tuple(from_tuple(&stored)).expect("valid");
             assert_eq!(digest(&[&stored]), digest(&[&received]), "{context:?}");
+        }
+    }
+
+    #[test]
+    fn a_long_integer_keeps_its_digits_on_the_way_to_a_point() {
+        let context = r#"{"a":[{"b":1790000000000000001}],"c":-9007199254740995,"d":"1790000000000000001","e":"7."}"#;
+        let stored = tuple("a", Some(context), None);
+        assert_eq!(crate::to_tuple(Language::Spicedb, Some(from_tuple(&stored))), Ok(stored));
+    }
+
+    #[test]
+    fn only_a_point_that_would_miss_bans_is_refused() {
+        for (agent, knows_suspensions, is_refused) in [
+            ("quorate/1.2.0 tonic/0.14.9", true, true),
+            ("quorate/1.7.0 tonic/0.14.9", false, true),
+            ("quorate/1.7.0 tonic/0.14.9", true, false),
+            ("quorate/1.20.0", true, false),
+            ("tonic/0.14.9", true, false),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", agent.parse().expect("valid"));
+            let scope = FollowScope { knows_suspensions, ..FollowScope::default() };
+            let refusal = require_supported_point(&metadata, &scope).err();
+            assert_eq!(refusal.is_some(), is_refused, "{agent}, {knows_suspensions}");
+            assert!(refusal.is_none_or(|error| error.message.contains("upgrade it to 1.7.0")));
         }
     }
 

@@ -9,7 +9,6 @@ mod errors;
 mod filters;
 mod freshness;
 mod json;
-mod long_integers;
 mod lookups;
 mod proofs;
 mod reflection;
@@ -25,12 +24,13 @@ mod zookie_list;
 pub use addition::AdditionWindow;
 pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_decision, to_request_context};
 pub use descriptors::{descriptors, message_json};
-pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
+pub use enforcement_point::{
+    RelationshipDigest, from_questions, require_supported_point, to_predecessor, to_questions,
+};
 pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use filters::to_column_storage;
 pub use freshness::{Consistency, RequiredFreshness, from_consistency, has_own_names, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
-pub use long_integers::LongIntegers;
 pub use lookups::{
     encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects, to_resource_query,
     to_subject_query, with_known_objects,

@@ -155,7 +155,6 @@ impl Process {
             held,
             bounds: PointLimits::default(),
             keeps_to_scope: false,
-            knows_suspensions: true,
             knows_additions: false,
         };
         Box::new(move |services| {

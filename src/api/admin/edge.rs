@@ -9,7 +9,9 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http::Extensions;
 use quorate_audit::AdminRequest;
-use quorate_convert::{LongIntegers, Zookie, from_suspension_update, from_tuple, to_predecessor, to_questions};
+use quorate_convert::{
+    Zookie, from_suspension_update, from_tuple, require_supported_point, to_predecessor, to_questions,
+};
 use quorate_core::model::{
     EnforcementMode, EnforcementModes, Error, ErrorCode, Floor, Floors, PointName, Revision, RolloutBy, RolloutShare,
     SilenceLimit, TypeEnforcementMode, TypeName, TypeRelation,
@@ -52,26 +54,25 @@ impl EdgeService for Handlers {
         let call = call(&self.services, &request).await?;
         let bounds = point_limits(request.extensions())?;
         let keeps_to_scope = keeps_to_scope(request.metadata())?;
-        let integers = LongIntegers::for_caller(request.metadata());
-        let mut requests = request.into_inner();
+        let (headers, _, mut requests) = request.into_parts();
         let Some(RequestMessage::Scope(scope)) = requests.message().await?.and_then(|first| first.message) else {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, FIRST)));
         };
+        require_supported_point(&headers, &scope).map_err(to_status)?;
         let questions = to_questions(call.language, scope.questions).map_err(to_status)?;
         let held = scope.held.map(|held| PointPosition {
             lineage: Lineage(held.lineage),
             index: Revision::new(held.index),
             history_hash: held.history_hash,
         });
-        let (knows_suspensions, knows_additions) = (scope.knows_suspensions, scope.knows_additions);
-        let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions, knows_additions };
+        let follow = Follow { questions, held, bounds, keeps_to_scope, knows_additions: scope.knows_additions };
         // A point that disconnects in the middle has made no error.
         let requests = requests.take_while(|request| std::future::ready(request.is_ok()));
         let requests = requests.filter_map(|request| std::future::ready(request.ok())).map(to_point_message).boxed();
         let events = self.services.enforcement.follow(call, follow, requests).await.map_err(to_status)?;
         let services = Arc::clone(&self.services);
         let responses = events.map(move |event| from_event(&services, event?));
-        let responses = responses.map(move |response| response.map(|it| integers.adapt(it)).map_err(to_status));
+        let responses = responses.map(|response| response.map_err(to_status));
         Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
     }
 
@@ -141,11 +142,9 @@ impl EdgeService for Handlers {
     ) -> Result<Response<wire::DigestScopeResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let bounds = point_limits(request.extensions())?;
-        let integers = LongIntegers::for_caller(request.metadata());
         let wire::DigestScopeRequest { questions, index } = request.into_inner();
         let questions = to_questions(call.language, questions).map_err(to_status)?;
-        let digest =
-            self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds, integers).await;
+        let digest = self.services.enforcement.digest_scope(call, questions, Revision::new(index), &bounds).await;
         let digest = digest.map_err(to_status)?;
         let sum = digest.to_bytes().to_vec();
         let relationships = digest.relationships();

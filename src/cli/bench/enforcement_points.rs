@@ -105,11 +105,9 @@ impl SimulatedPoint {
         let connection = self.node.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let (requests, receiver) = mpsc::channel(MESSAGE_QUEUE);
         let question = PointQuestion { resource_type: "doc".to_owned(), permission: "viewer".to_owned() };
-        send(
-            &requests,
-            RequestMessage::Scope(FollowScope { questions: vec![question], held: self.held, ..FollowScope::default() }),
-        )
-        .await?;
+        let scope =
+            FollowScope { questions: vec![question], held: self.held, knows_suspensions: true, knows_additions: false };
+        send(&requests, RequestMessage::Scope(scope)).await?;
         let request = self.metadata.stream(ReceiverStream::new(receiver));
         let mut messages = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
         let register = RegisterPoint {

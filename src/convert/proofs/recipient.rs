@@ -20,7 +20,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{IntoRequest, Request};
 
 use super::redaction::redact;
-use super::trace::{to_trace, without_reasons};
+use super::trace::to_trace;
 use crate::descriptors::{descriptors, message_json};
 
 const TYPED: &str = "typed";
@@ -110,15 +110,15 @@ impl ProofRecipient<'_> {
         if self.binding.types().is_some() { ProofForm::Typed } else { self.form }
     }
 
-    /// What the client gets of a node's answer to a request in the [upstream form](Self::upstream_form). An earlier node
-    /// sends a trace whatever was asked; of that, a key that is bound to types gets only the result.
+    /// What the client gets of a node's answer to a request in the [upstream form](Self::upstream_form). A trace cannot be
+    /// redacted, so a key that is bound to types gets none.
     pub fn relay(self, debug: DebugInformation) -> DebugInformation {
         if self.binding.types().is_none() {
             return debug;
         }
         match typed_explanation(&debug) {
             Some(explanation) => self.debug_information(explanation, debug.schema_used),
-            None => DebugInformation { check: debug.check.map(without_reasons), ..debug },
+            None => DebugInformation { check: None, ..debug },
         }
     }
 }

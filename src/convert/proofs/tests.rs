@@ -211,19 +211,15 @@ fn nothing_of_another_type_is_left() {
 }
 
 #[test]
-fn of_the_trace_of_an_earlier_node_a_bound_key_gets_only_the_result() {
+fn an_edge_passes_no_unredacted_trace_to_a_bound_key() {
     let viewer = proof("document:a#viewer", Verdict::True, vec![step(tuple("document:a#viewer@user:b", None), None)]);
     let root = with_context(proof("document:a#view", Verdict::True, vec![step(None, Some(viewer))]), r#"{"n":1}"#);
     let unbound = KeyBinding::unlimited();
-    let earlier = served(&whole(root), &unbound, ProofForm::Trace);
+    let trace = served(&whole(root), &unbound, ProofForm::Trace);
     for form in FORMS {
-        assert_eq!(ProofRecipient { binding: &unbound, form }.relay(earlier.clone()), earlier);
-        let relayed = ProofRecipient { binding: &bound_to(&["document"]), form }.relay(earlier.clone());
-        let trace = relayed.check.expect("given");
-        assert_eq!(sources(&trace), ["quorate:not shown to this key"]);
-        let info = trace.caveat_evaluation_info.expect("kept");
-        assert_eq!(info.result(), wire::caveat_eval_info::Result::True);
-        assert!(info.context.expect("given").fields.is_empty());
+        assert_eq!(ProofRecipient { binding: &unbound, form }.relay(trace.clone()), trace);
+        let relayed = ProofRecipient { binding: &bound_to(&["document"]), form }.relay(trace.clone());
+        assert_eq!(relayed.check, None);
     }
 }
 

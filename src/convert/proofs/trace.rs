@@ -19,18 +19,6 @@ pub(super) fn to_trace(explanation: &Explanation) -> Option<CheckDebugTrace> {
     Some(CheckDebugTrace { duration: explanation.duration, ..root })
 }
 
-/// The query and the result of a trace, without any reasons.
-pub(super) fn without_reasons(trace: CheckDebugTrace) -> CheckDebugTrace {
-    let without_values = |info| CaveatEvalInfo { context: Some(prost_types::Struct::default()), ..info };
-    CheckDebugTrace {
-        caveat_evaluation_info: trace.caveat_evaluation_info.map(without_values),
-        optional_expires_at: None,
-        source: to_source(&[Note::Redacted]),
-        resolution: Some(Resolution::WasCachedResult(false)),
-        ..trace
-    }
-}
-
 fn from_outline(outline: &ProofOutline<'_>, subject: Option<&SubjectReference>, last_id: &mut u32) -> CheckDebugTrace {
     *last_id += 1;
     let trace_operation_id = last_id.to_string();

@@ -2,9 +2,8 @@
 //! travels as a string of its digits and a point: `"1790000000000000001."`. Every version, and SpiceDB, reads that string
 //! exactly for a numeric parameter. The point tells it from a string that a client meant as one.
 //!
-//! A relationship stores such an integer as a JSON number with all its digits. Versions before 1.3 round that number as they
-//! round a check's, so the two still match after a rollback; they would not match the string. Stored doubles are never taken
-//! for such integers: their text has a fraction or an exponent.
+//! A relationship stores such an integer as a JSON number with all its digits. Stored doubles are never taken for such
+//! integers: their text has a fraction or an exponent.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -25,8 +24,8 @@ pub(super) fn read_long_integer(text: &str) -> Option<Number> {
     (long_integer(&number)? == text).then_some(number)
 }
 
-/// The double that versions before 1.3 make of the integer, if `text` is the string of a long one.
-pub fn rounded_long_integer(text: &str) -> Option<f64> {
+/// The double that a `Struct` makes of the integer, if `text` is the string of a long one.
+fn rounded_long_integer(text: &str) -> Option<f64> {
     read_long_integer(text)?.as_f64()
 }
 

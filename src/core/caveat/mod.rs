@@ -45,6 +45,6 @@ pub use compiled_caveat::{Caveat, CaveatOutcome, MAX_EXPRESSION_BYTES};
 pub use context::{CaveatContext, ContextParseError};
 pub use dialect::Dialect;
 pub use error::{CompileError, ContextError, EvaluationError};
-pub use long_integers::{long_integer, rounded_long_integer, to_stored_form};
+pub use long_integers::{long_integer, to_stored_form};
 pub use parameter_type::{ParameterType, ParameterTypeError};
 pub(crate) use partial_evaluation::{Formula, PartialArgument, ValueTest};

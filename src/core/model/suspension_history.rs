@@ -222,11 +222,6 @@ impl SuspensionHistory {
         SuspensionScope::covering(store).into_iter().filter_map(|scope| self.by_scope.get(&scope))
     }
 
-    /// Whether anybody may ever have been suspended in `store`.
-    pub fn was_used_in(&self, store: StoreId) -> bool {
-        self.complete_from > Revision::ZERO || self.covering(store).next().is_some()
-    }
-
     /// Whether anybody is suspended in `store` in the state `at`, or in a later one.
     pub fn has_any_from(&self, store: StoreId, at: Revision) -> bool {
         self.covering(store).any(|of_scope| of_scope.in_force > 0) || self.has_changed_after(store, at)

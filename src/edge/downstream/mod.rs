@@ -7,7 +7,6 @@
 //! `backlog` (the messages for them) and `registry` (what they confirm).
 
 mod backlog;
-mod floors;
 mod history;
 mod registry;
 mod service;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
-use quorate_convert::{AdditionWindow, LongIntegers, to_questions, to_status};
+use quorate_convert::{AdditionWindow, require_supported_point, to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
 use quorate_io::detach_stream;
@@ -91,23 +91,18 @@ impl EdgeService for DownstreamService {
         const STOPPING: &str = "this edge is stopping; continue at another one, from the last confirmed state";
         const WRONG: &str = "the edge above has discarded what it has sent; load everything again";
         let key_limits = self.key_limits(request.metadata().as_ref(), "Follow")?;
-        let integers = LongIntegers::for_caller(request.metadata());
-        let mut requests = request.into_inner();
+        let (headers, _, mut requests) = request.into_parts();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message())
             .await
             .map_err(|_| Status::deadline_exceeded(SCOPE_FIRST))??;
         let Some(FollowerMessage::Scope(scope)) = first.and_then(|first| first.message) else {
             return Err(refused(ErrorCode::InvalidArgument, SCOPE_FIRST));
         };
+        require_supported_point(&headers, &scope).map_err(to_status)?;
         let questions = to_questions(self.shared.language(), scope.questions).map_err(to_status)?;
         key_limits.check(&questions).map_err(to_status)?;
         let window = scope.knows_additions.then(|| watch::Sender::new(AdditionWindow::default()));
-        let follow = FollowedScope {
-            questions: questions.into(),
-            key_limits,
-            knows_suspensions: scope.knows_suspensions,
-            window,
-        };
+        let follow = FollowedScope { questions: questions.into(), key_limits, window };
         let shared = Arc::clone(&self.shared);
         let mut discarded = self.shared.downstream.discarded.subscribe();
         let discards = *discarded.borrow_and_update();
@@ -140,8 +135,7 @@ impl EdgeService for DownstreamService {
             }
             shared.downstream.heard.notify_one();
         });
-        let responses = ReceiverStream::new(responses).map(move |response| response.map(|it| integers.adapt(it)));
-        Ok(detach_stream(Response::new(responses.boxed()), CallMessage::into_bytes))
+        Ok(detach_stream(Response::new(ReceiverStream::new(responses).boxed()), CallMessage::into_bytes))
     }
 
     async fn list_points(&self, request: Request<ListPointsRequest>) -> Result<Response<ListPointsResponse>, Status> {
@@ -160,15 +154,10 @@ impl EdgeService for DownstreamService {
         request: Request<DigestScopeRequest>,
     ) -> Result<Response<DigestScopeResponse>, Status> {
         let key_limits = self.key_limits(request.metadata().as_ref(), "DigestScope")?;
-        // The digest depends on the version of the point that holds the relationships.
-        let agent = request.metadata().get("user-agent").cloned();
         let request = request.into_inner();
         let questions = to_questions(self.shared.language(), request.questions.clone()).map_err(to_status)?;
         key_limits.check(&questions).map_err(to_status)?;
-        let ask = self.shared.cluster.read(request, DIGEST_TIMEOUT, |channel, mut request| {
-            if let Some(agent) = &agent {
-                request.metadata_mut().insert("user-agent", agent.clone());
-            }
+        let ask = self.shared.cluster.read(request, DIGEST_TIMEOUT, |channel, request| {
             async move { EdgeServiceClient::new(channel).digest_scope(request).await }.boxed()
         });
         Ok(Response::new(ask.await?))

@@ -17,13 +17,12 @@ use quorate_wire::quorate::v1::follow_request::Message as FollowerMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     Fenced, FollowRequest, FollowResponse, FollowedChanges, FollowedRelation, FollowedRelationships, FollowedSchema,
-    Following, HeldState, Loaded, Progress, RegisterPoint, Registered,
+    Following, HeldState, Loaded, RegisterPoint, Registered,
 };
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 
 use super::backlog::{BacklogMessage, BacklogPosition};
-use super::floors::FollowerFloors;
 use super::history::{History, history_of};
 use super::registry::DownstreamEdge;
 use crate::clock;
@@ -48,7 +47,6 @@ type Window = watch::Sender<AdditionWindow>;
 pub(super) struct FollowedScope {
     pub(super) questions: Arc<[Question]>,
     pub(super) key_limits: PointLimits,
-    pub(super) knows_suspensions: bool,
     /// `None` for an edge that knows no additions, and is sent all relationships again instead.
     pub(super) window: Option<Window>,
 }
@@ -59,7 +57,6 @@ pub(super) struct StreamStart {
     held: Option<(HeldState, Arc<Schemas>, SentSuspensions, BacklogPosition)>,
     /// Whether the follower has a state that is not part of the cluster's history.
     is_lost: bool,
-    knows_suspensions: bool,
     window: Option<Window>,
     state: Arc<State>,
     position: BacklogPosition,
@@ -166,7 +163,7 @@ impl StreamStart {
         }
         let is_lost = history == History::Lost;
         let window = follow.window.clone();
-        Ok(Self { lineage, held, is_lost, knows_suspensions: follow.knows_suspensions, window, state, position })
+        Ok(Self { lineage, held, is_lost, window, state, position })
     }
 }
 
@@ -179,9 +176,7 @@ pub(super) struct StateSender {
     /// The relations that the edge receives.
     relations: Relations,
     position: BacklogPosition,
-    knows_suspensions: bool,
     window: Option<Window>,
-    floors: FollowerFloors,
 }
 
 impl StateSender {
@@ -193,12 +188,10 @@ impl StateSender {
         begin: StreamStart,
     ) -> Result<(), Status> {
         const LOST: &str = "its state is not known to be part of the cluster's history";
-        let StreamStart { lineage, held, is_lost, knows_suspensions, window, state, position } = begin;
+        let StreamStart { lineage, held, is_lost, window, state, position } = begin;
         let mut changed = shared.downstream.changed.subscribe();
         let relations = Relations::new();
-        let floors = FollowerFloors::default();
-        let mut sender =
-            Self { shared, questions, answers, lineage, relations, position, knows_suspensions, window, floors };
+        let mut sender = Self { shared, questions, answers, lineage, relations, position, window };
         let store = state.zookie.store.get();
         let continues = held.is_some();
         sender.send(Message::Following(Following { lineage, store, continues })).await?;
@@ -212,7 +205,6 @@ impl StateSender {
                 sender.relations = needed(&schemas, &sender.questions, false)?;
                 sender.position = position;
                 sender.send(Message::Schema(from_schemas(&schemas, (index, history_hash), &sender.relations))).await?;
-                sender.floors.learn(&schemas);
                 sender.settings(&state, index, &suspensions).await?;
                 sender.send(Message::Loaded(Loaded { index, time_ms: state.time.0, history_hash })).await?;
             }
@@ -268,26 +260,8 @@ impl StateSender {
             }
             BacklogMessage::Schema(schemas) => return self.send_schemas(schemas).await,
             BacklogMessage::Modes(modes) => self.send(Message::Modes(modes.clone())).await,
-            BacklogMessage::Floors(floors) => {
-                self.floors.own.clone_from(floors);
-                self.send(Message::Floors(self.floors.current())).await
-            }
-            BacklogMessage::Suspensions(change, _) if self.knows_suspensions => {
-                self.send(Message::Suspensions(change.clone())).await
-            }
-            BacklogMessage::Suspensions(change, after) => {
-                self.floors.is_substituted = !to_suspended(after).is_none();
-                if !self.floors.is_substituted {
-                    // First, so that the edge does not answer from a state in which somebody was suspended.
-                    self.send(Message::Progress(Progress {
-                        index: change.index,
-                        time_ms: 0,
-                        history_hash: change.history_hash,
-                    }))
-                    .await?;
-                }
-                self.send(Message::Floors(self.floors.current())).await
-            }
+            BacklogMessage::Floors(floors) => self.send(Message::Floors(floors.clone())).await,
+            BacklogMessage::Suspensions(change, _) => self.send(Message::Suspensions(change.clone())).await,
             BacklogMessage::Progress(progress) => self.send(Message::Progress(*progress)).await,
         };
         sent.map(ControlFlow::Continue)
@@ -303,10 +277,6 @@ impl StateSender {
             return Ok(ControlFlow::Break(()));
         }
         self.relations = now;
-        self.floors.learn(schemas);
-        if self.floors.is_substituted {
-            self.send(Message::Floors(self.floors.current())).await?;
-        }
         let (index, history_hash) = (schemas.sent.index, schemas.sent.history_hash);
         let schema = from_schemas(schemas, (index, history_hash), &self.relations);
         self.send(Message::Schema(FollowedSchema { adds: addition.is_some(), ..schema })).await?;
@@ -368,9 +338,9 @@ impl StateSender {
     }
 
     /// Sends the `suspensions` at `index`, and the modes and floors of the newest `state`.
-    async fn settings(&mut self, state: &State, index: u64, suspensions: &SentSuspensions) -> Result<(), Status> {
+    async fn settings(&self, state: &State, index: u64, suspensions: &SentSuspensions) -> Result<(), Status> {
         let suspended = to_suspended(suspensions);
-        if self.knows_suspensions && suspensions.is_some() {
+        if suspensions.is_some() {
             for page in SuspensionUpdate::pages(Revision::new(index), &suspended) {
                 self.send(Message::Suspensions(from_suspension_update(&page))).await?;
             }
@@ -378,11 +348,7 @@ impl StateSender {
         if let Some(modes) = &state.sent_modes {
             self.send(Message::Modes(modes.clone())).await?;
         }
-        self.floors.learn(&state.schemas);
-        self.floors.own = state.sent_floors.clone().unwrap_or_default();
-        self.floors.is_substituted = !self.knows_suspensions && !suspended.is_none();
-        // Also if there are none: the edge may still have the substitute of an earlier stream.
-        self.send(Message::Floors(self.floors.current())).await
+        self.send(Message::Floors(state.sent_floors.clone().unwrap_or_default())).await
     }
 }
 

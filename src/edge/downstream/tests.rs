@@ -8,7 +8,6 @@ use quorate_core::schema::{PointLimits, Question};
 use quorate_gate::forward_auth::Origin;
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
-use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::point_suspensions::Kind;
@@ -145,8 +144,8 @@ impl Lower {
         let mut client = EdgeServiceClient::new(endpoints.nodes[0].connect().await.expect("it listens"));
         let (words, requests) = mpsc::channel(8);
         let questions = from_questions(&["document#view".parse().expect("valid")]);
-        let scope = FollowRequest { message: Some(Word::Scope(FollowScope { questions, ..scope })) };
-        words.send(scope).await.expect("there is room");
+        let scope = FollowScope { questions, knows_suspensions: true, ..scope };
+        words.send(FollowRequest { message: Some(Word::Scope(scope)) }).await.expect("there is room");
         let answers =
             client.follow(endpoints.request(ReceiverStream::new(requests))).await.expect("it may").into_inner();
         Self { words, answers }
@@ -230,35 +229,45 @@ fn suspensions(index: u64, kind: Kind, suspended: &[&str], resumed: &[&str]) -> 
 }
 
 #[tokio::test]
-async fn a_follower_of_an_earlier_build_gets_the_strictest_floor_while_anybody_is_suspended() {
-    async fn strict_types(lower: &mut Lower) -> Vec<String> {
-        let told = |answer| match answer {
-            Message::Floors(floors) => Some(floors.floors),
-            Message::Suspensions(_) => panic!("it cannot read that"),
-            _ => None,
-        };
-        let floors = lower.hear(told).await.into_iter();
-        floors.filter(|it| it.least == Some(Least::FullyConsistent(true))).map(|it| it.object_type).collect()
-    }
+async fn a_follower_receives_suspensions() {
     let node = Node::start().await;
     let (upper, stream, endpoints) = serving(&node).await;
     stream.say([suspensions(5, Kind::LastPage, &[], &[]), progress(6)]).await;
     until(|| upper.zookie().is_some_and(|zookie| zookie.revision.index() == 6)).await;
+    let told = |answer: Message| match answer {
+        Message::Suspensions(it) => Some((it.kind(), it.suspended.len(), it.resumed.len())),
+        _ => None,
+    };
     let mut first = Lower::begin(&endpoints).await;
-    assert_eq!(strict_types(&mut first).await, [""; 0]);
+    assert_eq!(first.hear(told).await, (Kind::LastPage, 0, 0));
 
     stream.say([suspensions(7, Kind::Change, &["tom"], &[]), progress(7)]).await;
-    let all = strict_types(&mut first).await;
-    assert!(["document", "team"].iter().all(|name| all.iter().any(|it| it == name)), "{all:?}");
+    assert_eq!(first.hear(told).await, (Kind::Change, 1, 0));
     assert!(!allows(&upper, "document:a#view@user:tom").expect("an answer"));
     let mut second = Lower::begin(&endpoints).await;
-    assert_eq!(strict_types(&mut second).await, all);
+    assert_eq!(second.hear(told).await, (Kind::LastPage, 1, 0));
 
     stream.say([suspensions(8, Kind::Change, &[], &["tom"]), progress(8)]).await;
     for lower in [&mut first, &mut second] {
-        assert_eq!(strict_types(lower).await, [""; 0]);
+        assert_eq!(lower.hear(told).await, (Kind::Change, 0, 1));
     }
     assert!(allows(&upper, "document:a#view@user:tom").expect("an answer"));
+}
+
+#[tokio::test]
+async fn a_follower_that_would_miss_bans_is_refused() {
+    let node = Node::start().await;
+    let (_upper, _stream, endpoints) = serving(&node).await;
+    for (agent, knows_suspensions) in [("quorate/1.2.0", true), ("quorate/1.7.0", false)] {
+        let endpoint = endpoints.nodes[0].clone().user_agent(agent).expect("valid");
+        let mut client = EdgeServiceClient::new(endpoint.connect().await.expect("it listens"));
+        let questions = from_questions(&["document#view".parse().expect("valid")]);
+        let scope = FollowScope { questions, knows_suspensions, ..FollowScope::default() };
+        let requests = tokio_stream::once(FollowRequest { message: Some(Word::Scope(scope)) });
+        let refusal = client.follow(endpoints.request(requests)).await.expect_err("it would miss bans");
+        assert_eq!(refusal.code(), tonic::Code::PermissionDenied, "{agent}");
+        assert!(refusal.message().contains("upgrade it to 1.7.0"), "{agent}: {refusal}");
+    }
 }
 
 #[tokio::test]

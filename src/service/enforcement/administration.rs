@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
 use quorate_consistency::{Requirement, Zookie, ZookieOrigin, await_stable};
-use quorate_convert::{LongIntegers, RelationshipDigest};
+use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
     EnforcementModes, Error, ErrorCode, Revision, StoreId, SuspensionScope, TypeEnforcementMode, TypeName, limits,
@@ -220,7 +220,6 @@ impl EnforcementService {
         questions: Vec<Question>,
         at: Revision,
         bounds: &'a PointLimits,
-        integers: LongIntegers,
     ) -> BoxFuture<'a, Result<RelationshipDigest, Error>> {
         Box::pin(async move {
             bounds.check(&questions)?;
@@ -236,7 +235,7 @@ impl EnforcementService {
                         }
                         let (rows, next) =
                             page(read_context.view.as_ref(), &resource_type, &relations, after.as_ref())?;
-                        rows.iter().for_each(|row| digest.add(&integers.as_held(&row.tuple)));
+                        rows.iter().for_each(|row| digest.add(&row.tuple));
                         after = next;
                         if after.is_none() {
                             break;

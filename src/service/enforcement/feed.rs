@@ -7,12 +7,7 @@
 //! A point that knows no additions is sent all relationships again. A change that affects a point's answers is noted in
 //! the point's *account* (the node's bookkeeping for that point) before the entry counts as read, since writes only wait
 //! for the point because of such changes.
-//!
-//! A point of an earlier build skips messages about suspensions (blocks that deny a subject everything), and would
-//! admit suspended subjects. While any subject is suspended, such a point is instead sent the floor (minimum
-//! consistency level) `fully_consistent` for every type: the point then asks a node, or has no answer.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +20,7 @@ use quorate_convert::AdditionWindow;
 use quorate_core::enforcement::DeliveryState;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
-    EnforcementModes, Error, ErrorCode, Floor, Floors, Revision, SilenceLimit, SuspensionUpdate, TupleUpdate, TypeName,
-    TypeRelation,
+    EnforcementModes, Error, ErrorCode, Floors, Revision, SilenceLimit, SuspensionUpdate, TupleUpdate, TypeRelation,
 };
 use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
@@ -113,10 +107,7 @@ impl EnforcementService {
                 modes: Revision::ZERO,
                 floors: Revision::ZERO,
                 silences: None,
-                knows_suspensions: follow.knows_suspensions,
                 window: follow.knows_additions.then(|| window.clone()),
-                // It may still have the substitute of an earlier stream.
-                substituted: self.backend.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
                 points: self.backend.points().cloned(),
                 awaited: self.backend.points().map(|points| points.awaited()),
                 wanted: wanted.subscribe(),
@@ -213,11 +204,8 @@ pub(super) struct PointFeed {
     floors: Revision,
     /// The maximum silences that were sent last.
     silences: Option<FollowedSilences>,
-    knows_suspensions: bool,
     /// The added relations that are in flight; `None` for a point that knows no additions.
     window: Option<watch::Sender<AdditionWindow>>,
-    /// The types that were sent the floor `fully_consistent` in place of suspensions, while the point may have that.
-    substituted: Option<BTreeSet<TypeName>>,
     points: Option<Arc<EnforcementPoints>>,
     /// The revisions that writes wait for, by store.
     awaited: Option<watch::Receiver<Arc<AwaitedRevisions>>>,
@@ -263,11 +251,6 @@ impl PointFeed {
                     let next = self.read(events, at).await?;
                     has_changed = !next.records.is_empty();
                     self.send_changes(events, next).await?;
-                    if self.substituted.is_some() && !self.needs_substitute() {
-                        // First, so that the point does not answer from a state in which somebody was suspended.
-                        announced = self.ask(events).await?;
-                        self.send_settings(events).await?;
-                    }
                 }
                 () = changed(&mut self.awaited) => {}
                 Ok(()) = self.wanted.changed() => {}
@@ -345,41 +328,18 @@ impl PointFeed {
 
     async fn send_suspension_change(&self, events: &Events, change: SuspensionUpdate) -> Result<(), StreamError> {
         self.concern(change.index);
-        if self.knows_suspensions {
-            events.reserve().await?.send(PointEvent::Suspensions(change));
-        }
+        events.reserve().await?.send(PointEvent::Suspensions(change));
         Ok(())
     }
 
     /// Sends all who are suspended in the state of `read_context`.
     async fn send_suspended(&self, events: &Events, read_context: &ReadContext) -> Result<(), StreamError> {
-        if self.knows_suspensions {
-            let at = read_context.view.revision();
-            let suspended = read_context.suspended.clone();
-            for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
-                events.reserve().await?.send(PointEvent::Suspensions(page));
-            }
+        let at = read_context.view.revision();
+        let suspended = read_context.suspended.clone();
+        for page in self.step(events, move |_: &CancelToken| Ok(SuspensionUpdate::pages(at, &suspended))).await? {
+            events.reserve().await?.send(PointEvent::Suspensions(page));
         }
         Ok(())
-    }
-
-    /// Whether the point must not answer by itself, since it would let in somebody who is suspended.
-    fn needs_substitute(&self) -> bool {
-        !self.knows_suspensions && self.views.suspensions().has_any_from(self.call.store, self.at)
-    }
-
-    /// The floors to send, if the point lacks them: the substitute for suspensions, or else those of the store, which
-    /// may be `new`.
-    fn floors_to_send(&mut self, new: Option<Arc<Floors>>) -> Option<Arc<Floors>> {
-        if !self.needs_substitute() {
-            return self.substituted.take().map(|_| self.views.floors(self.call.store)).or(new);
-        }
-        let types = self.substituted.get_or_insert_default();
-        let before = types.len();
-        types.extend(self.schemas.types().cloned());
-        let by_type = || types.iter().map(|name| (name.clone(), Floor::FullyConsistent)).collect();
-        // Of no index, so that an edge passes them on to followers in any state.
-        (types.len() > before).then(|| Arc::new(Floors { version: Revision::ZERO, by_type: by_type() }))
     }
 
     /// Notes that the entry at `index` affects the point's answers.
@@ -420,7 +380,7 @@ impl PointFeed {
         let silences = self.followed_silences();
         let floors = floors.or_else(|| (silences != self.silences).then(|| self.views.floors(self.call.store)));
         self.silences = silences;
-        if let Some(floors) = self.floors_to_send(floors) {
+        if let Some(floors) = floors {
             let silences = self.silences.clone().unwrap_or_default();
             events.reserve().await?.send(PointEvent::Floors(floors, silences));
         }

@@ -24,8 +24,6 @@ pub struct Follow {
     pub bounds: PointLimits,
     /// Whether the point answers only from what it was sent, and has a node answer the rest with full consistency.
     pub keeps_to_scope: bool,
-    /// Whether the point denies the subjects that it is told are suspended.
-    pub knows_suspensions: bool,
     /// Whether the point can be sent only the relations that a schema adds to what it needs.
     pub knows_additions: bool,
 }

@@ -20,7 +20,6 @@ fn follow(question: &str, held: Option<PointPosition>) -> Follow {
         held,
         bounds: PointLimits::default(),
         keeps_to_scope: false,
-        knows_suspensions: false,
         knows_additions: false,
     }
 }
@@ -45,6 +44,7 @@ async fn loaded(events: &mut PointStream) -> (Vec<String>, Revision) {
     loop {
         match next(events).await {
             PointEvent::Relationships(rows) => told.extend(rows.iter().map(|row| row.tuple.key.to_string())),
+            PointEvent::Suspensions(_) => {}
             PointEvent::Loaded { index, .. } => return (told, index),
             other => panic!("not a part of a state: {other:?}"),
         }
@@ -260,12 +260,7 @@ async fn a_scope_digest_covers_the_relationships_of_a_point_at_one_index() {
     write(&services, UpdateKind::Touch, MEMBER).await;
     let digest = async |question: &str, at| {
         let questions = follow(question, None).questions;
-        let integers = quorate_convert::LongIntegers::Exact;
-        services
-            .enforcement
-            .digest_scope(call(), questions, at, &PointLimits::default(), integers)
-            .await
-            .expect("readable")
+        services.enforcement.digest_scope(call(), questions, at, &PointLimits::default()).await.expect("readable")
     };
     let last = Revision::new(index.index() + 1);
     let before = digest("document", index).await;

@@ -3,7 +3,7 @@
 
 use futures::{StreamExt as _, stream};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::model::{Decision, Floor, Lineage, SuspensionUpdateKind, TimestampMs, UpdateKind};
+use quorate_core::model::{Decision, Lineage, SuspensionUpdateKind, TimestampMs, UpdateKind};
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
@@ -143,13 +143,12 @@ async fn suspensions_are_listed_in_pages_and_resume_reports_the_remaining_ones()
     assert_eq!((answer.ended, &answer.remaining[..]), (1, &second[..1]));
 }
 
-async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<Zookie>) -> PointStream {
+async fn follow(services: &Arc<Services>, held: Option<Zookie>) -> PointStream {
     let follow = Follow {
         questions: vec!["document#view".parse().expect("valid")],
         held: held.map(|held| PointPosition { lineage: Lineage(LINEAGE), index: held.revision, history_hash: None }),
         bounds: PointLimits::default(),
         keeps_to_scope: true,
-        knows_suspensions,
         knows_additions: false,
     };
     services.enforcement.follow(call(), follow, stream::pending().boxed()).await.expect("begins")
@@ -164,10 +163,6 @@ async fn told(events: &mut PointStream, count: usize) -> Vec<String> {
                 let kind = if update.kind == SuspensionUpdateKind::Change { "change" } else { "all" };
                 let subjects = update.subjects.iter().map(|(subject, start)| format!(" {subject}={}", start.is_some()));
                 format!("{kind}{}", subjects.collect::<String>())
-            }
-            PointEvent::Floors(floors, _) => {
-                assert!(floors.by_type.values().all(|floor| *floor == Floor::FullyConsistent));
-                format!("floors{}", floors.by_type.keys().map(|name| format!(" {name}")).collect::<String>())
             }
             PointEvent::Changes { .. } => "changes".to_owned(),
             PointEvent::Loaded { .. } => "loaded".to_owned(),
@@ -184,28 +179,10 @@ async fn a_point_receives_suspensions_in_the_order_of_the_log() {
     suspend(&services, "eve").await;
     write(&services, "document:c#viewer@user:ada").await;
     resume(&services, "tom").await;
-    let expected =
-        ["all user:tom=true", "floors", "loaded", "change user:eve=true", "changes", "change user:tom=false"];
-    assert_eq!(told(&mut follow(&services, true, Some(held)).await, 6).await, expected);
-    let mut fresh = follow(&services, true, None).await;
-    assert_eq!(told(&mut fresh, 3).await, ["all user:eve=true", "floors", "loaded"]);
-}
-
-#[tokio::test]
-async fn a_point_that_knows_no_suspensions_gets_the_strictest_floor_while_there_are_any() {
-    const ALL: &str = "floors document group user";
-    let (_, services) = start().await;
-    let mut events = follow(&services, false, None).await;
-    assert_eq!(told(&mut events, 1).await, ["loaded"]);
-    let held = suspend(&services, "tom").await;
-    assert_eq!(told(&mut events, 1).await, [ALL]);
-    assert_eq!(told(&mut follow(&services, false, None).await, 2).await, [ALL, "loaded"]);
-    services.schemas.write_schema(call(), format!("{SCHEMA} definition folder {{}}")).await.expect("valid");
-    assert_eq!(told(&mut events, 1).await, ["floors document folder group user"]);
-    resume(&services, "tom").await;
-    assert_eq!(told(&mut events, 1).await, ["floors"]);
-    let late = told(&mut follow(&services, false, Some(held)).await, 4).await;
-    assert_eq!(late, [ALL, "loaded", "floors document folder group user", "floors"], "it had missed the end");
+    let expected = ["all user:tom=true", "loaded", "change user:eve=true", "changes", "change user:tom=false"];
+    assert_eq!(told(&mut follow(&services, Some(held)).await, 5).await, expected);
+    let mut fresh = follow(&services, None).await;
+    assert_eq!(told(&mut fresh, 2).await, ["all user:eve=true", "loaded"]);
 }
 
 #[tokio::test]

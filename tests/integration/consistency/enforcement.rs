@@ -53,7 +53,8 @@ impl Point {
         let (words, said) = mpsc::channel(16);
         let (resource_type, permission) = question.split_once('#').expect("a query");
         let question = PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() };
-        say(&words, Word::Scope(FollowScope { questions: vec![question], ..FollowScope::default() })).await;
+        let scope = FollowScope { questions: vec![question], knows_suspensions: true, ..FollowScope::default() };
+        say(&words, Word::Scope(scope)).await;
         let mut request = Request::new(ReceiverStream::new(said));
         request.metadata_mut().insert("quorate-keeps-to-scope", "true".parse().expect("plain text"));
         let told = client.edges.clone().follow(request).await.expect("the node serves points");
@@ -165,6 +166,18 @@ async fn write(client: &Client, update: RelationshipUpdate, limit: Duration) -> 
 
 fn said<'a, T>(response: &'a Response<T>, name: &str) -> Option<&'a str> {
     response.metadata().get(name).map(|value| value.to_str().expect("plain text"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_refuses_a_point_that_ignores_suspensions() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    let question = PointQuestion { resource_type: "document".to_owned(), permission: "view".to_owned() };
+    let scope = FollowScope { questions: vec![question], ..FollowScope::default() };
+    let requests = tokio_stream::once(FollowRequest { message: Some(Word::Scope(scope)) });
+    let refusal = client.edges.clone().follow(requests).await.expect_err("it would allow suspended subjects");
+    assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
+    assert!(refusal.message().contains("upgrade it to 1.7.0"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
