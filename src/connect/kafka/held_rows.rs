@@ -17,8 +17,7 @@
 //!   during a reconcile, so the connector opens one without a reload. That cancels earlier confirmations. No row has been sent in this
 //!   reconcile, so `must_resend` has the connector send all stored rows back to the cluster before the sweep.
 //! - **Grants join `users`, and an incomplete snapshot has not reached Ann.** The sweep would remove Ann's row, but not update the grants
-//!   that join her. So her row is held too, and `joined` names her table. A connector of 1.5 does not know such a hold, so the stored
-//!   position shows that version another `unseen_below`, and has the true one in `true_unseen_below`.
+//!   that join her. So her row is held too, and `joined` names her table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -130,18 +129,18 @@ pub(super) struct OpenReconcile {
     pub(super) unseen_below: Option<u64>,
     /// By table: rows of earlier generations are held.
     pub(super) held_below: BTreeMap<String, u64>,
-    /// The tables whose rows are held because grants join them. 1.5 holds no rows for that reason, and drops this field.
+    /// The tables whose rows are held because grants join them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     joined: BTreeMap<String, Joined>,
     /// Whether the reconcile began without a reload, so that the rows which stay have not been sent again yet.
     pub(super) must_resend: bool,
-    /// Only in a stored position: the true `unseen_below`, if that field has a value for 1.5. See [`Topics::stored_reconcile`].
+    /// Only in positions that 1.6 and 1.7 stored: the true `unseen_below`, where that field has a value for a rollback to 1.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     true_unseen_below: Option<u64>,
 }
 
 impl OpenReconcile {
-    /// Reverses [`Topics::stored_reconcile`].
+    /// Gives a position that was just read its true `unseen_below`.
     pub(super) fn restore(&mut self) {
         self.unseen_below = self.true_unseen_below.take().or(self.unseen_below);
     }
@@ -275,20 +274,6 @@ impl Topics {
             .filter(|table| self.keeps_joins(table) && !self.effects.is_looked_up_by_restriction(table))
             .map(|table| (table.clone(), if held.has_others_in(table) { Joined::Part } else { Joined::All }))
             .collect();
-    }
-
-    /// The open reconcile, in a form that a connector of 1.5 can take over. That version leaves an unseen user whom only grants
-    /// join to the sweep, which would not remove those grants. So 1.5 reads that no row is unseen, and then holds the user too.
-    /// If some rows do wait for the sweep, or must stay out of the joins, 1.5 reads that it must reload.
-    pub(super) fn stored_reconcile(&self) -> OpenReconcile {
-        let mut stored = self.reconcile.clone();
-        if stored.unseen_below.is_some() && !stored.joined.is_empty() {
-            let holds_all_unseen = self.held.as_ref().is_some_and(|held| held.others.is_empty());
-            let joins_all = stored.joined.values().all(|joined| *joined == Joined::All);
-            stored.true_unseen_below = stored.unseen_below;
-            stored.unseen_below = (holds_all_unseen && joins_all).then_some(NO_ROW_IS_UNSEEN);
-        }
-        stored
     }
 
     /// Recognises a stored row by its version, after a restart.

@@ -150,7 +150,7 @@ impl Source for Topics {
         let trouble = if trouble.is_empty() { self.pending_work(position).unwrap_or_default() } else { trouble };
         let mut stored = position.clone();
         stored.losses.clone_from(&self.losses);
-        stored.reconcile = self.stored_reconcile();
+        stored.reconcile.clone_from(&self.reconcile);
         stored.skipped = self.skipped.to_stored();
         stored.delayed.clone_from(&self.late.removals);
         let progress =

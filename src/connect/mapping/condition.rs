@@ -54,15 +54,6 @@ struct Elements {
     unknown: String,
 }
 
-/// How a condition sees its columns.
-#[derive(Debug, Clone, Copy)]
-struct Typing {
-    /// Whether columns that are compared with null keep their types.
-    keeps_types: bool,
-    /// Whether arrays are lists, or texts as earlier versions saw them.
-    has_lists: bool,
-}
-
 /// A word or an operator of an expression, or a quoted text, and where it begins.
 type Word<'t> = (usize, &'t str);
 
@@ -78,16 +69,22 @@ impl Condition {
             );
         }
         // Some comparisons are only possible between values of any type, such as those of numbers with text.
-        let compile =
-            |keeps_types, has_lists| Self::compile_with(text, &words, &named, Typing { keeps_types, has_lists });
-        let made = compile(true, true)
-            .or_else(|_| compile(true, false))
-            .or_else(|_| compile(false, true))
-            .or_else(|_| compile(false, false));
-        made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error, text, &words)))
+        let compile = |keeps_types| Self::compile_with(text, &words, &named, keeps_types);
+        let has_array = named.iter().any(|column| matches!(column.kind, ColumnKind::List(_)) && names(&words, column));
+        let hint =
+            if has_array { "; an array is a list, not a text: write 'a' in name, or size(name) == 0" } else { "" };
+        let made = compile(true).or_else(|_| compile(false));
+        made.map_err(|error| quoted.fault(error.offset.unwrap_or(0), explain(&error, text, &words) + hint))
     }
 
-    fn compile_with(text: &str, words: &[Word<'_>], columns: &[Column], typing: Typing) -> Result<Self, CompileError> {
+    /// Without `keeps_types`, columns that are compared with null have any type. Arrays stay lists: otherwise the comparison of
+    /// an array with a text would compile, and never hold.
+    fn compile_with(
+        text: &str,
+        words: &[Word<'_>],
+        columns: &[Column],
+        keeps_types: bool,
+    ) -> Result<Self, CompileError> {
         let mut parameters = BTreeMap::new();
         let mut used = Vec::new();
         let mut rewriting = Rewriting::default();
@@ -100,14 +97,11 @@ impl Condition {
                 }
                 name
             };
-            let kind = match column.kind {
-                ColumnKind::List(_) if !typing.has_lists => ColumnKind::Text,
-                kind => kind,
-            };
+            let kind = column.kind;
             let mut named =
                 NamedColumn { at, name: column.name.clone(), kind, is_null: None, folded: None, elements: None };
             let tests = null_tests(words, &column.name);
-            let is_any = !tests.is_empty() && !typing.keeps_types;
+            let is_any = !tests.is_empty() && !keeps_types && !matches!(kind, ColumnKind::List(_));
             parameters.insert(column.name.clone(), if is_any { ParameterType::Any } else { parameter(kind) });
             if !tests.is_empty() {
                 let name = hidden("is_null");
@@ -128,7 +122,7 @@ impl Condition {
             }
             if let ColumnKind::List(kind) = column.kind {
                 let elements = Elements { kind, list: hidden("elements"), unknown: hidden("unknown") };
-                rewriting.0.extend(memberships(words, &column.name, &elements, typing.has_lists));
+                rewriting.0.extend(memberships(words, &column.name, &elements));
                 parameters.insert(elements.list.clone(), list_of(kind));
                 parameters.insert(elements.unknown.clone(), ParameterType::Bool);
                 named.elements = Some(elements);
@@ -185,12 +179,10 @@ impl NamedColumn {
             if !lacks_one {
                 context.insert(unknown.clone(), Json::Bool(false));
             }
-            if matches!(self.kind, ColumnKind::List(_)) {
-                // Outside of a test for an element, times are texts as the source writes them.
-                let is_time = *kind == ElementKind::Timestamp;
-                let shown = if is_time { elements(ElementKind::Text, text)?.0 } else { found.clone() };
-                context.insert(self.name.clone(), Json::from(shown));
-            }
+            // Outside of a test for an element, times are texts as the source writes them.
+            let is_time = *kind == ElementKind::Timestamp;
+            let shown = if is_time { elements(ElementKind::Text, text)?.0 } else { found.clone() };
+            context.insert(self.name.clone(), Json::from(shown));
             if *kind == ElementKind::Caseless {
                 for element in &mut found {
                     *element = Json::from(element.as_str().unwrap_or_default().to_lowercase());
@@ -398,13 +390,12 @@ fn caseless_comparisons(
     rewritten
 }
 
-/// What to write where the array `column` is asked for an element: `'a' in column`, and with `has_lists` also
-/// `column.contains('a')`. As in SQL, it is unknown whether an array has an element if another one has no value.
+/// What to write where the array `column` is asked for an element: `'a' in column` or `column.contains('a')`.
+/// As in SQL, it is unknown whether an array has an element if another one has no value.
 fn memberships(
     words: &[Word<'_>],
     column: &str,
     Elements { kind, list, unknown }: &Elements,
-    has_lists: bool,
 ) -> Vec<(Range<usize>, String)> {
     const BEFORE: [&str; 8] = ["", "(", "&", "|", ",", "?", ":", "["];
     const AFTER: [&str; 7] = ["", ")", "&", "|", ",", "?", ":"];
@@ -420,8 +411,8 @@ fn memberships(
     for at in occurrences(words, column) {
         let (first, element, last) = if word(at.wrapping_sub(1)) == "in" {
             (at.wrapping_sub(2), at.wrapping_sub(2), at)
-        } else if has_lists && [word(at + 1), word(at + 2), word(at + 3), word(at + 5)] == [".", "contains", "(", ")"] {
-            // Such characters are those of the array's text, which earlier versions searched.
+        } else if [word(at + 1), word(at + 2), word(at + 3), word(at + 5)] == [".", "contains", "(", ")"] {
+            // Such characters belong to the array's text, not to an element. Left as it is, the call does not compile.
             if word(at + 4).contains(['{', '}', ',']) {
                 continue;
             }

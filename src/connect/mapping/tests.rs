@@ -234,13 +234,24 @@ fn conditions_on_arrays_match_whole_elements() {
         ("size(it) == 2", texts, "{a,b}", true),
         ("3 in it && !(4 in it)", numbers, "{{1,2},{3,5}}", true),
         ("3 in it", ColumnKind::List(ElementKind::Double), "{2.5,3}", true),
-        // As the text that earlier versions saw.
-        ("it == '{a,b}'", texts, "{a,b}", true),
-        ("it.contains('a,b')", texts, "{a,b}", true),
-        ("it.contains('3')", numbers, "{1,3}", true),
-        ("'a' in it && it != '{}'", texts, "{a,b}", true),
     ] {
         assert_eq!(selects(when, kind, value), expected, "{when}: {value}");
+    }
+}
+
+#[test]
+fn a_condition_that_reads_an_array_as_text_is_refused() {
+    for (when, element) in [
+        ("it == '{a,b}'", ElementKind::Text),
+        ("it != null && it == '{a,b}'", ElementKind::Text),
+        ("it.contains('a,b')", ElementKind::Text),
+        ("it.contains('3')", ElementKind::Int),
+    ] {
+        let of = [("id", ColumnKind::Int), ("it", ColumnKind::List(element))];
+        let relationships = "relationships = [\"doc:{id}#own@usr:x\"]";
+        let text = format!("source = \"a\"\n[tables.b]\nwhen = \"{when}\"\n{relationships}");
+        let Err(problems) = bind(&Mapping::parse(&text).expect("valid"), "public.b", &of) else { panic!("{when}") };
+        assert!(problems[0].contains("an array is a list"), "{when}: {problems:?}");
     }
 }
 

@@ -554,14 +554,7 @@ fn a_subject_is_suspended_if_a_leaver_has_or_had_it_and_no_active_user_has_it() 
 }
 
 #[test]
-fn rows_of_earlier_builds_are_read_and_those_builds_can_read_these() {
-    /// A row's content as builds without former subjects declare it.
-    #[derive(serde::Deserialize)]
-    struct EarlierResource {
-        attributes: Value,
-        is_active: bool,
-        round: u64,
-    }
+fn rows_without_former_subjects_are_read() {
     let mut provider = Provider::new("suspend = \"user:{userName}\"");
     let content =
         br#"{"attributes":{"id":"u","meta":{"resourceType":"User"},"userName":"ann"},"is_active":false,"round":0}"#;
@@ -574,9 +567,6 @@ fn rows_of_earlier_builds_are_read_and_those_builds_can_read_these() {
     assert!(restore(&provider.tables, &mut provider.directory, &row));
     assert_eq!(provider.send("PUT /Users/u", "", &json!({ "userName": "eve" })).1["active"], false);
     assert_eq!(provider.restored().subject_state("user:ann"), SubjectState::Suspended);
-    let stored = &provider.rows[&RowId::User("u".to_owned())].content;
-    let EarlierResource { attributes, is_active, round } = serde_json::from_slice(stored).expect("readable");
-    assert_eq!((attributes["userName"].as_str(), is_active, round), (Some("eve"), false, 0));
 }
 
 #[test]

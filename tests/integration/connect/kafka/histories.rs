@@ -279,7 +279,7 @@ async fn a_first_load_during_a_snapshot_has_the_bans_that_the_snapshot_has_not_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the binary of 1.4.0 or later in TEST_RELEASED"]
+#[ignore = "needs the binary of the last release in TEST_RELEASED"]
 async fn an_earlier_release_takes_a_hold_over_and_hands_it_back() {
     check(&[&HOLD[..], &[Start(Released), Start(Reload), Start(Ordinary)]].concat(), &[]).await;
     // No history deletes a row that others join.
@@ -288,7 +288,7 @@ async fn an_earlier_release_takes_a_hold_over_and_hands_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the binary of 1.4.0 or later in TEST_RELEASED"]
+#[ignore = "needs the binary of the last release in TEST_RELEASED"]
 async fn neither_an_upgrade_nor_a_rollback_during_a_hold_joins_a_login_that_is_gone() {
     let released = std::env::var("TEST_RELEASED").expect("an earlier binary");
     let (upgrade, rollback) = ([Some(released.as_str()), None], [None, Some(released.as_str())]);

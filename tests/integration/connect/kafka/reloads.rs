@@ -106,13 +106,6 @@ impl Bench {
     }
 }
 
-fn is_version_1_4(released: Option<&str>) -> bool {
-    released.is_some_and(|released| {
-        let version = Command::new(released).arg("--version").output().expect("the binary starts");
-        String::from_utf8_lossy(&version.stdout).contains(" 1.4.")
-    })
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmation_or_the_end_of_a_snapshot_removes_the_grants_that_join_its_missing_users() {
     end_holds_of_joined_users(None).await;
@@ -157,8 +150,7 @@ pub(super) async fn end_holds_of_joined_users(released: Option<&str>) {
         })
         .await;
         bench.await_stored().await;
-        let may_reload = is_version_1_4(released) || (released.is_some() && has_unseen_guest);
-        assert!(may_reload || !log().contains("reading all rows"), "{}", bench.log());
+        assert!(!log().contains("reading all rows"), "{}", bench.log());
         stop(&mut connector).await;
     }
 }
@@ -213,9 +205,7 @@ impl GoneLogin<'_> {
         let (gone, mut kept) = ("u8".to_owned(), bench.holders().await);
         assert!(!kept.contains(&gone), "{self:?}: the first reload joins u8: {}", bench.log());
 
-        let is_rollback = self.released[1].is_some();
-        let reloads = self.reloads_again || is_rollback || is_version_1_4(self.released[0]);
-        if !reloads {
+        if !self.reloads_again {
             // A reload would now stop the connector.
             bench.expire("crm.public.passes");
         }
@@ -230,9 +220,8 @@ impl GoneLogin<'_> {
         .await;
         let holders = bench.holders().await;
         assert!(!holders.contains(&gone), "{self:?}: u8 has a pass again: {}", bench.log());
-        if reloads {
-            // Earlier releases also end the passes of the users that the snapshot has not reached.
-            assert!(holders.len() == 9 || is_rollback, "{self:?}: only {holders:?}: {}", bench.log());
+        if self.reloads_again {
+            assert_eq!(holders.len(), 9, "{self:?}: only {holders:?}: {}", bench.log());
         } else {
             // A restarted connector cannot tell u7 from u8, so the changed pass of u7 waits too.
             kept.retain(|holder| holder != "u7");
