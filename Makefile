@@ -28,7 +28,7 @@ test: packages-test
 		test-conformance test-clients
 
 ## test-slow: clusters under faults, the simulation, the model test, edges, connectors, filters, client packages, deploy/, chaos
-test-slow: packages-test-slow
+test-slow: packages-test-slow packages-chaos
 	@.ci/parts test-build-all test-sim+test-expensive beside test-clusters test-console then \
 		docs+test-deny beside test-migrate test-deploy test-sdk then \
 		test-model beside test-regions then test-bystanders-sample test-churn-short test-connectors test-move test-filters chaos
@@ -42,7 +42,8 @@ unit: packages-test
 
 ## integration: tests with real nodes, filtered by name: make integration TEST=floors
 integration: packages-test-slow
-	$(INTEGRATION) $(TEST)
+	$(FETCH_NGINX)
+	PATH="$$PATH":$(GATEWAYS) $(INTEGRATION) $(TEST)
 
 ## tidy: check layering, file lengths, and the links and paths in the documentation
 tidy: packages-test

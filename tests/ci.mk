@@ -72,7 +72,7 @@ ifeq ($(BEFORE_SLOW),)
 endif
 
 ## test-expensive: the exhaustive tests, more cases of the random ones, and the unit tests of the chaos harness
-test-expensive: packages-test
+test-expensive: packages-test packages-chaos
 	$(CLOCKLESS_TESTS) -- $(EXHAUSTIVE_TESTS)
 	PROPTEST_CASES=$(MORE_CASES) $(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 	$(call unit,jepsen)
@@ -80,7 +80,7 @@ test-expensive: packages-test
 ## test-units: the unit tests of all other crates, `tidy`, and the examples in the Rust client's rustdoc
 test-units: packages-test
 	$(FETCH_NGINX)
-	QUORATE_GATEWAYS=$(GATEWAYS) QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
+	QUORATE_GATEWAYS=$(GATEWAYS) \
 		$(CARGO_TEST) $(WITHOUT_CHAOS) $(addprefix --exclude ,$(CLOCKLESS)) --lib --test tidy
 	cargo test --locked $(WITH_PROFILE) --package quorate-client $(AS_ALL_TESTS) --doc
 
@@ -93,12 +93,12 @@ test-api: packages-test
 	$(FETCH_NGINX)
 	PATH="$$PATH":$(GATEWAYS) $(CARGO_TEST) $(API_TESTS) -- --test-threads 4 api::
 
-## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; ignored if that is not set
+## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; skipped if that is not set
 test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
 	$(CARGO_TEST) $(WITHOUT_CHAOS) --lib $(API_TESTS) -- --ignored $(CONFORMANCE_TESTS)
 else
-	@echo "ignored: the tests with SpiceDB's case files; CONTRIBUTING.md says how to get these"
+	@tests/harness/skip conformance "QUORATE_CONFORMANCE_DIR is not set; CONTRIBUTING.md says how to get SpiceDB's case files"
 endif
 
 ## test-clusters: all other integration tests

@@ -28,7 +28,7 @@ jobs:
       # Debian 12's Node is too old for the tests of filters.
       - uses: actions/setup-node@v4
         with: { node-version: 22 }
-      # The tests fetch Helm, a Kubernetes API server and an S3 server with micromamba.
+      # The tests fetch Helm, Compose, a Kubernetes API server and an S3 server with micromamba.
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
       - run: .ci/run

@@ -124,7 +124,7 @@ class Release:
     def replace_pods(self, allowed_disruptions: int, timeout: str) -> tuple[list[str], str]:
         """Runs the job's command with the chart's service account, and returns the remaining pods and the job's log."""
         if run("unshare", "-rm", "true")[0] != 0:
-            raise Skip("this user cannot make a mount namespace")
+            raise Skip("unshare", "this user cannot make a mount namespace")
         for kind, status in (("statefulset", {"updateRevision": "new", "replicas": 0}),
                              ("pdb", {"disruptionsAllowed": allowed_disruptions, "currentHealthy": 1, "desiredHealthy": 2})):
             self.patch(kind, "quorate", {"status": status | {"observedGeneration": self.get(kind, "quorate")["metadata"]["generation"]}})
@@ -169,7 +169,7 @@ def check_only_an_unfinished_install_may_form_a_cluster(api: Api) -> None:
 
 def check_release_of_the_first_chart_upgrades(api: Api) -> None:
     if run("git", "archive", f"--output={api.folder}/released.tar", RELEASED, str(CHART))[0] != 0:
-        raise Skip(f"this clone lacks the commit {RELEASED}")
+        raise Skip("git-history", f"this clone lacks the commit {RELEASED}")
     succeed("tar", "-xf", f"{api.folder}/released.tar", "-C", str(api.folder))
     release = Release(api, "released")
     values = {"tls": {"names": ["quorate.example.com"]}, "voters": {"storage": "1.5Gi"}, "learners": {"south": {}}}

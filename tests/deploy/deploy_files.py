@@ -13,7 +13,7 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 
-from tools import Skip, need, run, succeed
+from tools import need, run, succeed
 
 DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
@@ -380,7 +380,8 @@ def check_generated_certificates_verify_strictly(_: Product) -> None:
 
 def check_scripts_by_shellcheck(_):
     need("shellcheck")
-    succeed("shellcheck", str(DEPLOY / "form-cluster"), str(DEPLOY / "make-certificates"))
+    shipped = ("form-cluster", "make-certificates", "dist/postinst", "dist/postrm", "dist/prerm")
+    succeed("shellcheck", *(str(DEPLOY / name) for name in shipped))
 
 
 def check_workflows_by_actionlint(_: Product) -> None:
@@ -449,8 +450,6 @@ def check_chart_is_valid_and_like_the_kustomization(product):
 
 
 def check_compose_by_docker(_):
-    need("docker")
-    if run("docker", "compose", "version")[0] != 0:
-        raise Skip("docker has no compose on this machine")
+    need("docker-compose")
     for path in [*COMPOSE, ONE_NODE]:
-        succeed("docker", "compose", "--file", str(path), "config", "--quiet")
+        succeed("docker-compose", "--file", str(path), "config", "--quiet")

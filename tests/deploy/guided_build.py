@@ -92,7 +92,7 @@ def checkout() -> Iterator[Checkout]:
     version = re.findall(r"LLVM version: (\d+)", succeed("rustc", "-vV"))[0]
     sysroot = Path(succeed("rustc", "--print", "sysroot").strip())
     if not any(sysroot.glob("lib/rustlib/*/bin/llvm-profdata")) and not shutil.which(f"llvm-profdata-{version}"):
-        raise Skip("llvm-profdata is not on this machine: rustup component add llvm-tools")
+        raise Skip("llvm-profdata", "llvm-profdata is not on this machine: rustup component add llvm-tools")
     with tempfile.TemporaryDirectory(prefix="with a space ") as folder:
         yield Checkout(Path(folder))
 

@@ -101,7 +101,7 @@ def check_form_cluster_stops_as_the_first_process(binary: str, base: int) -> Non
     unshare = ["unshare", "--pid", "--fork", "--kill-child"]
     need("unshare")
     if run(*unshare, "true")[0] != 0:
-        raise Skip("this user cannot create a PID namespace")
+        raise Skip("unshare", "this user cannot create a PID namespace")
     with tempfile.TemporaryDirectory() as folder, Cluster(binary, base, Path(folder)) as cluster:
         code, _, err = run(*unshare, "deploy/form-cluster", HOSTS[0], env=cluster.env | {"PATIENCE": "0"})
         assert code == 1 and "gave up waiting" in err, f"{code}: {err}"

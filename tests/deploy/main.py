@@ -16,7 +16,7 @@ import monitoring
 import one_node
 import operator_key
 import rotation
-from harness import claim_block
+from harness import claim_block, may_skip
 from tools import Skip
 
 # The slow checks of the packages and the chart. They run only with --all, or if they are named.
@@ -48,6 +48,8 @@ def main(stack):
                  monitoring: lambda: (sys.argv[1],), rotation: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
               for name, check in vars(module).items() if name.startswith("check_") and is_selected(name, check)]
+    if not checks:
+        sys.exit(f"no check has {''.join(sys.argv[2:])!r} in its name")
     passed = failed = 0
     for name, check, given in checks:
         name = name.removeprefix("check_").replace("_", " ")
@@ -56,7 +58,8 @@ def main(stack):
             passed += 1
             print(f"ok       {name}")
         except Skip as why:
-            print(f"SKIPPED  {name}: {why}")
+            if not may_skip(why.name, f'{why}, for the check "{name}"'):
+                failed += 1
         except AssertionError as why:
             failed += 1
             print(f"FAILED   {name}: {why}")

@@ -5,7 +5,11 @@ import subprocess
 
 
 class Skip(Exception):
-    """A tool that a check needs is not on this machine."""
+    """A tool that a check needs is not on this machine. `name` is its name in TEST_MAY_SKIP."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(reason)
+        self.name = name
 
 
 def run(*command, env=None, stdin=None):
@@ -17,7 +21,7 @@ def run(*command, env=None, stdin=None):
 def need(tool):
     """Skips the check where `tool` is not on the PATH."""
     if shutil.which(tool) is None:
-        raise Skip(f"{tool} is not on this machine")
+        raise Skip(tool, f"{tool} is not on this machine")
 
 
 def succeed(*command, **options):

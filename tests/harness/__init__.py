@@ -12,6 +12,7 @@ from .network import accepts, call, claim_block, fetch, free_ports
 from .partition import PartitionedCluster
 from .postgres import Postgres
 from .processes import TICKS, Processes, calm, end_on_signals, scratch_folder, wait_for
+from .skips import may_skip
 
 __all__ = [
     "KEY",
@@ -27,6 +28,7 @@ __all__ = [
     "end_on_signals",
     "fetch",
     "free_ports",
+    "may_skip",
     "scratch_folder",
     "wait_for",
 ]

@@ -24,8 +24,8 @@ def main(binary: str, prefix: str) -> None:
         server.spawn("server", [*mysqld, *listeners, "--skip-log-bin", "--innodb-flush-log-at-trx-commit=0"])
         server.await_output("server", "ready for connections", 180)
         filters = Path(__file__).parent.parent / "filters/run"
-        # With CI, a missing tool fails that script. Otherwise the script would skip its tests.
-        environment = server.environment | {"CI": "true"}
+        # Otherwise that script would skip its tests if a tool is missing.
+        environment = server.environment | {"TEST_MAY_SKIP": "none"}
         if subprocess.run([filters, binary, "--thorough", f"--mysql-port={port}"], env=environment, check=False).returncode:
             sys.exit("mysql: the filter tests have failed")
     print("mysql: passed")

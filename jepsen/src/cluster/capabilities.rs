@@ -3,6 +3,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use super::command::{exists, run};
 
@@ -60,6 +61,13 @@ impl Capabilities {
             words.push(format!("slow disks: {why}"));
         }
         words
+    }
+
+    /// Reports the faults that are not tested here. Returns whether the rule for skipped tests allows a run without them.
+    pub fn may_skip_missing(&self) -> bool {
+        let missing = self.not_tested().join("; ");
+        let rule = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/harness/skip");
+        missing.is_empty() || Command::new(rule).arg("faults").arg(&missing).status().is_ok_and(|it| it.success())
     }
 
     /// A machine where every fault is possible.

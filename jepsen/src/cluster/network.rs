@@ -228,8 +228,9 @@ mod tests {
     #[test]
     fn nodes_reach_each_other_on_a_machine_that_forwards_nothing_and_its_firewall_stays() {
         // Without root, nodes have no network of their own.
-        if let Err(why) = Capabilities::find().queues {
-            eprintln!("not tested here: {why}");
+        let capabilities = Capabilities::find();
+        if let Err(why) = &capabilities.queues {
+            assert!(capabilities.may_skip_missing(), "{why}");
             return;
         }
         in_thread(|| {

@@ -2,14 +2,15 @@
 //! gateway changes a query or its answer, only allowed requests may reach the application, and the application must be
 //! told the allowed subject. The same holds behind a load balancer.
 //!
-//! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/third-party/gateways` fetches
-//! them. One that `QUORATE_GATEWAYS_REQUIRED` names must not be missing: `nginx caddy`.
+//! A gateway must be installed, or be in the directory `QUORATE_GATEWAYS`; `tests/third-party/gateways` fetches them.
+//! `make test` tests nginx, and `make test-peers` all of them.
 
 mod backends;
 mod gateway;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use backends::{Backends, ServedRequest, UPLOAD_BYTES};
@@ -75,10 +76,10 @@ impl Tokens {
 /// Sends requests through a gateway of this kind, if it is installed.
 async fn everything_is_decided(kind: Kind) {
     let Some(program) = kind.program() else {
-        let required = std::env::var("QUORATE_GATEWAYS_REQUIRED").unwrap_or_default();
+        let rule = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/harness/skip");
         let name = format!("{kind:?}").to_lowercase();
-        assert!(!required.split(' ').any(|required| required == name), "{name} is not on this machine");
-        println!("{kind:?} is not on this machine: skipped");
+        let status = Command::new(rule).arg(&name).arg("this gateway is not on this machine").status();
+        assert!(status.expect("the script starts").success(), "{name} is not on this machine");
         return;
     };
     for peer in [Peer::Client, Peer::Balancer] {
@@ -408,12 +409,13 @@ async fn nothing_passes_without_an_answer(gateway: &Gateway, sites: &Backends, t
 
 /// Declares the gateways, each with its test: so none can be added without it.
 macro_rules! gateways {
-    ($($kind:ident $test:ident;)*) => {
+    ($($(#[$attribute:meta])* $kind:ident $test:ident;)*) => {
         /// All gateways with a configuration in the documentation.
         const ALL: &[Kind] = &[$(Kind::$kind),*];
 
         $(
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])*
             async fn $test() {
                 everything_is_decided(Kind::$kind).await;
             }
@@ -423,10 +425,15 @@ macro_rules! gateways {
 
 gateways! {
     Nginx nginx_lets_pass_what_is_allowed_and_nothing_else;
+    #[ignore = "`make test-peers` runs it"]
     Caddy caddy_lets_pass_what_is_allowed_and_nothing_else;
+    #[ignore = "`make test-peers` runs it"]
     Traefik traefik_lets_pass_what_is_allowed_and_nothing_else;
+    #[ignore = "`make test-peers` runs it"]
     Envoy envoy_lets_pass_what_is_allowed_and_nothing_else;
+    #[ignore = "`make test-peers` runs it"]
     Haproxy haproxy_lets_pass_what_is_allowed_and_nothing_else;
+    #[ignore = "`make test-peers` runs it"]
     Httpd httpd_lets_pass_what_is_allowed_and_nothing_else;
 }
 

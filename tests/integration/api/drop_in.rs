@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::serve_testing::Server;
-use crate::harness::{Cluster, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exchange, run, say, within};
+use crate::harness::{Cluster, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exchange, run, skip, within};
 
 const SCHEMA: &str = "
 caveat same(account int, owner int) { account == owner }
@@ -255,7 +255,7 @@ async fn a_node_needs_a_key_which_the_proxy_of_the_manual_adds() {
     let mut nginx = tokio::process::Command::new("nginx");
     let Ok(_nginx) = nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(home.path()).kill_on_drop(true).spawn()
     else {
-        return say("SKIPPED: the proxy, since nginx is not installed");
+        return skip("nginx", "the test of the proxy needs nginx on the PATH");
     };
     for (headers, expected) in
         [("host: localhost", "200"), ("host: example.com", "403"), ("host: localhost\r\norigin: null", "403")]

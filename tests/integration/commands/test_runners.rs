@@ -1,4 +1,5 @@
-//! The scripts that run the tests, `tests/time_limit.py` and `.ci/parts`: a test that hangs or fails must not go unnoticed.
+//! The scripts that run the tests, `tests/time_limit.py`, `tests/harness/skip` and `.ci/parts`: a test that hangs, fails
+//! or is skipped must not go unnoticed.
 
 use std::path::Path;
 use std::process::Command;
@@ -55,4 +56,26 @@ fn all_parts_run_and_those_that_fail_are_named() {
         assert!(failed.len() == 1 && failed[0].starts_with("bad "), "{parts:?}: {said}");
     }
     assert!(run(".ci/parts", &["good"], directory.path()).0);
+}
+
+#[test]
+fn in_ci_and_in_a_release_only_a_named_test_may_be_skipped() {
+    for (ci, names, is_allowed) in [
+        ("", "", true),
+        ("true", "", false),
+        ("true", "helm", true),
+        ("true", "mount helm rclone", true),
+        ("true", "mount,helm", true),
+        ("true", "helmet overwhelm", false),
+        ("", "none", false),
+        ("", "helm", true),
+    ] {
+        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/harness/skip"));
+        let output =
+            command.env("CI", ci).env("TEST_MAY_SKIP", names).args(["helm", "it is missing"]).output().unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.status.success(), is_allowed, "CI={ci} TEST_MAY_SKIP={names}: {said}");
+        assert_eq!(said == "SKIPPED  helm: it is missing\n", is_allowed, "{said}");
+        assert_eq!(said.ends_with("FAILED\n"), !is_allowed, "{said}");
+    }
 }

@@ -1,5 +1,5 @@
-//! Tests connectors for databases behind a real Debezium and Kafka, while each process is killed now and then. Runs
-//! only if `QUORATE_DEBEZIUM` names the programs; `tests/third-party/run PATH-TO-QUORATE debezium` sets it. Lasts for
+//! Tests connectors for databases behind a real Debezium and Kafka, while each process is killed now and then.
+//! `tests/third-party/run PATH-TO-QUORATE debezium` runs them, with the programs in `QUORATE_DEBEZIUM`. Lasts for
 //! `QUORATE_DEBEZIUM_SECONDS`, by default two minutes.
 //!
 //! With `QUORATE_RECORD=FILE`, the events that other tests replay are written there.
@@ -128,7 +128,6 @@ impl Bench {
         let (database, shop) = cluster.spare_addresses();
         let (broker, controller) = cluster.spare_addresses();
         let (secured, rest) = cluster.spare_addresses();
-        std::env::var_os("QUORATE_DEBEZIUM")?;
         let postgres = Postgres::start(database).await?;
         let maria = MariaDb::start(shop).await;
         postgres.sql(TABLES);
@@ -137,7 +136,7 @@ impl Bench {
         // A NULL must not arrive as the default.
         postgres.sql("ALTER TABLE folders ALTER parent_id SET DEFAULT 77");
         let connectors = [("crm", settings(&postgres)), ("shop", maria.settings("shop"))];
-        let debezium = Debezium::start([broker, secured, controller, rest], connectors).await?;
+        let debezium = Debezium::start([broker, secured, controller, rest], connectors).await;
         let written = cluster.client(0).write_schema(&format!("{SCHEMA}{SHOP_SCHEMA}")).await.expect("a valid schema");
         let passes = Passes::watch(cluster.clients(), written);
         let home = TempDir::new().expect("there is room");
@@ -255,6 +254,7 @@ impl Bench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kafka and Debezium: `make test-peers` runs it"]
 async fn relationships_follow_databases_behind_debezium() {
     let Some(mut bench) = Bench::new().await else { return };
     let seconds = std::env::var("QUORATE_DEBEZIUM_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
@@ -359,10 +359,8 @@ const WITHOUT_PLACEHOLDER: [(&str, &str); 4] =
     [("citext[]", "i::text"), ("smallint[]", "i"), ("numeric[]", "i"), ("timestamptz[]", "now()")];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kafka and Debezium: `make test-peers` runs it"]
 async fn an_update_keeps_the_long_values_that_it_does_not_change() {
-    if std::env::var_os("QUORATE_DEBEZIUM").is_none() {
-        return;
-    }
     let mut cluster = Cluster::form(1).await;
     let ((database, rest), (broker, controller)) = (cluster.spare_addresses(), cluster.spare_addresses());
     let (secured, _) = cluster.spare_addresses();
@@ -388,9 +386,7 @@ async fn an_update_keeps_the_long_values_that_it_does_not_change() {
     }
     let settings =
         format!("{}table.include.list=public.t[0-9]+\ntopic.creation.default.partitions=1\n", settings(&postgres));
-    let Some(debezium) = Debezium::start([broker, secured, controller, rest], [("crm", settings)]).await else {
-        return;
-    };
+    let debezium = Debezium::start([broker, secured, controller, rest], [("crm", settings)]).await;
     let schema = "caveat with_value(v string) { v != '' }\ndefinition user {}\ndefinition doc { relation title: user with with_value }";
     cluster.client(0).write_schema(schema).await.expect("a valid schema");
     let home = TempDir::new().expect("there is room");
@@ -471,10 +467,8 @@ fn meaning(message: &Value) -> Value {
 
 /// Checks that the events that other tests replay are those that this Debezium sends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kafka and Debezium: `make test-peers` runs it"]
 async fn recorded_events_are_those_of_a_real_debezium() {
-    if std::env::var_os("QUORATE_DEBEZIUM").is_none() {
-        return;
-    }
     let mut cluster = Cluster::form(1).await;
     let (database, shop) = cluster.spare_addresses();
     let (broker, controller) = cluster.spare_addresses();
@@ -491,7 +485,7 @@ async fn recorded_events_are_those_of_a_real_debezium() {
     let with_schemas = format!("{}table.include.list=public.wide\n", settings(&postgres));
     let connectors = [("crm", with_schemas), ("plain", plain), ("shop", maria.settings("shop"))];
     let (secured, rest) = cluster.spare_addresses();
-    let Some(debezium) = Debezium::start([broker, secured, controller, rest], connectors).await else { return };
+    let debezium = Debezium::start([broker, secured, controller, rest], connectors).await;
     let topics = [
         ("plain.public.folders", 3, 10),
         ("plain.public.members", 1, 4),

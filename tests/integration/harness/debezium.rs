@@ -59,17 +59,13 @@ pub(crate) struct Debezium {
 
 impl Debezium {
     /// Starts a broker at the first address, which needs the next two, too. The last is for Kafka Connect, which runs
-    /// `connectors`: names, with their settings, of which the last of a name counts. `None` without the programs.
+    /// `connectors`: names, with their settings, of which the last of a name counts.
     pub(crate) async fn start(
         [broker, secured, controller, rest]: [String; 4],
         connectors: impl IntoIterator<Item = (&'static str, String)>,
-    ) -> Option<Self> {
-        let Some(programs) = std::env::var_os("QUORATE_DEBEZIUM").map(PathBuf::from) else {
-            say("SKIPPED: QUORATE_DEBEZIUM names no directory with Kafka and Debezium; run tests/third-party/run \
-                 PATH-TO-QUORATE \
-                 debezium");
-            return None;
-        };
+    ) -> Self {
+        let programs = std::env::var_os("QUORATE_DEBEZIUM").map(PathBuf::from);
+        let programs = programs.expect("QUORATE_DEBEZIUM names Kafka and Debezium: run `make test-peers`");
         let home = TempDir::with_prefix("debezium-").expect("there is room for temporary files");
         let path = |name: &str| home.path().join(name);
         let authority = Authority::new();
@@ -124,7 +120,7 @@ impl Debezium {
         assert!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
         all.run_broker().await;
         all.run_connect();
-        Some(all)
+        all
     }
 
     fn path(&self, name: &str) -> String {

@@ -16,6 +16,7 @@ mod postgres;
 mod provider;
 mod proxy;
 mod seed;
+mod skip;
 mod turn;
 mod wait;
 
@@ -37,6 +38,7 @@ pub(crate) use postgres::Postgres;
 pub(crate) use provider::Provider;
 pub(crate) use proxy::Proxy;
 pub(crate) use seed::seed;
+pub(crate) use skip::skip;
 pub(crate) use turn::turn;
 pub(crate) use wait::{eventually, logged, say, within};
 

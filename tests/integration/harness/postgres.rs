@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User, geteuid};
 use tempfile::TempDir;
 
+use super::skip::skip;
 use super::wait::{eventually, say};
 
 const PASSWORD: &str = "a long secret";
@@ -27,11 +28,10 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server at `address`. `None` if PostgreSQL is not installed, which is an error in CI.
+    /// Starts a server at `address`. `None` if PostgreSQL is not installed, and the test may be skipped.
     pub(crate) async fn start(address: String) -> Option<Self> {
         let Some(programs) = programs() else {
-            assert!(std::env::var_os("CI").is_none(), "PostgreSQL is missing; install the package postgresql");
-            say("SKIPPED: PostgreSQL is not installed (package postgresql)");
+            skip("postgresql", "the package postgresql is not installed");
             return None;
         };
         let user = geteuid().is_root().then(|| {

@@ -39,7 +39,7 @@ pub(crate) async fn within<T>(what: &str, limit: Duration, future: impl Future<O
     tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("{what}: not within {limit:?}"))
 }
 
-/// Prints a line that is seen even when the test passes: a skipped test that looks like a passed one proves nothing.
+/// Prints a line that is seen even when the test passes.
 pub(crate) fn say(line: &str) {
     // The handle is written to directly, since the test runner captures only what the macros print.
     let _ = writeln!(std::io::stderr(), "{line}");

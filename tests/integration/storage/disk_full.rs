@@ -1,5 +1,4 @@
-//! Tests that a full disk causes no outage. The nodes' data is on small in-memory file systems, which needs root; the
-//! tests print a notice where they cannot run.
+//! Tests that a full disk causes no outage. The nodes' data is on small in-memory file systems, which needs root.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -10,7 +9,7 @@ use std::process::Command;
 use tonic::{Code, Status};
 
 use crate::harness::wire::authzed::ZedToken;
-use crate::harness::{Client, Cluster, SETTLE_LIMIT, Settings, delete, eventually, fully, metric, run_at, say, touch};
+use crate::harness::{Client, Cluster, SETTLE_LIMIT, Settings, delete, eventually, fully, metric, run_at, skip, touch};
 
 /// File systems that are unmounted when this is dropped.
 #[derive(Default)]
@@ -29,7 +28,7 @@ impl SmallDisks {
     async fn cluster(size: usize) -> Option<(Cluster, Self)> {
         let probe = tempfile::tempdir().expect("a directory");
         if !Self::default().mount(probe.path()) {
-            say("SKIPPED a test of full disks: no file system can be mounted");
+            skip("mount", "a test of full disks cannot mount a file system");
             return None;
         }
         let disks = Self::default();
@@ -99,7 +98,7 @@ async fn a_joiner_without_room_for_the_snapshot_says_so_and_gets_no_vote() {
     let (joiner, disks) = (cluster.prepare_one_more(), SmallDisks::default());
     let data = cluster.nodes[joiner].data.clone();
     if !disks.mount(&data) {
-        return say("SKIPPED a test of full disks: no file system can be mounted");
+        return skip("mount", "a test of full disks cannot mount a file system");
     }
     for round in 0..40 {
         write_many(&cluster.client(0), "viewer", round).await.unwrap();

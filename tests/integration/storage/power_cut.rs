@@ -2,7 +2,7 @@
 //!
 //! `kill -9` cannot show a missing flush, because the kernel keeps what a dead process wrote. Here the nodes' data lies on a
 //! file system inside an image file. The image is copied while the file system is still mounted: what the kernel holds back
-//! is not in the copy. The nodes go on from the copy. Needs root and loop devices; says so where it cannot run.
+//! is not in the copy. The nodes go on from the copy. Needs root and loop devices.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, Load, say};
+use crate::harness::{Cluster, Load, say, skip};
 
 const IMAGE_BYTES: u64 = 3 << 30; // Sparse: only what is written takes room.
 
@@ -20,7 +20,7 @@ async fn a_power_cut_loses_no_acknowledged_write() {
     let home = TempDir::with_prefix_in("power-", env!("CARGO_TARGET_TMPDIR")).expect("the build folder is writable");
     let mut disk = match Disk::create(home.path()) {
         Ok(disk) => disk,
-        Err(why) => return say(&format!("SKIPPED a_power_cut_loses_no_acknowledged_write: {why}")),
+        Err(why) => return skip("mount", &format!("the test of a power cut has no disk: {why}")),
     };
     let mut cluster = Cluster::form_in(&disk.mount, 3).await;
     let clients = cluster.clients();

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{ANN, LIMIT, Place, Shipper, TOM, set, shipped, write};
-use crate::harness::{Authority, Cluster, Fault, KEY, eventually, run_at, run_command, say};
+use crate::harness::{Authority, Cluster, Fault, KEY, eventually, run_at, run_command, skip};
 
 /// A pair of keys that protects nothing, from `age-keygen`.
 pub(super) const PUBLIC: &str = "age17ucvl075culpqy55qzcpt3zqtpkhlzjvw4uy0tf93p5cp3yfqdlq5t39xt";
@@ -27,7 +27,7 @@ fn mentions(path: &Path, words: &[u8]) -> bool {
 /// Starts a server with an empty bucket, and returns the backup location there. `None` without the program.
 async fn serve(cluster: &mut Cluster, more: &[&str]) -> Option<(Place, Shipper, String)> {
     let Some(rclone) = std::env::var_os("QUORATE_RCLONE").filter(|path| !path.is_empty()) else {
-        say("skipped: a backup to a bucket, since QUORATE_RCLONE names no program; see tests/third-party/rclone");
+        skip("rclone", "a backup to a bucket needs a program in QUORATE_RCLONE; see tests/third-party/rclone");
         return None;
     };
     let (address, _) = cluster.spare_addresses();
