@@ -12,7 +12,7 @@ OPENFGA ?=
 # The binary of an earlier release, for `make test-released`, `make test-kubernetes` and `make test-bystanders`.
 RELEASED ?=
 
-# The number of seeds that `make sim` and `make proofs` run, and the first seed.
+# The number of seeds that `make sim` and `make proofs` run, and the first seed, also of `make test-seeds`.
 SEEDS ?= 5000
 FIRST ?= 1
 
@@ -38,12 +38,12 @@ MINUTES ?= 15
 ### Long runs and benchmarks
 
 ## test-seeds: the seeds and cases of which CI runs only the first: 280 simulations, the expensive property tests in full, and two
-## sequences of the model test. Not in CI
+## sequences of the model test. FIRST and PROPTEST_RNG_SEED select other seeds. Not in CI
 test-seeds: packages-test-slow
-	cargo test --locked --test sim
+	QUORATE_SIM_FIRST=$(FIRST) cargo test --locked --test sim
 	$(CLOCKLESS_TESTS) -- $(RANDOM_TESTS) $(addprefix --skip ,$(EXHAUSTIVE_TESTS))
 	$(BINARIES)
-	$(LIMITED) tests/model/run $(PROGRAM)
+	$(LIMITED) tests/model/run $(PROGRAM) --seed $(FIRST)
 
 ## test-move-all: `make test-move`, and stores that PostgreSQL and SCIM feed, and a pause of a minute. Not in CI
 test-move-all: packages-test-slow
@@ -254,13 +254,6 @@ benchmark-counts = .ci/packages counts && benches/run counts $(MEASURED) $(TABLE
 benchmark-cost = .ci/packages test-slow && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover && \
 	tests/regions/run $(MEASURED) --away 0 60 150 0 --only latency $(TABLES)
-
-# Aliases for the targets and variables of version 1.0.0.
-cost distance failover overload connector scim edges filter tokens trail growth size size-in-memory bench-backup bench-etcd:
-	@$(MAKE) bench NAME=$(or $(name-$@),$(@:bench-%=%)) BENCH="$(arguments-$@)$(OVERLOAD)$(CONNECTOR)$(EDGES)$(TRAIL)$(SIZE)"
-name-size = beyond_memory
-name-size-in-memory = size
-arguments-failover = $(if $(TIMES),--times $(TIMES)) $(if $(ELECTION_MS),--election-ms $(ELECTION_MS))
 
 # Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400

@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    uses: ./.github/workflows/advisories.yml
+
   packages:
     strategy:
       matrix:
@@ -69,7 +72,7 @@ jobs:
         with: { name: "release-${{ matrix.runner }}", path: dist/quorate*, if-no-files-found: error }
 
   draft:
-    needs: image
+    needs: [advisories, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

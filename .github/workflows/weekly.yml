@@ -1,4 +1,5 @@
-# `.ci/run` tests with the profile `dev`. These jobs run the README's commands as they are written, also on other machines.
+# `.ci/run` tests with the profile `dev` and fixed seeds. These jobs run the README's commands as they are written, with new seeds
+# and also on other machines, and check the dependencies for new advisories.
 name: Weekly
 
 on:
@@ -20,14 +21,28 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --init
+    env:
+      # SpiceDB's case files are not in this repository.
+      TEST_MAY_SKIP: conformance
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
+      - name: New seeds; to repeat the run, export these variables
+        shell: bash
+        run: |
+          seed=$(shuf -i 1-1000000000 -n 1)
+          printf '%s\n' "PROPTEST_RNG_SEED=$seed" "FIRST=$seed" | tee -a "$GITHUB_ENV" "$GITHUB_STEP_SUMMARY"
       - run: make test
       # All cases and seeds, of which `.ci/run` tries only some.
       - run: make test-seeds TEST_PROFILE=dev
         if: matrix.runner == 'ubuntu-24.04'
+      # `make test-seeds` keeps the seeds of these modes fixed.
+      - run: make sim-liveness sim-stability sim-membership SEEDS=40
+        if: matrix.runner == 'ubuntu-24.04'
+
+  advisories:
+    uses: ./.github/workflows/advisories.yml
 
   # macOS is for development only: the first steps of the README.
   macos:
