@@ -21,7 +21,7 @@ export type Attempt<T> = (metadata: Metadata, options: CallOptions) => Promise<T
 
 const TRANSIENT = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.ABORTED, status.CANCELLED];
 const IDEMPOTENCY_KEY = 'quorate-idempotency-key';
-/** The queries that edges serve. They need no idempotency key, and edges before 1.4 refuse one. */
+/** The queries that edges serve. They need no idempotency key. */
 const QUERY = /\/(Check|Lookup)\w+$/;
 
 /** The arguments for the constructor of any gRPC client, such as one for `quorate.v1`. */

@@ -40,7 +40,7 @@ def call(method: Any, request: Any, metadata: Metadata = (), timeout: float = 2,
 
     All attempts have the same idempotency key. Writes that are unsafe to retry refuse the key: call those on the stub itself.
     """
-    # Checks and lookups need no key, and edges before Quorate 1.4 refuse one.
+    # Checks and lookups need no key.
     if IDEMPOTENCY_KEY not in dict(metadata) and not type(request).__name__.startswith(("Check", "Lookup")):
         metadata = [*metadata, (IDEMPOTENCY_KEY, str(uuid.uuid4()))]
     end, pause = time.monotonic() + retry_for, 0.05

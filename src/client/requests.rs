@@ -283,7 +283,7 @@ impl Write {
 
     /// Succeeds only once no node or edge can answer without the write; otherwise fails with
     /// [`ErrorKind::NotEnforced`]. An unresponsive node delays the write for 10.5 seconds by
-    /// default, so set a longer [timeout](crate::Client::with_timeout). Nodes before 1.1 refuse such a write.
+    /// default, so set a longer [timeout](crate::Client::with_timeout).
     #[must_use]
     pub fn await_enforced(self) -> Self {
         Self { is_awaited: true, ..self }

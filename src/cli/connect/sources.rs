@@ -52,8 +52,7 @@ Examples:
 Once the cluster has not known the source to be current for that long, queries that depend on the source's relations fail \
 with UNAVAILABLE, until the source has caught up. A quiet database is current.
 
-The source must follow PostgreSQL, with a connector of version 1.1 or later. While the limit is set, an edge of version 1.0 \
-that holds one of the source's relations answers nothing by itself.";
+The source must follow PostgreSQL.";
 
 const RETRY: &str = "\
 Examples:

@@ -126,7 +126,7 @@ def retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error(fol
                 assert len(grant) == 3 and len(set(grant)) == 1 and revocation not in grant, (driver.language, seen)
                 assert str(uuid.UUID(revocation, version=4)) == revocation, driver.language
                 assert [metadata.get("quorate-await") for metadata in seen] == [None, None, None, "required"], driver.language
-                # An edge before 1.4 refuses a check that has a key. The files for Go and Java send one.
+                # A check needs no key. The files for Go and Java send one.
                 if driver.language in ("python", "node"):
                     script[:] = [None]
                     driver.expect("check", 1, "denied")

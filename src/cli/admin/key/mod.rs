@@ -60,8 +60,7 @@ Examples:
   quorate key create web --scope read --only-call CheckPermission
   quorate key create pay --scope read,write --only-type write=payment
 
-The key is shown once and stored nowhere. Nodes reload the file within 30 seconds, or at once on SIGHUP. The flags --only-… \
-need version 1.0 or later on all nodes and edges that read the file.
+The key is shown once and stored nowhere. Nodes reload the file within 30 seconds, or at once on SIGHUP.
 
 To rotate a key, create one with another name, switch its users to it, and remove the old one with `quorate key \
 remove`.";

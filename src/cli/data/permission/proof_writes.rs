@@ -19,7 +19,7 @@ const MAX_WRITES: usize = 60;
 /// How long the answer waits for all of them.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A line for each write whose record can be read. The explanation holds without them: an edge or an earlier node has none.
+/// A line for each write whose record can be read. The explanation holds without them: an edge has none.
 pub(super) async fn lines(cluster: &Connection, consistency: &Consistency, debug: &DebugInformation) -> Vec<String> {
     let mut writes = BTreeMap::new();
     if let Some(root) = typed_explanation(debug).and_then(|explanation| explanation.root) {
