@@ -209,7 +209,7 @@ public final class QuorateConnection {
             var capturing = stub.withInterceptors(MetadataUtils.newCaptureMetadataInterceptor(accepted, new AtomicReference<>()));
             boolean hasToken = !next.getOptionalStartCursor().getToken().isEmpty();
             var watcher = hasToken ? capturing : capturing.withInterceptors(header("quorate-watch-snapshot", "true"));
-            StatusRuntimeException failure = null;
+            StatusRuntimeException failure;
             boolean isSilent = true;
             // A node that has news sends a message within a second.
             Deadline firstMessage = Deadline.after(4, SECONDS);
@@ -222,7 +222,8 @@ public final class QuorateConnection {
                 } finally {
                     attempt.detach(outer);
                 }
-                for (Deadline stalled = Deadline.after(10, SECONDS); ; ) {
+                // A node that is cut off ends its streams with UNAVAILABLE.
+                while (true) {
                     WatchResponse response;
                     try {
                         if (!stream.hasNext()) throw Status.UNAVAILABLE.withDescription("the watch has ended").asRuntimeException();
@@ -235,19 +236,10 @@ public final class QuorateConnection {
                     messageDue = null;
                     handle.accept(response);
                     canResume = response.hasChangesThrough();
-                    if (!canResume) continue;
-                    if (!response.getChangesThrough().equals(next.getOptionalStartCursor())) {
-                        next.setOptionalStartCursor(response.getChangesThrough());
-                        stalled = Deadline.after(10, SECONDS);
-                    } else if (stalled.isExpired()) {
-                        // A partitioned node repeats its checkpoint, as the node of an idle cluster does.
-                        // Only a ready node accepts a new watch.
-                        break;
-                    }
+                    if (canResume) next.setOptionalStartCursor(response.getChangesThrough());
                 }
             }
             if (accepted.get() != null) end = Deadline.after(1, MINUTES);
-            if (failure == null) continue;
             boolean hasTimedOut = accepted.get() != null && isSilent && firstMessage.isExpired();
             Status.Code code = failure.getStatus().getCode();
             boolean isTransient = TRANSIENT.contains(code) || code == Status.Code.RESOURCE_EXHAUSTED;
@@ -256,7 +248,7 @@ public final class QuorateConnection {
             pauseOrThrow(stub, 500, failure);
             if (!hasTimedOut) continue;
             if (messageDue == null) {
-                // The cause may be a partitioned node: it accepts watches for 10 seconds, and sends a checkpoint after 20.
+                // The cause may be a node that is cut off, which is silent until it ends its watches.
                 if (isBehind(stub, next.build())) messageDue = Deadline.after(35, SECONDS);
             } else if (messageDue.isExpired()) {
                 String problem = "the watch's streams keep timing out without the next change, "

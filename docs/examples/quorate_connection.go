@@ -225,7 +225,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 	var isSilent bool         // A node has accepted the last stream, but no message came.
 	var behindSince time.Time // When a probe found that the next message is waiting, or zero.
 
-	// follow reads one stream. It returns nil if the stream should be replaced.
+	// follow reads one stream until it fails. A node that is cut off ends its streams with UNAVAILABLE.
 	follow := func() error {
 		attempt, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -242,7 +242,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 			isSilent = true
 			defer func() { lastOpen = time.Now() }()
 		}
-		for advanced := time.Now(); ; {
+		for {
 			response, err := stream.Recv()
 			if err != nil {
 				return resetAsUnavailable(err)
@@ -253,14 +253,8 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 				canResume = false
 				return err
 			}
-			if canResume = token != ""; !canResume {
-				continue
-			}
-			if token != request.OptionalStartCursor.GetToken() {
-				request.OptionalStartCursor, advanced = &v1.ZedToken{Token: token}, time.Now()
-			} else if time.Since(advanced) > 10*time.Second {
-				// A partitioned node repeats its checkpoint, as the node of an idle cluster does. Only a ready node accepts a new watch.
-				return nil
+			if canResume = token != ""; canResume {
+				request.OptionalStartCursor = &v1.ZedToken{Token: token}
 			}
 		}
 	}
@@ -269,9 +263,6 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 		isSilent = false
 		start := time.Now()
 		err := follow()
-		if err == nil {
-			continue
-		}
 		// A node that has news sends a message within a second.
 		hasTimedOut := isSilent && time.Since(start) > 4*time.Second
 		isTransient := slices.Contains(transient, status.Code(err)) || status.Code(err) == codes.ResourceExhausted
@@ -291,7 +282,7 @@ func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.Wa
 				behindSince = time.Now()
 			}
 		} else if time.Since(behindSince) > 35*time.Second {
-			// Until then, the cause may be a partitioned node: it accepts watches for 10 seconds, and sends a checkpoint after 20.
+			// Until then, the cause may be a node that is cut off, which is silent until it ends its watches.
 			return status.Errorf(codes.Unavailable, "the watch's streams keep timing out without the next change, "+
 				"which may be too large for the link or a proxy's timeout (%v)", err)
 		}

@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 from drivers import Driver, Handle, fn, raises
 from harness import Cluster, wait_for
-from relay import Relay, cut_after, exhausted, lose_request, lose_response, pass_on
+from relay import Call, Relay, cut_after, exhausted, lose_request, lose_response, pass_on
 
 SCHEMA = """
 use expiration
@@ -32,6 +32,8 @@ definition note {
 }"""
 KEY_HEADER = "quorate-idempotency-key"
 ANN = ("note:1", "view", "user:ann")
+# The values of `quorate-await` and `x-quorate-await-if`.
+IF_REVOKING, ALWAYS, NEVER = ("required", "revoking"), ("required", None), (None, None)
 
 
 @dataclass
@@ -228,7 +230,7 @@ def the_generic_call_reaches_the_whole_api(store: Store) -> None:
         store.client.check(*ANN)
 
 
-def reads_are_fully_consistent_and_revocations_wait(store: Store) -> None:
+def reads_are_fully_consistent(store: Store) -> None:
     full, fast = b"\x0a\x02\x20\x01", b"\x0a\x02\x08\x01"  # the field `consistency` on the wire
     with Relay(store.cluster.clients[0]) as relay:
         for options, expected in ({}, full), ({"consistency": "fast"}, fast):
@@ -244,15 +246,43 @@ def reads_are_fully_consistent_and_revocations_wait(store: Store) -> None:
             client.filter("note", "view", "user:ann", dialect="sqlite")
             client.call("ReadRelationships", {"relationshipFilter": {"resourceType": "note"}})
             assert len(relay.calls) == 9 and all(expected in it.request and KEY_HEADER not in it.metadata for it in relay.calls)
+
+
+def waits_for(call: Call) -> tuple[str | None, str | None]:
+    return call.metadata.get("quorate-await"), call.metadata.get("x-quorate-await-if")
+
+
+def each_write_says_what_it_waits_for(store: Store) -> None:
+    with Relay(store.cluster.clients[0]) as relay:
+
+        def sent_by(client: Handle, **options: object) -> set[tuple[str | None, str | None]]:
+            relay.calls.clear()
+            client.grant("note:1", "banned", "user:ann", **options)
+            client.write([fn.touch("note:1", "viewer", "user:ann")], **options)
+            client.set_attribute("note:1", "public", True, **options)
+            client.revoke("note:1", "viewer", "user:ann", **options)
+            client.delete_relationships(fn.matching(resource="note:1"), **options)
+            client.delete_object("note:1", **options)
+            client.write_schema(SCHEMA, **options)
+            client.suspend("user:ann", reason="test", **options)
+            client.resume("user:ann", **options)
+            client.call("DeleteRelationships", {"relationshipFilter": {"resourceType": "note"}}, **options)
+            writes = [it for it in relay.calls if it.method != "Check"]
+            assert len({it.metadata[KEY_HEADER] for it in writes}) == 10
+            return set(map(waits_for, writes))
+
+        usual, never, always = (store.connect(relay.port, **it) for it in ({}, {"wait": False}, {"wait": True}))
+        assert sent_by(usual) == {IF_REVOKING}
+        assert sent_by(usual, wait=False) == sent_by(never.with_actor("mia")) == {NEVER}
+        assert sent_by(always) == sent_by(never, wait=True) == {ALWAYS}
+        with raises("InvalidRequest"):
+            usual.revoke("note:1", "viewer", "user:ann", wait="")
+
         relay.calls.clear()
-        client.grant("note:1", "viewer", "user:ann")
-        client.grant("note:1", "banned", "user:ann", wait=True)
-        client.revoke("note:1", "viewer", "user:ann")
-        client.delete_relationships(fn.matching(resource="note:1"))
-        client.delete_object("note:1")
-        client.suspend("user:ann", reason="test")
-        assert [it.metadata.get("quorate-await") for it in relay.calls] == [None] + ["required"] * 5
-        assert len({it.metadata[KEY_HEADER] for it in relay.calls}) == 6
+        usual.call("WriteSchema", {"schema": SCHEMA}, metadata={"quorate-await": "required"})
+        # A new store has nothing to wait for, and DeleteStore refuses to wait.
+        always.create_store(f"{store.name}-new", SCHEMA).call("DeleteStore", {"store": f"{store.name}-new"})
+        assert [waits_for(it) for it in relay.calls if it.method != "Check"] == [ALWAYS, NEVER, NEVER, NEVER]
 
 
 def a_write_whose_answer_is_lost_says_what_it_may_have_done(store: Store) -> None:
@@ -379,7 +409,8 @@ SCENARIOS = [
     escaped_ids_agree_in_checks_lists_filters_and_suspensions,
     suspensions_and_deletions_say_what_they_did,
     the_generic_call_reaches_the_whole_api,
-    reads_are_fully_consistent_and_revocations_wait,
+    reads_are_fully_consistent,
+    each_write_says_what_it_waits_for,
     a_write_whose_answer_is_lost_says_what_it_may_have_done,
     a_proxys_error_is_retried_and_a_rate_limit_gets_a_pause,
     a_long_list_that_breaks_goes_on_or_raises,

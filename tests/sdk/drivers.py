@@ -33,9 +33,9 @@ PACKAGES = ("python", "asyncio", "node")
 # The Python package under OpenTelemetry's instrumentation, which rewrites the metadata of each call.
 TRACED = ("traced", "traced-asyncio")
 # By driver. `effect` is the field of an error that says what a failed write has changed. A client with `waiting` retries
-# until its timeout while no node is up; the others fail at once. A watch with `floors` asks for the cluster's zookie at a repeated
-# checkpoint; the others open a new stream.
-LACKS = {"go": {"effect", "floors", "suspend"}, "java": {"effect", "floors", "suspend"}, "rust": {"waiting"}}
+# until its timeout while no node is up; the others fail at once. A watch with `floors` asks for the cluster's zookie after a stream has
+# timed out; the others open a second watch. With `wait`, each write that can take access away waits; the others need `revoke`.
+LACKS = {"rust": {"waiting"}} | {name: {"effect", "floors", "suspend", "wait"} for name in ("go", "java")}
 
 
 class Failure(Exception):

@@ -256,8 +256,23 @@ def a_node_that_was_quick_can_freeze(store: Store) -> None:
         assert not any(client.check(*ANN) for _ in range(6))
         one.script("WriteRelationships", freeze)
         other.script_like(one)
-        client.grant("note:1", "viewer", "user:ann", timeout=10)
+        client.grant("note:1", "viewer", "user:ann", timeout=10, wait=False)
         assert set(one.sent("WriteRelationships", KEY_HEADER)) == set(other.sent("WriteRelationships", KEY_HEADER))
+
+
+def a_write_that_may_wait_leaves_a_frozen_node_as_early_as_a_check(store: Store) -> None:
+    """A fifth of `wait_timeout` is longer than a driver may take for its answer."""
+    with Relay(store.cluster.clients[0]) as one, Relay(store.cluster.clients[0]) as other:
+        client = store.connect(one.port, other.port, timeout=2, wait_timeout=10_000)
+        for note in range(3):
+            client.grant(f"note:{note}", "viewer", "user:ann")
+        one.script("WriteRelationships", freeze)
+        other.script_like(one)
+        client.grant("note:1", "banned", "user:ann")
+        # The write also outlasts `timeout`.
+        one.script("WriteRelationships", then=answer_after(2.5))
+        other.script_like(one)
+        client.grant("note:2", "banned", "user:ann")
 
 
 def a_node_answers_what_the_key_of_an_edge_may_not_read(store: Store) -> None:
@@ -338,6 +353,7 @@ SCENARIOS = [
     a_silent_address_of_a_name_is_skipped,
     a_retry_does_not_wait_for_a_silent_address,
     a_node_that_was_quick_can_freeze,
+    a_write_that_may_wait_leaves_a_frozen_node_as_early_as_a_check,
     a_node_answers_what_the_key_of_an_edge_may_not_read,
     an_idle_watch_outlasts_the_resets_of_a_proxy,
     a_resume_is_sent_once_if_its_key_is_refused,

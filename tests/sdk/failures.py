@@ -151,7 +151,7 @@ def a_watch_that_breaks_misses_and_repeats_nothing(store: Store) -> None:
 
 
 def a_watch_leaves_a_node_that_is_frozen_or_cut_off(shared: list[Store]) -> None:
-    """Such a node keeps the stream open. Only the Rust client notices both."""
+    """A node that is cut off ends the stream. A frozen node keeps the stream open."""
     with partitioned(shared) as (cluster, follower, [store]):
         follower_first = [cluster.clients[(follower + step) % 3] for step in range(3)]
         writer = store.connect(*follower_first[1:])

@@ -5,15 +5,16 @@ import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import repeat
 from secrets import token_urlsafe
 from typing import Any
 
 from balancer import Balancer
-from calls import ANN, Store, next_updates
-from drivers import LACKS, PACKAGES, Failure, Handle
-from failures import LARGE, VIEWER, await_not_ready, in_cluster, partitioned
+from calls import ANN, SCHEMA, Store, next_updates
+from drivers import LACKS, PACKAGES, Failure, Handle, fn
+from failures import LARGE, VIEWER, in_cluster, partitioned
 from faults import Scenario, together, with_each
 from harness import Cluster, free_ports, wait_for
 from relay import Call, Relay, cut_after, divert_to, freeze, pass_on, time_out
@@ -55,7 +56,7 @@ def first_ready(cluster: Cluster, number: int, otherwise: int) -> int:
 
 
 def a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off(shared: list[Store]) -> None:
-    """The node keeps the stream open, and repeats its checkpoint. One balancer routes connections, and one routes calls."""
+    """The node ends the stream once it is stale. One balancer routes connections, and one routes calls."""
     with partitioned(shared) as (cluster, follower, stores):
         healthy, [later] = (follower + 1) % 3, free_ports(1)
         route = partial(first_ready, cluster, follower, cluster.clients[healthy])
@@ -73,7 +74,7 @@ def a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off(shared: list[Store])
                 deadline = time.monotonic() + 60
                 steps = reading.enter_context(started([partial(next_of_each, each) for each in watches]))
                 for store in stores:
-                    cluster.command(healthy, *REVOKE, "--store", store.name, "--timeout", "60s")
+                    cluster.command(healthy, *REVOKE, "--no-wait", "--store", store.name, "--timeout", "60s")
                 assert not (stuck := unfinished(stores, steps, deadline - time.monotonic())), f"no revocation for {stuck}"
         for each, step in zip(watches, steps, strict=True):
             assert step.result() == [REVOKED] * len(each)
@@ -81,36 +82,99 @@ def a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off(shared: list[Store])
                 changes.close()
 
 
-def a_quiet_watch_keeps_its_stream_also_without_a_quorum(shared: list[Store]) -> None:
-    """Each new stream would be a line in the audit log."""
+def a_quiet_watch_keeps_its_stream_and_outlasts_the_loss_of_the_quorum(shared: list[Store]) -> None:
+    """Each new stream would be a line in the audit log, and each other call would count against a rate limit."""
     with partitioned(shared) as (cluster, follower, stores), ExitStack() as stack:
         relays = {store.name: stack.enter_context(Relay(cluster.clients[follower])) for store in stores}
+        repeated: set[str] = set()
+
+        def note_repetitions(call: Call) -> Iterator[bytes]:
+            last = None
+            for message in call.forward():
+                if message == last:
+                    repeated.add(call.metadata["quorate-store"])
+                yield (last := message)
+
+        def calls_of(*methods: str) -> dict[str, int]:
+            return {name: sum(it.method in methods for it in relay.calls) for name, relay in relays.items()}
+
+        for relay in relays.values():
+            relay.script("Watch", note_repetitions)
         watches = together(stores, lambda store: running_watches(store, [relays[store.name].port])[0])
-
-        def calls_of(store: Store, method: str) -> int:
-            return sum(it.method == method for it in relays[store.name].calls)
-
-        def assert_quiet(asking: list[Store], seconds: float) -> None:
-            """Until these drivers have asked for the cluster's zookie once more, and for some time after that."""
-            asked = [(store, calls_of(store, "GetFloors")) for store in asking]
-            wait_for("GetFloors", lambda: all(calls_of(store, "GetFloors") > before for store, before in asked))
-            assert len(unfinished(stores, steps, seconds)) == len(stores), "a watch has failed, or has repeated a change"
-            streams = {store.driver.name: calls_of(store, "Watch") for store in asking}
-            assert all(count == 1 for count in streams.values()), streams
-
         with started([partial(next_updates, changes, 1) for changes in watches]) as steps:
             try:
-                assert_quiet(stores, 3)
+                wait_for("a repeated checkpoint", lambda: repeated == set(relays), seconds=120)
+                assert len(unfinished(stores, steps, 2)) == len(stores), "a watch has failed, or has repeated a change"
+                assert set(calls_of("Watch", "GetFloors").values()) == {1}, calls_of("Watch", "GetFloors")
                 with cluster.cut_off(*cluster.numbers):
-                    await_not_ready(cluster, follower)
-                    # A client gives up on GetFloors within ten seconds. The Rust client also leaves a node that is not ready.
-                    assert_quiet([store for store in stores if store.driver.is_package], 12)
+                    wait_for("the node has ended each watch", lambda: min(calls_of("Watch").values()) > 1)
             finally:
+                for number in cluster.numbers:
+                    cluster.await_ready(number)
                 for store in stores:
                     store.command(*REVOKE)
         assert [step.result() for step in steps] == [REVOKED] * len(stores)
         for changes in watches:
             changes.close()
+
+
+def a_ban_outwaits_a_node_that_is_cut_off(shared: list[Store]) -> None:
+    """The clients have their default settings. The wait is longer than the timeout of other calls."""
+    with partitioned(shared) as (cluster, follower, stores):
+        healthy = [port for number, port in enumerate(cluster.clients) if number != follower]
+
+        def prepare(store: Store) -> tuple[Handle, Handle]:
+            store.client.grant(*VIEWER, wait=True)
+            reader = store.connect(cluster.clients[follower], consistency="fast")
+            assert reader.check(*ANN) is True
+            return store.connect(*healthy, timeouts={}), reader
+
+        def ban(clients: tuple[Handle, Handle]) -> None:
+            writer, reader = clients
+            writer.grant("note:1", "banned", "user:ann")
+            with suppress(Failure):
+                assert reader.check(*ANN, timeout=1) is False
+
+        clients = together(stores, prepare)
+        with cluster.cut_off(follower):
+            together(clients, ban)
+
+
+def only_revocations_wait_unless_the_caller_chooses(shared: list[Store]) -> None:
+    """These nodes may be an hour behind. So while one of them is down, a write that waits fails, and any other succeeds."""
+
+    def is_waiting(write: Callable[[], object]) -> bool:
+        try:
+            write()
+        except Failure as failure:
+            # On a busy machine, so short a deadline can end before the write is stored.
+            assert failure.fields["type"] in ("NotEnforced", "Unavailable"), failure
+            return bool(failure.fields["type"] == "NotEnforced")
+        raise AssertionError("the write has not waited")
+
+    def write_each_way(store: Store) -> None:
+        usual, never, hasty = store.connect(*alive), store.connect(*alive, wait=False), store.connect(*alive, wait_timeout=1)
+        usual.grant(*VIEWER)
+        revocations: list[Callable[..., object]] = [
+            lambda client, **options: client.grant("note:1", "banned", "user:ann", **options),
+            lambda client, **options: client.revoke(*VIEWER, **options),
+            lambda client, **options: client.delete_relationships(fn.matching(resource="note:1"), **options),
+            lambda client, **options: client.suspend("user:ann", reason="test", **options),
+            lambda client, **options: client.write_schema(SCHEMA.replace("(viewer + owner)", "owner"), **options),
+        ]
+        for revoke in revocations:
+            revoke(usual, wait=False)
+            revoke(never)
+            # A repetition changes nothing, and still waits for the first write.
+            wait_for("NotEnforced", partial(is_waiting, partial(revoke, hasty)))
+        wait_for("NotEnforced", partial(is_waiting, lambda: hasty.grant("note:2", "viewer", "user:ann", wait=True)))
+
+    with Cluster(shared[0].cluster.folder / "lenient", shared[0].cluster.binary, flags=["--max-staleness-ms=3600000"]) as cluster:
+        stores = in_cluster(cluster, shared)
+        follower = (wait_for("a leader", cluster.leader)[0] + 1) % 3
+        alive = [port for number, port in enumerate(cluster.clients) if number != follower]
+        cluster.kill(follower)
+        with_each(write_each_way)(stores)
 
 
 def a_suspension_gets_past_a_leader_that_is_cut_off(shared: list[Store]) -> None:
@@ -212,15 +276,13 @@ def a_question_for_the_zookie_holds_up_a_watch_only_briefly(store: Store) -> Non
         limits.append(call.context.time_remaining())
         return freeze(call)
 
+    start = store.client.grant(*VIEWER)["zookie"]
+    store.client.grant(*LARGE)
     with Relay(store.cluster.clients[0]) as relay:
-        relay.script("GetFloors", then=hold)
-        [changes] = running_watches(store, [relay.port])
-        with started([partial(next_updates, changes, 1)]) as [step]:
-            try:
-                wait_for("GetFloors", lambda: limits)
-            finally:
-                store.command(*REVOKE)
-        assert step.result() == REVOKED
+        relay.script("Watch", time_out)
+        relay.faults["GetFloors"] = repeat(hold)
+        changes = store.connect(relay.port).watch(after=start)
+        assert next_updates(changes, 1) == ["touch {}#{}@{}".format(*LARGE)]
         # gRPC rounds a timeout up.
         assert max(limits) < 2.5, limits
         changes.close()
@@ -261,6 +323,7 @@ def in_a_partition(driver: str) -> list[Scenario]:
         a_watch_behind_a_balancer_leaves_a_node_that_is_cut_off,
         # The Rust client gives up after two streams, and does not count those that a proxy resets.
         *([] if driver == "rust" else [a_watch_outlasts_three_streams_that_time_out_while_a_change_waits]),
-        *([] if "floors" in lacking else [a_quiet_watch_keeps_its_stream_also_without_a_quorum]),
+        a_quiet_watch_keeps_its_stream_and_outlasts_the_loss_of_the_quorum,
+        *([] if "wait" in lacking else [a_ban_outwaits_a_node_that_is_cut_off, only_revocations_wait_unless_the_caller_chooses]),
         *([] if "suspend" in lacking else [a_suspension_gets_past_a_leader_that_is_cut_off]),
     ]

@@ -30,6 +30,12 @@ _KEYED_WRITES = (
     "ExperimentalUnregisterRelationshipCounter", "KeepSchema", "ReplaceSchema", "Resume", "Suspend", "UndoRelationships",
     "WriteRelationships", "WriteSchema",
 )  # fmt: skip
+# The writes that can take access away, and obey `quorate-await`.
+_AWAITED_WRITES = (
+    "BulkImportRelationships", "DeleteObject", "DeleteRelationships", "FinishRollout", "ImportBulkRelationships", "ReleaseSchema",
+    "ReplaceSchema", "Resume", "RetireSchema", "SetFloors", "SetPointMode", "SetStoreState", "StartRollout", "StepRollout",
+    "StopRollout", "Suspend", "UndoRelationships", "WriteRelationships", "WriteSchema",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -45,6 +51,10 @@ class Method:
     @cached_property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
+
+    @property
+    def can_revoke(self) -> bool:
+        return self.name in _AWAITED_WRITES
 
 
 @cache

@@ -15,7 +15,7 @@ from ._endpoints import Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
-from ._retries import call_after_probe, call_hedged, call_once
+from ._retries import AWAIT_HEADER, call_after_probe, call_hedged, call_once
 from ._steps import Attempt, Flow, Metadata
 from ._watches import Watches
 
@@ -28,6 +28,9 @@ Zookies: TypeAlias = _Zookie | Iterable[_Zookie]
 _FULL = {"fully_consistent": True}
 _MAX_ZOOKIES = 1_000
 _KEY_HEADER = "quorate-idempotency-key"
+_IF_REVOKING = ("x-quorate-await-if", "revoking")
+# A node that is cut off delays a revocation by 10.5 seconds, and may delay its second attempt too.
+_WAIT_SECONDS = 60
 
 
 class BaseClient:
@@ -47,7 +50,8 @@ class BaseClient:
         consistency: Literal["full", "fast"] = "full",
         escape_ids: bool = False,
         timeout: float = 10,
-        wait_timeout: float = 60,
+        wait: bool | None = None,
+        wait_timeout: float | None = None,
     ) -> None:
         """Connects only when a call needs it.
 
@@ -56,7 +60,10 @@ class BaseClient:
         ca, certificate, certificate_key: PEM files. With one of them, HOST:PORT uses TLS.
         consistency: of reads without a zookie. "fast" may miss the writes of the last seconds, unless they were awaited.
         escape_ids: store `ann@example.com` as `ann=40example=2Ecom`.
-        timeout, wait_timeout: the seconds for all attempts of a call, and of a write that waits for enforcement.
+        timeout: the seconds for all attempts of a call.
+        wait: which writes return only when every node and edge enforces them. None: those that can take access away.
+            True: all. False: none.
+        wait_timeout: the seconds for all attempts of a write that may wait. 60 by default, or `timeout` if that is longer.
         """
         if consistency not in ("full", "fast"):
             raise InvalidRequest(f'the consistency is "full" or "fast", not {consistency!r}')
@@ -73,7 +80,8 @@ class BaseClient:
         ]
         self._default_consistency = _FULL if consistency == "full" else {"minimize_latency": True}
         self._spelling = Spelling(escape_ids)
-        self._timeout, self._wait_timeout = seconds(timeout, 0), seconds(wait_timeout, 0)
+        self._timeout, self._wait = seconds(timeout, 0), _checked_wait(wait)
+        self._wait_timeout = seconds(wait_timeout, max(_WAIT_SECONDS, self._timeout))
         self._channels, self._is_original = self._channels_class(), True
         self._watches = Watches()
 
@@ -113,22 +121,38 @@ class BaseClient:
         request, limit = called.request(**fields), seconds(timeout, self._timeout)
         return (yield from call_hedged(self._nodes, called, request, [*self._metadata, *metadata], limit)).response
 
+    def _awaiting(self, wait: bool | None) -> Metadata:
+        """Only a node knows whether a write restricts anything, as a ban does. So by default, the node decides."""
+        chosen = self._wait if _checked_wait(wait) is None else wait
+        return [(AWAIT_HEADER, "required"), _IF_REVOKING] if chosen is None else header(AWAIT_HEADER, "required" if chosen else None)
+
     def _send(self, called: Method, request: Any, metadata: Metadata, timeout: float | None) -> Flow[tuple[Any, tuple[str, ...]]]:
         """Makes any call. Returns the response, and the names of the unawaited edges."""
-        limit = seconds(timeout, self._wait_timeout if "quorate-await" in dict(metadata) else self._timeout)
-        send = call_hedged if called.is_read else _call_with_key if called.takes_idempotency_key else call_once
-        attempt = yield from send(self._nodes, called, request, replaced(self._metadata, metadata), limit)
+        limit = seconds(timeout, self._wait_timeout if AWAIT_HEADER in dict(metadata) else self._timeout)
+        arguments = self._nodes, called, request, replaced(self._metadata, metadata), limit
+        if called.takes_idempotency_key:
+            attempt = yield from _call_with_key(*arguments, seconds(timeout, self._timeout) if _IF_REVOKING in metadata else None)
+        else:
+            attempt = yield from (call_hedged(*arguments) if called.is_read else call_once(*arguments))
         unawaited = str(dict(attempt.headers).get("quorate-unawaited-points", "")).partition(": ")[2]
         return attempt.response, tuple(unawaited.split(",") if unawaited else ())
 
 
-def _call_with_key(nodes: Endpoints, called: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
+def _checked_wait(wait: bool | None) -> bool | None:
+    if wait is not None and not isinstance(wait, bool):
+        raise InvalidRequest(f"`wait` is True, False or None, not {wait!r}")
+    return wait
+
+
+def _call_with_key(
+    nodes: Endpoints, called: Method, request: Any, metadata: Metadata, timeout: float, usual_timeout: float | None
+) -> Flow[Attempt]:
     deadline, given = time.monotonic() + timeout, dict(metadata).get(_KEY_HEADER)
     key = str(uuid.uuid4()) if given is None else given
     # An outage then has the effect "none". Below feature level 16, the caller could not repeat the call with our key.
     send = call_after_probe if called.name == "Resume" and given is None else call_hedged
     try:
-        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
+        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout, usual_timeout=usual_timeout))
     except QuorateError as error:
         error.idempotency_key = key if isinstance(key, str) else None
         refuses_keys = called.name == "Resume" and error.details.get("metadata") == _KEY_HEADER

@@ -34,7 +34,7 @@ _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
 _SERVED_SECONDS = 1
 # A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five.
 _STALLED_SECONDS = 4
-# How long streams may time out while a change waits. A node that is cut off accepts watches for 10 s, and sends a checkpoint after 20 s.
+# How long streams may time out while a change waits. A node that is cut off is silent too, until it ends its watches.
 _BEHIND_SECONDS = 35
 # A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout.
 _ZOOKIE_SECONDS = 2
@@ -303,8 +303,8 @@ def filter_resources(
     answer = yield from self._read("FilterResources", fields, timeout, encode_contextual(self._spelling, relationships))
     sql, missing = answer.sql, tuple(answer.missing_required_context)
     condition = answer.elasticsearch_query if dialect == "elasticsearch" else sql.condition
-    if not condition or not answer.column_types_applied:
-        raise QuorateError("the node has ignored the types of the columns: filters need Quorate 1.1 or later")
+    if not condition:
+        raise QuorateError("the answer has no condition")
     return Filter(
         condition, tuple(sql.parameters), tuple(sql.parameter_names), answer.filtered_at.token, answer.incomplete, missing
     )
@@ -339,7 +339,7 @@ def watch(
             request.optional_start_cursor.token = after
         else:
             metadata.append(("quorate-watch-snapshot", "true"))
-        headers, accepted_at, checkpoint, is_silent = (), time.monotonic(), after, True
+        headers, accepted_at, is_silent = (), time.monotonic(), True
         try:
             headers = yield Subscribe(node, called, request, metadata)
             accepted_at = time.monotonic()
@@ -350,11 +350,6 @@ def watch(
                     history_hash = entries[2]["history_hash"] if len(entries) > 2 and "history_hash" in entries[2] else ""
                 has_emitted, is_silent, behind_since, backoff, deadline = True, False, None, Backoff(self._nodes), None
                 yield Emit(Change(tuple(_update(self, it) for it in received.updates), received.changes_through.token or None))
-                if received.is_checkpoint:
-                    # A node that is cut off repeats its checkpoint, as the node of a quiet cluster does.
-                    if checkpoint == after and (yield from _is_behind(self, after)):
-                        raise unavailable(f"{node} repeats its checkpoint, but the cluster has a newer state")
-                    checkpoint = after
             raise unavailable(f"{node} has ended the watch")
         except QuorateError as error:
             # A proxy may end each stream before the first checkpoint, so an idle watch cannot wait for a message.

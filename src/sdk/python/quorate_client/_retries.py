@@ -4,6 +4,9 @@ Attempts are hedged. With a timeout of 10 seconds and silent nodes, they start a
 the deadline. The first answer counts. So a frozen node leaves time for the others, and a slow query has the whole timeout.
 A hedge also waits until the answer is late for its endpoint. Otherwise a short timeout would double the calls of a distant node.
 
+A write that waits only if it revokes has a long timeout, but is usually quick. Its first hedge follows from its *usual timeout*,
+which it would have without waiting. With 10 and 60 seconds, its attempts start after 0, 2, 12 and 32 seconds.
+
 Waiting for several attempts takes a thread or a task, which adds a third to the CPU time of a check. So the first attempt of the
 most frequent calls is *direct* if the timeout is long and the endpoint has been quick: it ends shortly before a hedge
 would start, so that a call that needs 80% of its timeout succeeds with the second attempt.
@@ -20,6 +23,8 @@ from ._api import HEALTH, Method
 from ._endpoints import LOG, Endpoint, Endpoints
 from ._errors import NotEnforced, QuorateError, Unavailable, unavailable
 from ._steps import Attempt, Connect, Flow, Metadata, Wait
+
+AWAIT_HEADER = "quorate-await"
 
 _HEDGE_AFTER_SHARE = 0.2
 # The least time for an attempt that cannot be hedged. An awaited write waits 10.5 seconds for a node that is down.
@@ -102,10 +107,16 @@ def _poll_after(waited: float) -> Wait:
 
 
 def call_hedged(
-    nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float, edges: Endpoints | None = None
+    nodes: Endpoints,
+    method: Method,
+    request: Any,
+    metadata: Metadata,
+    timeout: float,
+    edges: Endpoints | None = None,
+    usual_timeout: float | None = None,
 ) -> Flow[Attempt]:
     """For a read, or a write with an idempotency key: the first attempt that succeeds. `edges` are asked before the nodes."""
-    return _HedgedCall(nodes, edges, method, request, metadata, timeout).run()
+    return _HedgedCall(nodes, edges, method, request, metadata, timeout, usual_timeout).run()
 
 
 def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
@@ -113,11 +124,13 @@ def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
     return (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), timeout)).endpoint
 
 
-def call_after_probe(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
+def call_after_probe(
+    nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float, usual_timeout: float | None
+) -> Flow[Attempt]:
     """Like `call_hedged`, but the first attempt goes to a node that has just responded."""
     deadline = time.monotonic() + timeout
-    node = yield from probe(nodes, timeout)
-    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic()).run(node))
+    node = yield from probe(nodes, min(timeout, usual_timeout or timeout))
+    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic(), usual_timeout).run(node))
 
 
 def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
@@ -144,12 +157,21 @@ def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata
 
 class _HedgedCall:
     def __init__(
-        self, nodes: Endpoints, edges: Endpoints | None, method: Method, request: Any, metadata: Metadata, timeout: float
+        self,
+        nodes: Endpoints,
+        edges: Endpoints | None,
+        method: Method,
+        request: Any,
+        metadata: Metadata,
+        timeout: float,
+        usual_timeout: float | None,
     ) -> None:
         self._nodes, self._edges, self._backoff = nodes, edges if edges and edges.hosts else None, Backoff(nodes)
         self._method, self._request, self._metadata = method, request, metadata
-        self._deadline, self._hedge_after = time.monotonic() + timeout, timeout * _HEDGE_AFTER_SHARE
-        self._timeout = timeout
+        self._deadline, self._timeout = time.monotonic() + timeout, timeout
+        self._hedge_after = min(timeout, usual_timeout or timeout) * _HEDGE_AFTER_SHARE
+        # A direct attempt of an awaited write could not end in time for the early hedge.
+        self._may_be_direct = method.name in _DIRECT_METHODS and usual_timeout is None
         self._running: list[Attempt] = []
         self._failure: QuorateError | None = None
         # When the next attempt starts, and whether it replaces one that has failed.
@@ -183,7 +205,7 @@ class _HedgedCall:
             self._retry_after(self._backoff.after(self._failure) or 0)
             return None
         endpoint = yield from connected(endpoint, self._deadline - start, busy)
-        is_awaited = not self._method.is_read and "quorate-await" in dict(self._metadata)
+        is_awaited = not self._method.is_read and AWAIT_HEADER in dict(self._metadata)
         if is_awaited and any(it.endpoint is endpoint and it.connection_number == endpoint.connection_number for it in self._running):
             # Behind a balancer of connections, the old one may lead to a leader that is cut off. Other hedges share the new one.
             endpoint.connection_number += 1
@@ -191,7 +213,7 @@ class _HedgedCall:
         attempt = Attempt(endpoint, self._method, self._request, self._metadata, self._deadline)
         attempt.is_direct = (
             not (busy or self._is_retry)
-            and self._method.name in _DIRECT_METHODS
+            and self._may_be_direct
             and self._timeout >= max(_MIN_DIRECT_TIMEOUT_SECONDS, least / _MAX_DIRECT_SHARE)
             and endpoint.quick_pid == os.getpid()
         )
@@ -212,7 +234,7 @@ class _HedgedCall:
         slow, waited = self._running[-1].endpoint, time.monotonic() - self._running[-1].started_at
         LOG.info("retrying %s, since %s has not answered for %.3g s", self._method.name, slow, waited)
         slow.host.expire()
-        self._edges, self._hedge_after = None, self._hedge_after * 2
+        self._edges, self._hedge_after = None, max(self._hedge_after * 2, self._timeout * _HEDGE_AFTER_SHARE - self._hedge_after)
 
     def _retry_after(self, pause: float) -> None:
         retry_at = time.monotonic() + pause

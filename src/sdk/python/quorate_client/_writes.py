@@ -1,6 +1,7 @@
 """The flows of writes, and of the generic call.
 
-With `wait`, a write returns only when every node and edge enforces it. `reason` is recorded in the history.
+A write that can take access away returns only when every node and edge enforces it. With `wait=True` a grant waits too, and with
+`wait=False` nothing does. `reason` is recorded in the history.
 """
 
 import hashlib
@@ -30,6 +31,7 @@ from ._relationships import (
     touch,
 )
 from ._results import Deleted, DeletedObject, Resumed, Suspended, Written
+from ._retries import AWAIT_HEADER
 from ._steps import Flow, Metadata
 
 C = TypeVar("C", bound=BaseClient)
@@ -42,13 +44,13 @@ def _write(
     client: BaseClient,
     name: str,
     fields: Mapping[str, Any],
-    wait: bool,
+    wait: bool | None,
     reason: str | None,
     idempotency_key: str | None,
     timeout: float | None,
 ) -> Flow[tuple[Any, tuple[str, ...]]]:
     metadata = [
-        *header("quorate-await", "required" if wait else None),
+        *client._awaiting(wait),
         *header("quorate-reason", percent_encoded(reason)),
         *header("quorate-idempotency-key", idempotency_key),
     ]
@@ -61,7 +63,7 @@ def write(
     updates: Iterable[Update[Name]],
     *,
     preconditions: Iterable[Precondition] = (),
-    wait: bool = False,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -84,12 +86,12 @@ def grant(
     caveat: str | None = None,
     caveat_context: Context | None = None,
     expires_at: datetime | None = None,
-    wait: bool = False,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Written]:
-    """Writes one relationship. For a ban, pass `wait=True`."""
+    """Writes one relationship, which may be a ban."""
     update = touch(resource, relation, subject, caveat=caveat, caveat_context=caveat_context, expires_at=expires_at)
     return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
 
@@ -100,12 +102,12 @@ def revoke(
     relation: str,
     subject: Name,
     *,
-    wait: bool = True,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Written]:
-    """Deletes one relationship, if it exists, and waits. The subject keeps what other relationships allow."""
+    """Deletes one relationship, if it exists. The subject keeps what other relationships allow."""
     update = delete(resource, relation, subject)
     return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
 
@@ -116,7 +118,7 @@ def set_attribute(
     name: str,
     new_value: Value | Reference,
     *,
-    wait: bool = False,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -131,12 +133,12 @@ def delete_relationships(
     match: Match,
     *,
     preconditions: Iterable[Precondition] = (),
-    wait: bool = True,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Deleted]:
-    """Deletes all relationships that `matching(…)` selects, and waits."""
+    """Deletes all relationships that `matching(…)` selects."""
     fields = {
         "relationship_filter": encode_match(self._spelling, match),
         "optional_preconditions": [encode_precondition(self._spelling, it) for it in preconditions],
@@ -149,12 +151,12 @@ def delete_object(
     self: BaseClient,
     object: Name,
     *,
-    wait: bool = True,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[DeletedObject]:
-    """Deletes every relationship that has the object as its resource or subject, bans too, and waits."""
+    """Deletes every relationship that has the object as its resource or subject, bans too."""
     fields = {"object": self._spelling.object(object)}
     answer, unawaited = yield from _write(self, "DeleteObject", fields, wait, reason, idempotency_key, timeout)
     lifted = {it.relation: it.count for it in answer.lifted_restrictions}
@@ -173,11 +175,11 @@ def suspend(
     until: datetime | None = None,
     all_stores: bool = False,
     origin: str = "",
-    wait: bool = True,
+    wait: bool | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Suspended]:
-    """Denies every check of a subject, or of a list of subjects, and waits. Never shortens a suspension."""
+    """Denies every check of a subject, or of a list of subjects. Never shortens a suspension."""
     fields = {"subjects": _subjects(self, subjects), "reason": reason, "all_stores": all_stores, "origin": origin}
     fields["until"] = None if until is None else encode_time(until)
     answer, unawaited = yield from _write(self, "Suspend", fields, wait, None, idempotency_key, timeout)
@@ -193,7 +195,7 @@ def resume(
     *,
     all_stores: bool = False,
     origin: str = "",
-    wait: bool = False,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -208,7 +210,7 @@ def write_schema(
     self: BaseClient,
     schema: str,
     *,
-    wait: bool = False,
+    wait: bool | None = None,
     reason: str | None = None,
     idempotency_key: str | None = None,
     timeout: float | None = None,
@@ -242,7 +244,8 @@ def create_store(self: C, name: str, schema: str, *, idempotency_key: str | None
         if not is_ours:
             raise
     try:
-        yield from write_schema(store, schema, idempotency_key=key, timeout=remaining())
+        # A new store has no access to take away.
+        yield from write_schema(store, schema, wait=False, idempotency_key=key, timeout=remaining())
     except QuorateError as error:
         error.effect = "partial"
         raise
@@ -267,6 +270,7 @@ def call(
     request: Mapping[str, Any] | Sequence[Mapping[str, Any]] | None = None,
     *,
     metadata: Mapping[str, str | bytes] | Metadata = (),
+    wait: bool | None = None,
     timeout: float | None = None,
 ) -> Flow[Any]:
     """Makes any call of the API, such as `call("ListStores")`, with messages as JSON. A stream is a list. Ids are not escaped."""
@@ -289,6 +293,8 @@ def call(
         return parsed
 
     pairs = list(metadata.items() if isinstance(metadata, Mapping) else metadata)
+    if (called.can_revoke or wait) and AWAIT_HEADER not in dict(pairs):
+        pairs += self._awaiting(wait)
     parsed = [parse(it) for it in request or ()] if called.streams_requests else parse(request)
     answer, _ = yield from self._send(called, parsed, pairs, timeout)
     if called.streams_responses:

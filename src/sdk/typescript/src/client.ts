@@ -13,7 +13,7 @@ import { StoreService } from '../generated/quorate/v1/store_pb.js';
 import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
 import { AbortError, AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
 import { Explanation } from './explanations.js';
-import { AWAIT, type Call, IDEMPOTENCY_KEY } from './failover.js';
+import { type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { Failure } from './failure.js';
 import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
 import { type Description, describe, requireAwait, toQueryPlan } from './filters.js';
@@ -21,7 +21,7 @@ import { findMethod } from './methods.js';
 import type { CallOptions, CheckOptions, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
 import { CHECK_OPTIONS, COMMON_OPTIONS, READ_OPTIONS, WRITE_OPTIONS } from './options.js';
 import { invalid, optionalText, requireArray, requireObject, requireOptions, requireText } from './options.js';
-import { toContext, toFlag, toHeader, toSignal, toTimeoutMs, toTimestamp } from './options.js';
+import { toContext, toFlag, toHeader, toTimestamp } from './options.js';
 import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
 import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
 import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships.js';
@@ -41,7 +41,10 @@ const FOUND = permissions.LookupPermissionship.HAS_PERMISSION;
 const CHECKS_PER_CALL = 10_000;
 const PAGE_SIZE = 1_000;
 
-/** A client of one store. Make one for the whole process: it connects when it is first used. */
+/**
+ * A client of one store. Make one for the whole process: it connects when it is first used.
+ * A write that can take access away resolves only when every node and edge enforces it, unless `wait` is false.
+ */
 export class Client {
   readonly #session: Session;
 
@@ -188,7 +191,7 @@ export class Client {
     return watch(this.#session, this.#session.closing, options);
   }
 
-  /** Writes one relationship. For a ban, set `wait`. */
+  /** Writes one relationship, which may be a ban. */
   async grant(
     resource: ObjectName,
     relation: string,
@@ -200,10 +203,10 @@ export class Client {
     return this.write([touch(resource, relation, subject, { caveat, caveatContext, expiresAt })], rest);
   }
 
-  /** Deletes one relationship, if it exists, and waits until that is enforced. The subject may still have access by others. */
+  /** Deletes one relationship, if it exists. The subject may still have access by others. */
   async revoke(resource: ObjectName, relation: string, subject: SubjectName, options: WriteOptions = {}): Promise<Written> {
     requireOptions(options, WRITE_OPTIONS);
-    return this.write([remove(resource, relation, subject)], { ...options, wait: toFlag('wait', options.wait, true) });
+    return this.write([remove(resource, relation, subject)], options);
   }
 
   /** Replaces the value of an attribute; for a set, adds the value. */
@@ -220,11 +223,11 @@ export class Client {
       updates: requireArray('the updates', updates).map((it) => Part.toWire('update', it, session.names)),
       optionalPreconditions: this.#preconditions(options),
     };
-    const { response, ...edges } = await session.unary(PERMISSIONS.writeRelationships, request, session.write(options, false));
+    const { response, ...edges } = await session.unary(PERMISSIONS.writeRelationships, request, session.write(options));
     return { zookie: response.writtenAt?.token ?? '', ...edges };
   }
 
-  /** Deletes all relationships that match, and waits until that is enforced. */
+  /** Deletes all relationships that match. */
   async deleteRelationships(
     pattern: Matching,
     options: ConditionalWriteOptions = {},
@@ -235,32 +238,28 @@ export class Client {
       relationshipFilter: Part.toWire('pattern', pattern, session.names),
       optionalPreconditions: this.#preconditions(options),
     };
-    const { response, ...edges } = await session.unary(PERMISSIONS.deleteRelationships, request, session.write(options, true));
+    const { response, ...edges } = await session.unary(PERMISSIONS.deleteRelationships, request, session.write(options));
     return { zookie: response.deletedAt?.token ?? '', ...edges, deleted: Number(response.relationshipsDeletedCount) };
   }
 
-  /** Deletes every relationship of the object, as resource or subject, and waits until that is enforced. Bans go too. */
+  /** Deletes every relationship of the object, as resource or subject. Bans go too. */
   async deleteObject(object: ObjectName, options: WriteOptions = {}): Promise<DeletedObject> {
     requireOptions(options, WRITE_OPTIONS);
     const session = this.#session;
     const request = { object: session.names.object(object) };
-    const { response, ...edges } = await session.unary(
-      ObjectService.method.deleteObject,
-      request,
-      session.write(options, true),
-    );
+    const { response, ...edges } = await session.unary(ObjectService.method.deleteObject, request, session.write(options));
     const { zookie, deleted, restrictionsUnknown } = response;
     const liftedRestrictions = Object.fromEntries(response.liftedRestrictions.map((it) => [it.relation, Number(it.count)]));
     return { zookie, ...edges, deleted: Number(deleted), liftedRestrictions, restrictionsUnknown };
   }
 
-  /** Denies every check of a subject, or of several, and waits until that is enforced. */
+  /** Denies every check of a subject, or of several. */
   async suspend(subjects: ObjectName | readonly ObjectName[], options: SuspendOptions): Promise<Suspended> {
     const reason = requireText('the option `reason`', options?.reason);
     requireOptions(options, [...WRITE_OPTIONS, 'until', 'allStores', 'origin']);
     const session = this.#session;
     const request = { ...this.#suspension(subjects, options), reason, until: toTimestamp('until', options.until) };
-    const { response, ...edges } = await session.unary(SuspensionService.method.suspend, request, session.write(options, true));
+    const { response, ...edges } = await session.unary(SuspensionService.method.suspend, request, session.write(options));
     const spell = (objects: WireObject[]): string[] => objects.map((it) => String(session.names.reference(it)));
     const { zookie, unknownSubjects, longerSuspended, unknownTypes } = response;
     // `['ann', 'bob']` is the one subject `ann:bob`, so Ann and Bob still have access.
@@ -274,7 +273,7 @@ export class Client {
   /** Ends suspensions. Below feature level 16, this takes no `idempotencyKey`, and is not retried after an unknown outcome. */
   async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
     requireOptions(options, [...WRITE_OPTIONS, 'allStores', 'origin']);
-    const call = this.#session.write(options, false);
+    const call = this.#session.write(options);
     const { response, ...edges } = await this.#session.unary(
       SuspensionService.method.resume,
       this.#suspension(subjects, options),
@@ -287,7 +286,7 @@ export class Client {
   async writeSchema(schema: string, options: WriteOptions = {}): Promise<Written> {
     requireOptions(options, WRITE_OPTIONS);
     const request = { schema: requireText('the schema', schema) };
-    const call = this.#session.write(options, false);
+    const call = this.#session.write(options);
     const { response, ...edges } = await this.#session.unary(SchemaService.method.writeSchema, request, call);
     return { zookie: response.writtenAt?.token ?? '', ...edges };
   }
@@ -303,7 +302,8 @@ export class Client {
     // The id tells this call's store from another one of the same name, if an answer is lost.
     const id = newUlid();
     const store = this.withStore(id);
-    const call = this.#session.write(options, false);
+    // A new store has no access to take away.
+    const call = this.#session.write({ ...options, wait: false });
     call.metadata.set('quorate-new-id', id);
     const end = performance.now() + call.timeoutMs;
     const leftMs = (): number => Math.max(end - performance.now(), 1);
@@ -316,7 +316,7 @@ export class Client {
         throw call.signal?.aborted ? AbortError.of(call.signal, { effect: 'unknown' }) : error;
       });
     }
-    await store.writeSchema(schema, { ...options, timeoutMs: leftMs() }).catch((error: QuorateError) => {
+    await store.writeSchema(schema, { ...options, wait: false, timeoutMs: leftMs() }).catch((error: QuorateError) => {
       const message = `the store ${name} was created, but writing its schema failed: ${error.message}`;
       throw new (error.constructor as typeof QuorateError)(message, { ...error, cause: error.cause, effect: 'partial' });
     });
@@ -325,17 +325,15 @@ export class Client {
 
   /** Any other method of `authzed.api.v1` or `quorate.v1`, with messages as JSON. A stream of responses becomes an array. */
   async call<Result = JsonObject>(name: string, request: JsonObject = {}, options: CallOptions = {}): Promise<Result> {
-    requireOptions(options, ['metadata', ...COMMON_OPTIONS]);
+    requireOptions(options, ['metadata', 'wait', ...COMMON_OPTIONS]);
     const session = this.#session;
-    const { method, kind, takesKey } = findMethod(name);
+    const { method, kind, takesKey, canRevoke } = findMethod(name);
     const metadata = session.metadata(requireObject('metadata', options.metadata ?? {}));
     const hasRandomKey = takesKey && metadata.get(IDEMPOTENCY_KEY).length === 0;
     if (hasRandomKey) metadata.set(IDEMPOTENCY_KEY, randomUUID());
     // A key alone would change what the caller's request means.
     if (hasRandomKey && method.name === 'Suspend') metadata.set(MAY_SHORTEN, 'true');
-    const byDefault = metadata.get(AWAIT).length > 0 ? session.waitTimeoutMs : session.timeoutMs;
-    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, byDefault);
-    const call = { kind, metadata, timeoutMs, signal: toSignal(options.signal), hasRandomKey };
+    const call = { kind, hasRandomKey, ...session.awaiting(metadata, options, canRevoke) };
     const message: Record<string, unknown> = parse(method.input, requireObject('the request', request));
     // A point in time replaces the consistency.
     if (method.input.field.consistency?.message?.name === 'Consistency' && metadata.get('quorate-at').length === 0) {

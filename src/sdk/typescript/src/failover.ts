@@ -3,6 +3,7 @@
 // Every attempt has the whole remaining deadline. A failed attempt is replaced. A slow attempt is hedged: it keeps running,
 // and another starts beside it. With a deadline of 10 seconds and no answer, attempts start after 0, 2 and 6 seconds.
 // A hedge also waits until the answer is late for its endpoint. A short deadline would else double a distant node's calls.
+// A write that waits only if it revokes has a long deadline, but is usually quick: its attempts start after 0, 2 and 12 seconds.
 //
 // Invariant: a write without a key is sent again only if it certainly had no effect. Only its probe is hedged.
 
@@ -30,6 +31,8 @@ export interface Call {
   kind: 'check' | 'read' | 'keyed write' | 'write';
   metadata: Metadata;
   timeoutMs: number;
+  /** For a write that waits only if it revokes: its deadline without waiting, from which the first hedge follows. */
+  usualTimeoutMs?: number | undefined;
   signal: AbortSignal | undefined;
   /** Whether the client made up the idempotency key, and so may do without it. */
   hasRandomKey?: boolean;
@@ -94,7 +97,7 @@ export class Failover<T> {
     private readonly turn: number,
   ) {
     this.#end = performance.now() + call.timeoutMs;
-    this.#hedgeMs = call.timeoutMs * HEDGE_SHARE;
+    this.#hedgeMs = Math.min(call.timeoutMs, call.usualTimeoutMs ?? Infinity) * HEDGE_SHARE;
     this.#history = new History(call);
     this.#needsProbe = call.kind === 'write' || call.probesFirst === true;
   }
@@ -153,7 +156,7 @@ export class Failover<T> {
     if (slow) {
       this.actions.report(slow.endpoint, silence(slow, `within ${Math.round(now - slow.startedAt)} ms`));
       slow.endpoint.renew();
-      this.#hedgeMs *= 2;
+      this.#hedgeMs = Math.max(2 * this.#hedgeMs, this.call.timeoutMs * HEDGE_SHARE - this.#hedgeMs);
       this.#prefersEdges = false;
       this.#failed.clear();
     }

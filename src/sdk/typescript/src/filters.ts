@@ -259,9 +259,6 @@ function toOperand(operand: wire.FilterOperand | undefined): PlanOperand {
 }
 
 function summary(response: wire.FilterResourcesResponse): Pick<Filter, 'zookie' | 'incomplete' | 'missingContext'> {
-  if (!response.columnTypesApplied) {
-    throw new QuorateError('this node ignores the types of columns: upgrade it to 1.1 or later', { code: 'UNIMPLEMENTED' });
-  }
   const { filteredAt, incomplete, missingRequiredContext } = response;
   return { zookie: filteredAt?.token ?? '', incomplete, missingContext: missingRequiredContext };
 }

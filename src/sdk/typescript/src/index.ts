@@ -14,6 +14,7 @@ export type {
   ReadOptions,
   ResumeOptions,
   SuspendOptions,
+  WaitOptions,
   WriteOptions,
   Zookie,
 } from './options.js';

@@ -28,10 +28,17 @@ const KEYED_WRITES = [
 /** Nodes accept a key on these at every feature level, but remember it only from 16. The key guards against a proxy's retries. */
 const KEYED_BUT_SENT_ONCE = ['Suspend', 'UndoRelationships'];
 
+/** The writes that can take access away, and obey `quorate-await`. */
+const AWAITED_WRITES = [
+  ...['WriteRelationships', 'DeleteRelationships', 'DeleteObject', 'UndoRelationships', 'Suspend', 'Resume'],
+  ...['WriteSchema', 'ReplaceSchema', 'ReleaseSchema', 'RetireSchema', 'SetFloors', 'SetPointMode', 'SetStoreState'],
+  ...['StartRollout', 'StepRollout', 'FinishRollout', 'StopRollout'],
+];
+
 let methods: DescMethod[] | undefined;
 
 /** `name` is `ListStores`, or `quorate.v1.StoreService/ListStores`. */
-export function findMethod(name: string): { method: DescMethod; kind: Call['kind']; takesKey: boolean } {
+export function findMethod(name: string): { method: DescMethod; kind: Call['kind']; takesKey: boolean; canRevoke: boolean } {
   methods ??= [...createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))].flatMap((it) =>
     it.kind === 'service' ? it.methods : [],
   );
@@ -44,5 +51,6 @@ export function findMethod(name: string): { method: DescMethod; kind: Call['kind
     throw new InvalidRequest(`${method.name} takes a stream of requests, which \`call\` cannot send`);
   }
   const kind = READS.test(method.name) ? 'read' : KEYED_WRITES.includes(method.name) ? 'keyed write' : 'write';
-  return { method, kind, takesKey: kind === 'keyed write' || KEYED_BUT_SENT_ONCE.includes(method.name) };
+  const takesKey = kind === 'keyed write' || KEYED_BUT_SENT_ONCE.includes(method.name);
+  return { method, kind, takesKey, canRevoke: AWAITED_WRITES.includes(method.name) };
 }

@@ -35,9 +35,12 @@ export interface CheckOptions extends ReadOptions {
   relationships?: readonly Update[] | undefined;
 }
 
-export interface WriteOptions extends CommonOptions {
-  /** Whether to resolve only when every node and edge enforces the write. */
+export interface WaitOptions extends CommonOptions {
+  /** Whether to resolve only when every node and edge enforces the write. By default, if the write can take access away. */
   wait?: boolean | undefined;
+}
+
+export interface WriteOptions extends WaitOptions {
   /** Why you write, for the history. */
   reason?: string | undefined;
   /** Replaces the random key, so that you can repeat the write later, or from another process. */
@@ -55,8 +58,8 @@ export interface SuspendOptions extends ResumeOptions {
   until?: Date | null | undefined;
 }
 
-export interface CallOptions extends CommonOptions {
-  /** More request metadata, such as `quorate-await`. */
+export interface CallOptions extends WaitOptions {
+  /** More request metadata, such as `quorate-reason`. */
   metadata?: Readonly<Record<string, string>> | undefined;
 }
 
@@ -114,9 +117,13 @@ export function requireArray<T>(what: string, given: readonly T[]): T[] {
   return [...given];
 }
 
-export function toFlag(what: string, given: unknown, byDefault = false): boolean {
+export function optionalFlag(what: string, given: unknown): boolean | undefined {
   if (given !== undefined && typeof given !== 'boolean') throw invalid(what, 'true or false', given);
-  return given ?? byDefault;
+  return given;
+}
+
+export function toFlag(what: string, given: unknown): boolean {
+  return optionalFlag(what, given) ?? false;
 }
 
 export function toTimeoutMs(what: string, given: unknown, byDefault: number): number {

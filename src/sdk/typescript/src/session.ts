@@ -7,8 +7,8 @@ import type { ConsistencySchema } from '../generated/authzed/api/v1/permission_s
 import { Host } from './endpoint.js';
 import { InvalidRequest } from './errors.js';
 import { AWAIT, type Call, IDEMPOTENCY_KEY } from './failover.js';
-import { type CheckOptions, type ReadOptions, type WriteOptions, type Zookie } from './options.js';
-import { invalid, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
+import { type CheckOptions, type ReadOptions, type WaitOptions, type WriteOptions, type Zookie } from './options.js';
+import { invalid, optionalFlag, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
 import { Names } from './references.js';
 import { toContextual } from './relationships.js';
 import { SETTINGS, type Settings } from './settings.js';
@@ -20,6 +20,8 @@ const FULL: WireConsistency = { requirement: { case: 'fullyConsistent', value: t
 const FAST: WireConsistency = { requirement: { case: 'minimizeLatency', value: true } };
 /** As many as the metadata `quorate-zookie` takes. */
 const MAX_ZOOKIES = 1_000;
+/** A node that is cut off delays a revocation by 10.5 seconds, and may delay its second attempt too. */
+const WAIT_MS = 60_000;
 
 export interface Read extends Call {
   consistency: WireConsistency;
@@ -31,6 +33,7 @@ export class Session {
   readonly waitTimeoutMs: number;
   readonly consistency: WireConsistency;
   readonly transport: Transport;
+  readonly #wait: boolean | undefined;
   readonly #ownsTransport: boolean;
   #closing: AbortController | undefined;
   readonly #settings: Settings;
@@ -44,7 +47,8 @@ export class Session {
     this.consistency = consistency === 'full' ? FULL : FAST;
     this.names = new Names(toFlag('escapeIds', settings.escapeIds));
     this.timeoutMs = toTimeoutMs('timeoutMs', settings.timeoutMs, 10_000);
-    this.waitTimeoutMs = toTimeoutMs('waitTimeoutMs', settings.waitTimeoutMs, 60_000);
+    this.waitTimeoutMs = toTimeoutMs('waitTimeoutMs', settings.waitTimeoutMs, Math.max(WAIT_MS, this.timeoutMs));
+    this.#wait = optionalFlag('wait', settings.wait);
     // A key from a file ends with a line break.
     if (key !== undefined) this.#metadata.set('authorization', `Bearer ${toHeader('key', key?.trimEnd?.())}`);
     // A tenant whose name is missing must not reach the default store.
@@ -112,16 +116,28 @@ export class Session {
     return read;
   }
 
-  write(options: WriteOptions, waitsByDefault: boolean): Call {
-    const waits = toFlag('wait', options.wait, waitsByDefault);
+  write(options: WriteOptions): Call {
     const { idempotencyKey = randomUUID(), reason } = options;
     const metadata = this.#metadata.clone();
-    if (waits) metadata.set(AWAIT, 'required');
     metadata.set(IDEMPOTENCY_KEY, toHeader('idempotencyKey', idempotencyKey));
     if (reason !== undefined) metadata.set('quorate-reason', encodeURIComponent(requireText('reason', reason)));
-    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, waits ? this.waitTimeoutMs : this.timeoutMs);
     const hasRandomKey = options.idempotencyKey === undefined;
-    return { kind: 'keyed write', metadata, timeoutMs, signal: toSignal(options.signal), hasRandomKey };
+    return { kind: 'keyed write', hasRandomKey, ...this.awaiting(metadata, options, true) };
+  }
+
+  /** Adds to `metadata` what the call waits for, unless it says so already, and chooses the deadline. */
+  awaiting(metadata: Metadata, options: WaitOptions, canRevoke: boolean): Omit<Call, 'kind'> {
+    const wait = optionalFlag('wait', options.wait) ?? (canRevoke && this.#wait);
+    const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, this.timeoutMs);
+    const call = { metadata, timeoutMs, signal: toSignal(options.signal) };
+    const waiting = { ...call, timeoutMs: toTimeoutMs('timeoutMs', options.timeoutMs, this.waitTimeoutMs) };
+    if (metadata.get(AWAIT).length > 0) return waiting;
+    if (wait === false) return call;
+    metadata.set(AWAIT, 'required');
+    if (wait) return waiting;
+    // Only a node knows whether a write restricts anything, as a ban does.
+    metadata.set('x-quorate-await-if', 'revoking');
+    return { ...waiting, usualTimeoutMs: timeoutMs };
   }
 
   /** The client's metadata, with more. */

@@ -25,7 +25,9 @@ export interface Settings {
   escapeIds?: boolean | undefined;
   /** The deadline of a call with all of its attempts. The default is 10 seconds. */
   timeoutMs?: number | undefined;
-  /** The same for a write that waits until it is enforced. The default is 60 seconds. */
+  /** Whether all writes wait until every node and edge enforces them, or none. By default, those that can take access away. */
+  wait?: boolean | undefined;
+  /** The deadline of a write that may wait. The default is 60 seconds, or `timeoutMs` if that is longer. */
   waitTimeoutMs?: number | undefined;
   /** Is called for each attempt that fails or is slow, unless a node has refused the call for good. For logs and metrics. */
   onRetry?: ((retry: Retry) => unknown) | undefined;
@@ -60,6 +62,7 @@ export const SETTINGS = [
   'consistency',
   'escapeIds',
   'timeoutMs',
+  'wait',
   'waitTimeoutMs',
   'onRetry',
 ];

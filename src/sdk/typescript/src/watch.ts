@@ -41,16 +41,12 @@ const HISTORY_HASH = 'x-quorate-watch-history-hash';
 const RESUME_PAUSE_MS = 100;
 /** A node that has news sends a message within a second. gRPC ends a connection whose ping has no answer for five. */
 const STALLED_MS = 4_000;
-/**
- * How long streams may time out while a change waits.
- * A node that is cut off accepts watches for 10 s, and sends a checkpoint after 20 s.
- */
+/** How long streams may time out while a change waits. A node that is cut off is silent too, until it ends its watches. */
 const BEHIND_MS = 35_000;
 /** A watch reads nothing while it asks for the cluster's zookie, so that call does not get the client's timeout. */
 const ZOOKIE_MS = 2_000;
 const STALLED =
   "the watch's streams keep timing out without the next change, which may be too large for the link or a proxy's timeout";
-const LEFT_BEHIND = new Failure(Code.UNAVAILABLE, 'the node repeats its checkpoint, but the cluster has a newer state');
 const WATCH = WatchService.method.watch;
 
 /** @internal `closing` is the session's signal from the time when the application asked for the watch. */
@@ -126,9 +122,7 @@ async function* follow(
   for (;;) {
     const stream = await transport.retry(WATCH, call, open);
     const acceptedAt = performance.now();
-    let checkpoint = after;
     let isSilent = true;
-    let isLeftBehind = false;
     for await (const response of stream.responses(signal)) {
       if (signal.aborted) return;
       isSilent = false;
@@ -142,16 +136,11 @@ async function* follow(
         relationship: toRelationship(relationship, names),
       }));
       yield { updates, zookie };
-      if (!response.isCheckpoint) continue;
-      // A node that is cut off repeats its checkpoint, as the node of a quiet cluster does.
-      isLeftBehind = checkpoint === after && (await isBehind());
-      if (isLeftBehind) break;
-      checkpoint = after;
     }
     if (signal.aborted) return;
-    const { endpoint } = stream;
-    const failure = isLeftBehind ? LEFT_BEHIND : stream.failure;
-    if (isLeftBehind) endpoint.noteFailure();
+    const { endpoint, failure } = stream;
+    // A node that is stale or stops says so. Without a reason, a proxy may just have ended an idle stream.
+    if (failure.code === Code.UNAVAILABLE && failure.reason !== undefined) endpoint.noteFailure();
     if (isInSnapshot) {
       const message = `the existing relationships broke off (${failure.message}): discard them, and start again`;
       throw new Failure(Code.UNAVAILABLE, message).toError();
