@@ -103,7 +103,6 @@ restore:
   from: ""
   # A time or a zookie. Empty: all that the backup has.
   at: ""
-  keepZookies: false
   # A Secret with the private key of an encrypted backup, as `identity`.
   identitySecret: ""
 recover:

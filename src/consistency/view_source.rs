@@ -29,7 +29,7 @@ pub enum LocalView {
 pub enum ZookieOrigin {
     /// Its index names the same state here.
     Shared,
-    /// It is from a cluster that this one was restored from, and its state is not in the backup.
+    /// It is from a cluster that this one replaces, and the restore or recovery has not kept its state.
     Lost {
         /// The last index in the backup.
         through: Revision,
@@ -104,7 +104,7 @@ pub trait ViewSource: Send + Sync {
         None
     }
 
-    /// The greatest age of the state that any default read is answered from.
+    /// The greatest age of the state that any read of the present is answered from.
     fn ceiling(&self) -> Duration;
 
     /// The maximum possible age of the state that this node has applied; `None` while it is unknown.

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use quorate_consistency::Requirement;
 use quorate_convert::StalenessBound;
 use quorate_core::model::{Language, Revision, SchemaVersionId, StoreId, TimestampMs};
 
@@ -18,15 +19,26 @@ pub struct Call {
     pub stream_deadline: Option<Instant>,
     /// The greatest age of the state that answers it, whatever else it asks for.
     pub staleness: StalenessBound,
-    /// Whether its headers ask for full consistency, or one of its zookies is from another cluster.
+    /// Whether it is a read that names no consistency, its headers ask for full consistency, or one of its zookies is from
+    /// another cluster.
     pub is_full: bool,
     /// The newest revision that any of its zookies names in this cluster.
     pub at_least: Revision,
+    /// Whether one of its zookies is from another Quorate cluster.
+    pub has_other_cluster: bool,
     /// The released version of the schema that it is evaluated under; `None` for the active one.
     pub version: Option<SchemaVersionId>,
     /// What it says about the past.
     pub past: Past,
     pub store_use: StoreUse,
+}
+
+impl Call {
+    /// Raises the weakest requirement to full consistency, if [`Self::is_full`].
+    pub(crate) fn strengthen(self, requirement: Requirement) -> Requirement {
+        let is_raised = self.is_full && requirement == Requirement::MinimizeLatency;
+        if is_raised { Requirement::FullyConsistent } else { requirement }
+    }
 }
 
 /// What a call needs of its store, which determines whether a store that is moving or sealed serves the call.

@@ -18,7 +18,7 @@ pub(crate) fn requirement(
         Consistency::MinimizeLatency => Ok(Requirement::MinimizeLatency),
         Consistency::FullyConsistent => Ok(Requirement::FullyConsistent),
         Consistency::AtLeastAsFresh(tokens) => {
-            let LowerBound { revision, has_foreign } = LowerBound::of(&ZookieList::decode(tokens)?, zookie_origin)?;
+            let LowerBound { revision, has_foreign, .. } = LowerBound::of(&ZookieList::decode(tokens)?, zookie_origin)?;
             Ok(revision.filter(|_| !has_foreign).map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh))
         }
         Consistency::AtExactSnapshot(token) => {
@@ -44,6 +44,8 @@ pub(crate) struct LowerBound {
     pub(crate) revision: Option<Revision>,
     /// Whether one of them is from elsewhere.
     pub(crate) has_foreign: bool,
+    /// Whether one of them is from another Quorate cluster, and not from SpiceDB.
+    pub(crate) has_other_cluster: bool,
 }
 
 impl LowerBound {
@@ -51,11 +53,11 @@ impl LowerBound {
         list: &ZookieList,
         zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
     ) -> Result<Self, Error> {
-        let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb() };
+        let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb(), has_other_cluster: false };
         for &zookie in list.newest() {
             match zookie_origin(zookie)? {
                 ZookieOrigin::Shared => bound.revision = bound.revision.max(Some(zookie.revision)),
-                ZookieOrigin::Foreign => bound.has_foreign = true,
+                ZookieOrigin::Foreign => (bound.has_foreign, bound.has_other_cluster) = (true, true),
                 ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
             }
         }
@@ -63,11 +65,11 @@ impl LowerBound {
     }
 }
 
-/// The error for a zookie of the cluster that this one was restored from, if its state is not in the backup.
+/// The error for a zookie of a cluster that this one replaces, if the restore or recovery has not kept its state.
 pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
     let message = format!(
-        "the zookie names revision {} of the cluster that this one was restored from, but the backup ends at {through}, \
-         so that state is lost. Read again without it, and use the new zookie",
+        "the zookie names revision {} of an earlier cluster, but this one was restored or recovered with that \
+         cluster's history only up to {through}, so that state is lost. Read again without it, and use the new zookie",
         zookie.revision
     );
     Error::new(ErrorCode::ZookieFromFuture, message)

@@ -327,6 +327,7 @@ pub fn call() -> Call {
         staleness,
         is_full: false,
         at_least: Default::default(),
+        has_other_cluster: false,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

@@ -33,7 +33,7 @@ EVERYTHING: Values = {
     "outputs": {"db": CLIENT | {"file": "a"}},
     "metrics": {"podMonitor": True, "rules": True, "labels": {"release": "prometheus"}},
 }
-RESTORE: Values = {"generation": 2, "restore": {"from": "s3://bucket/quorate", "at": 12, "keepZookies": True, "identitySecret": "age"}}
+RESTORE: Values = {"generation": 2, "restore": {"from": "s3://bucket/quorate", "at": 12, "identitySecret": "age"}}
 RECOVER: Values = {"generation": 12, "recover": {"claim": "data-quorate-0", "abandonCluster": "8c814030c2050771"}}
 
 

@@ -87,6 +87,7 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
         staleness,
         is_full: false,
         at_least: Default::default(),
+        has_other_cluster: false,
         version: None,
         past: Default::default(),
         store_use: Default::default(),

@@ -133,9 +133,6 @@ spec:
             {{- with $restore.at }}
             - {{ toJson . | trimAll "\"" | print "--at=" | quote }}
             {{- end }}
-            {{- if $restore.keepZookies }}
-            - --keep-zookies
-            {{- end }}
             {{- if $restore.identitySecret }}
             - --decrypt-with=/etc/quorate/identity/identity
             {{- end }}

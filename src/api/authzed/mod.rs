@@ -15,7 +15,7 @@ use http::Extensions;
 pub(super) use permissions::Permissions;
 use quorate_convert::{RequiredFreshness, StalenessBound};
 use quorate_core::model::{Error, Language, Revision, StoreId};
-use quorate_service::{Call, Past, Services};
+use quorate_service::{Call, Consistency, Past, Services};
 use quorate_wire::authzed::v1 as wire;
 pub(super) use schema::Schema;
 use tonic::metadata::MetadataMap;
@@ -51,13 +51,17 @@ pub(super) async fn read_call<T>(
     Ok((store.reach(services, call).await?, request))
 }
 
-/// [`cluster_call`] with the freshness that the headers require, if the call is a read.
-pub(super) fn call_with_freshness<T>(services: &Services, request: &Request<T>) -> Result<Call, Error> {
+/// [`cluster_call`] with the freshness that the headers require beside the message's `own` mode, if the call is a read.
+pub(super) fn call_with_freshness<T>(
+    services: &Services,
+    request: &Request<T>,
+    own: Option<Consistency>,
+) -> Result<Call, Error> {
     let call = cluster_call(services, request);
     if !request.extensions().get::<CallInfo>().and_then(|called| called.method).is_some_and(is_read) {
         return Ok(call);
     }
-    services.with_freshness(call, &RequiredFreshness::of_metadata(request.metadata())?)
+    services.with_freshness(call, &RequiredFreshness::resolve(own, request.metadata())?)
 }
 
 /// The same, once this node has applied the zookies in the headers: not every read takes a read context.
@@ -65,7 +69,7 @@ pub(super) fn fresh_call<'s, T>(
     services: &'s Services,
     request: &Request<T>,
 ) -> impl Future<Output = Result<Call, Error>> + Send + use<'s, T> {
-    let call = call_with_freshness(services, request);
+    let call = call_with_freshness(services, request, None);
     async move {
         let call = call?;
         services.await_zookies(call).await.map(|()| call)
@@ -87,6 +91,7 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
         staleness: StalenessBound::None,
         is_full: false,
         at_least: Revision::ZERO,
+        has_other_cluster: false,
         version: None,
         past: request.extensions().get().copied().unwrap_or_default(),
         store_use: method.map(|method| method.store_use()).unwrap_or_default(),
@@ -111,6 +116,7 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
         staleness,
         is_full,
         at_least,
+        has_other_cluster: false,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

@@ -27,8 +27,8 @@ The command can also make a separate cluster from a copy of a node's data direct
 
 Without --abandon-cluster, the exit code is 2.
 
-The new cluster has all stores of the old one. Its other members must join again, and old zookies are invalid. The old \
-data is kept in the directory before-ID beside the new data.";
+The new cluster has all stores of the old one. Its other members must join again. Old zookies stay valid up to the last \
+index that the node knew to be committed, and later ones are refused. The old data is kept in the directory before-ID beside the new data.";
 
 /// The arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
@@ -108,6 +108,7 @@ fn summary(report: &SurvivalReport) -> String {
         format!("data ends at       index {last}, of term {last_term}"),
         format!("committed          up to index {committed}; applied up to {applied}"),
         format!("outcome unknown    {} entries, which are kept", last.index().saturating_sub(committed.index())),
+        format!("zookies            stay valid up to index {}", report.zookies_kept_through()),
     ];
     if *contradicted > 0 {
         lines.push(format!("never committed    {contradicted} entries, which are dropped"));
@@ -137,6 +138,7 @@ fn document(report: &SurvivalReport, founded: Option<Lineage>) -> Value {
         "last_index": report.last.index(),
         "last_term": report.last_term,
         "committed_index": report.committed.index(),
+        "zookies_kept_through": report.zookies_kept_through().index(),
         "applied_index": report.applied.index(),
         "contradicted_entries": report.contradicted,
         "lost": lost.collect::<Vec<_>>(),

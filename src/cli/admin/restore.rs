@@ -16,13 +16,13 @@ Examples:
   quorate restore --from /backup/quorate --data-dir /var/lib/quorate
   quorate restore --from s3://bucket/quorate --decrypt-with backup.key --data-dir /var/lib/quorate
   quorate restore --from s3://bucket/quorate --at 2026-12-01T11:59:00Z --data-dir /var/lib/quorate
-  quorate restore --from /backup/quorate --at 1234 --data-dir /var/lib/quorate --keep-zookies
+  quorate restore --from /backup/quorate --at 1234 --data-dir /var/lib/quorate
 
 Use this if no node of a cluster still has its data; otherwise, `quorate recover` loses less. First stop all nodes of the \
 old cluster, and move their data directories away: the new directory must be empty. Run this command as the user that the node \
 runs as. Then start the node, and join the others with empty directories.
 
-This creates a new cluster with all stores of the old one. With --keep-zookies, zookies of the old cluster stay valid up \
+This creates a new cluster with all stores of the old one. Zookies of the old cluster stay valid up \
 to the index of the backup. Later ones are refused, since their data is lost.";
 
 /// The arguments of `quorate restore`.
@@ -42,9 +42,6 @@ pub struct RestoreArgs {
     /// Data directory of the new node; must be empty or missing
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Keep zookies of the old cluster valid, up to the index of the backup
-    #[arg(long)]
-    keep_zookies: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -63,7 +60,8 @@ pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
         Target::Index(..) if plan.full.is_continuous() || !plan.segments.is_empty() => last_write,
         Target::Index(..) | Target::Latest | Target::Backup(_) | Target::BackupWithLog(_) => TimestampMs(plan.until_ms),
     };
-    let founded = holder.perform(state, args.keep_zookies, Some(taken)).await;
+    let in_location = source.listing.entries.iter().map(|entry| entry.cluster).collect();
+    let founded = holder.perform(state, in_location, Some(taken)).await;
     let founded = founded.map_err(|error| Failure::new(error.to_string()))?;
     if args.json {
         print_line(json!({

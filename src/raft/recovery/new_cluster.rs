@@ -94,34 +94,33 @@ pub(super) async fn found<S: StateStore>(
     Ok(())
 }
 
-// The clusters whose zookies are still valid here: those that this one was restored from, if its operator kept their
-// zookies.
+// The clusters that a restore or a recovery has replaced with this one.
 //
-// Up to the index of the backup, a zookie of a previous cluster names the same state here. Beyond that index, this cluster's
+// Up to the last shared index, a zookie of a previous cluster names the same state here. Beyond that index, this cluster's
 // indexes belong to other entries: the state that such a zookie saw is lost, and no state of this cluster will ever
 // contain it. The new lineage in every zookie of this cluster distinguishes the two, so an index is never taken for
 // the other cluster's.
 
-/// The maximum number of previous clusters that are remembered; the oldest are dropped first.
-const MAX_PREVIOUS_CLUSTERS: usize = 16;
+/// The maximum number of previous clusters that are remembered; the oldest are dropped first, and their zookies become foreign.
+pub(super) const MAX_PREVIOUS_CLUSTERS: usize = 1_000;
 
-/// A cluster that this one continues.
+/// A cluster that this one replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousCluster {
     pub lineage: Lineage,
-    /// The last index that both share.
+    /// The last index that both are known to share; zero if none is known.
     pub through: Revision,
 }
 
-/// The clusters that the one in `store` was restored from, the oldest first.
+/// The clusters that the one in `store` replaces, the oldest first.
 pub fn previous_clusters(store: &dyn StateStore) -> Result<Vec<PreviousCluster>, StoreError> {
     let Some(record) = store.meta(MetaKey::Cluster)? else { return Ok(Vec::new()) };
     codec::decode(&record).map_err(|error| StoreError::Corrupt { location: "forebears", what: error.to_string() })
 }
 
 /// The record of a cluster that continues `last`, whose own previous clusters are `before`.
-pub(super) fn record(mut before: Vec<PreviousCluster>, last: Option<PreviousCluster>) -> Vec<u8> {
-    before.extend(last);
+pub(super) fn record(mut before: Vec<PreviousCluster>, last: PreviousCluster) -> Vec<u8> {
+    before.push(last);
     let spare = before.len().saturating_sub(MAX_PREVIOUS_CLUSTERS);
     codec::encode(&before.split_off(spare))
 }

@@ -3,7 +3,8 @@
 //!
 //! The whole log is kept. Entries beyond the index that the node knew to be committed have an unknown outcome: any of
 //! them may have been acknowledged, and this node would have committed them as a leader. Dropping them could lose
-//! promised writes; keeping them breaks no promise, since no client was told that they failed.
+//! promised writes; keeping them breaks no promise, since no client was told that they failed. Their zookies are not
+//! kept: the lost majority may have committed other entries, such as revocations, at the same indexes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use quorate_state_machine::{FoundingKind, NodeAddress};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptions};
 
 use super::new_cluster;
-use super::new_cluster::{NewCluster, found};
+use super::new_cluster::{NewCluster, PreviousCluster, found, previous_clusters};
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{LogId, StoredMembership, log_id_at, meta_of, to_apply};
 use crate::replica::{log_dir, state_dir};
@@ -107,6 +108,17 @@ pub struct SurvivalReport {
     pub end_unverified: bool,
 }
 
+impl SurvivalReport {
+    /// The last index at which zookies of the old cluster are known to name this node's history.
+    pub fn zookies_kept_through(&self) -> Revision {
+        match self.fence {
+            None | Some(Fence::Copy { .. } | Fence::LostEntries { .. }) => self.committed,
+            // Other voters have committed other entries, from an unknown index on.
+            Some(Fence::LeaderLacksEntry { .. } | Fence::HashDiffers { .. }) => Revision::ZERO,
+        }
+    }
+}
+
 /// The open databases of a stopped node.
 pub struct Survivor {
     log: LogStore,
@@ -192,16 +204,16 @@ impl Survivor {
         }
         let address = self.members.get_node(&node_id).cloned().unwrap_or_default();
         let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;
-        // Nobody can know any more which of the old cluster's zookies name a state that exists here.
-        let previous_clusters = new_cluster::record(Vec::new(), None);
+        let old =
+            PreviousCluster { lineage: self.report.membership.lineage, through: self.report.zookies_kept_through() };
         let founding = NewCluster {
             membership,
             address,
             term: self.term,
-            previous_clusters,
+            previous_clusters: new_cluster::record(previous_clusters(&*state)?, old),
             taken: None,
             kind: FoundingKind::Recovery,
-            from: self.report.membership.lineage,
+            from: old.lineage,
         };
         found(&*state, &log, applier.state().clone(), &founding).await?;
         state.sync()?;

@@ -3,6 +3,7 @@
 //! Invariant: after each batch, the hash chain (a running hash of all applied entries) is compared with the value that
 //! the cluster had at that index.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -151,29 +152,34 @@ impl Replay {
 
     /// Makes the state that of a new cluster of one node. The databases are synced; the names in their directory are not.
     ///
-    /// The node gets an id that the old cluster never assigned, as far as the backup knows. With `keep_zookies`, zookies of
-    /// the old cluster keep their meaning in the new one, up to the index of the state. Queries about the time from when
-    /// the backup was `taken` until now are refused.
+    /// The node gets an id that the old cluster never assigned, as far as the backup knows. Zookies of the old cluster
+    /// keep their meaning in the new one, up to the index of the state. Queries about the time from when the backup was
+    /// `taken` until now are refused.
+    ///
+    /// `in_location` are the clusters that have backups in the same location. Those that the state does not descend from, such
+    /// as the cluster of an abandoned restore, may have revocations that the state lacks, so all their zookies are refused.
     pub async fn found(
         self,
         lineage: Lineage,
-        keep_zookies: bool,
+        in_location: BTreeSet<Lineage>,
         taken: Option<TimestampMs>,
     ) -> Result<NodeIdentity, RestoreError> {
         let applied = self.applier.state().clone();
-        let kept = if keep_zookies {
-            let last = PreviousCluster { lineage: self.lineage, through: applied.revision() };
-            new_cluster::record(previous_clusters(&*self.state)?, Some(last))
-        } else {
-            new_cluster::record(Vec::new(), None)
-        };
+        let ancestors = previous_clusters(&*self.state)?;
+        let mut previous: Vec<PreviousCluster> = in_location
+            .into_iter()
+            .filter(|other| *other != self.lineage && ancestors.iter().all(|known| known.lineage != *other))
+            .map(|other| PreviousCluster { lineage: other, through: Revision::ZERO })
+            .collect();
+        previous.extend(ancestors);
+        let last = PreviousCluster { lineage: self.lineage, through: applied.revision() };
         let membership = NodeIdentity { lineage, node_id: applied.next_node_id };
         let log = LogStore::open(&log_dir(&self.into)).map_err(ReplicaError::from)?;
         let founding = NewCluster {
             membership,
             address: NodeAddress::default(),
             term: applied.last.map_or(0, |last| last.term),
-            previous_clusters: kept,
+            previous_clusters: new_cluster::record(previous, last),
             taken,
             kind: FoundingKind::Restore,
             from: self.lineage,

@@ -23,7 +23,7 @@ use crate::log::LogStore;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, position_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::testing::quick_replica;
-use crate::{Announcement, Connections, Replica, ReplicaOptions};
+use crate::{Announcement, Connections, Fence, Replica, ReplicaOptions};
 
 const OLD: NodeIdentity = NodeIdentity { lineage: Lineage(0xa), node_id: NodeId(3) };
 const NEW: Lineage = Lineage(0xb);
@@ -72,6 +72,26 @@ async fn survivor(dir: &Path) -> Result<Survivor, SurvivorError> {
 fn state_in(dir: &Path) -> AppliedState {
     let state = Arc::new(RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap());
     Applier::open(state).unwrap().state().clone()
+}
+
+fn previous_in(dir: &Path) -> Vec<PreviousCluster> {
+    previous_clusters(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap()
+}
+
+fn previous(lineage: Lineage, through: u64) -> PreviousCluster {
+    PreviousCluster { lineage, through: Revision::new(through) }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_keeps_zookies_only_through_the_last_known_commit() {
+    let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    node(dir.path(), &entries(4, 10), 6).await;
+    let survivor = survivor(dir.path()).await.unwrap();
+    let fence = Some(Fence::HashDiffers { node_id: OLD.node_id, index: 4 });
+    let diverged = SurvivalReport { fence, ..survivor.report().clone() };
+    assert_eq!(diverged.zookies_kept_through(), Revision::ZERO);
+    survivor.found(NEW, into.path()).await.unwrap();
+    assert_eq!(previous_in(into.path()), [previous(OLD.lineage, 5)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -211,33 +231,36 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     std::fs::remove_dir_all(&files).unwrap();
 
     checkpoint();
-    let membership = Replay::open(&files, into.path(), reported).unwrap().found(NEW, true, None).await.unwrap();
+    let membership =
+        Replay::open(&files, into.path(), reported).unwrap().found(NEW, BTreeSet::new(), None).await.unwrap();
     assert_eq!(membership, NodeIdentity { lineage: NEW, node_id: old.next_node_id });
     let founded = state_in(into.path());
     assert_eq!(founded.retired, BTreeSet::from([1, 2, 3].map(NodeId)));
     assert_eq!(founded.next_node_id, old.next_node_id.next());
     assert_ne!(founded.chain, old.chain, "at the same index, and not the same history");
-    let kin =
-        |dir: &Path| previous_clusters(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap();
-    assert_eq!(kin(into.path()), [PreviousCluster { lineage: OLD.lineage, through: Revision::new(10) }]);
+    assert_eq!(previous_in(into.path()), [previous(OLD.lineage, 10)]);
 
-    // A backup that does not match the manifest is refused, and without `keep_zookies` no previous is stored.
+    // A backup that does not match the manifest is refused.
     let other = tempfile::tempdir().unwrap();
-    let stranger = tempfile::tempdir().unwrap();
     checkpoint();
     assert!(Replay::open(&files, other.path(), BackupInfo { term: 5, ..reported }).is_err());
-    checkpoint();
-    Replay::open(&files, stranger.path(), reported).unwrap().found(NEW, false, None).await.unwrap();
-    assert!(kin(stranger.path()).is_empty());
+
+    // A restore of the restored cluster keeps the zookies of both, and none of a third cluster in the backup location.
+    let again = tempfile::tempdir().unwrap();
+    let files = sent.path().join("restored");
+    RocksStore::open(&state_dir(into.path()), StoreOptions::default()).unwrap().checkpoint(&files).unwrap();
+    let abandoned = Lineage(0xc);
+    let in_location = BTreeSet::from([OLD.lineage, NEW, abandoned]);
+    let expected = BackupInfo { lineage: NEW, chain: founded.chain, ..reported };
+    Replay::open(&files, again.path(), expected).unwrap().found(Lineage(0xd), in_location, None).await.unwrap();
+    assert_eq!(previous_in(again.path()), [previous(abandoned, 0), previous(OLD.lineage, 10), previous(NEW, 10)]);
 }
 
 #[test]
 fn the_list_of_previous_clusters_is_bounded() {
-    let one = |lineage| PreviousCluster { lineage: Lineage(lineage), through: Revision::new(lineage) };
-    let mut known = Vec::new();
-    for lineage in 1..=20 {
-        let record = new_cluster::record(known, Some(one(lineage)));
-        known = quorate_state_machine::codec::decode(&record).unwrap();
-    }
-    assert_eq!(known, (5..=20).map(one).collect::<Vec<_>>());
+    let one = |lineage| previous(Lineage(lineage), lineage);
+    let full: Vec<PreviousCluster> = (1..).take(new_cluster::MAX_PREVIOUS_CLUSTERS).map(one).collect();
+    let record = new_cluster::record(full.clone(), one(u64::MAX));
+    let known: Vec<PreviousCluster> = quorate_state_machine::codec::decode(&record).unwrap();
+    assert_eq!(known.split_last(), Some((&one(u64::MAX), &full[1..])));
 }

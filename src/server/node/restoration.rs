@@ -1,5 +1,6 @@
 //! Restoring a backup: its files become the data of the first node of a new cluster.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -54,18 +55,19 @@ impl Restoration {
     }
 
     /// Founds the cluster from that state. If interrupted, the next start finds an empty directory, or finishes the founding.
+    /// `in_location` are the clusters that have backups in the same location.
     #[inline(never)]
     pub fn perform(
         self,
         state: Replay,
-        keep_zookies: bool,
+        in_location: BTreeSet<Lineage>,
         taken: Option<TimestampMs>,
     ) -> BoxFuture<'static, Result<NodeIdentity, RestorationError>> {
         Box::pin(async move {
-            // Never 0, which stands for "none" between nodes. The lineage is new even if zookies are kept: it distinguishes
-            // nodes and zookies from before and after the restore.
+            // Never 0, which stands for "none" between nodes. The new lineage distinguishes nodes and zookies from before
+            // and after the restore.
             let lineage = Lineage(rand::random::<u64>().max(1));
-            let membership = state.found(lineage, keep_zookies, taken).await?;
+            let membership = state.found(lineage, in_location, taken).await?;
             self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
             Ok(membership)
         })

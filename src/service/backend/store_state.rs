@@ -1,8 +1,9 @@
-//! Refuses the reads that a store does not serve in its state, such as all queries of a sealed store.
+//! Refuses the reads that a store does not serve in its state, such as all queries of a sealed store, and reads of a
+//! read-only copy with a zookie of another cluster.
 
 use quorate_consistency::ViewSource;
 use quorate_core::model::{Error, ErrorCode, StoreId};
-use quorate_state_machine::{StoreState, StoreStatus};
+use quorate_state_machine::{MigrationTarget, StoreState, StoreStatus};
 
 use crate::{Call, StoreUse};
 
@@ -22,10 +23,21 @@ pub(crate) fn require_state(views: &dyn ViewSource, store: StoreId, store_use: S
 
 /// The same for a call. A sealed store serves an audit of its past, which lets nobody in.
 pub(super) fn require_state_for(views: &dyn ViewSource, call: Call) -> Result<(), Error> {
+    const FOREIGN: &str = "the request has a zookie of another cluster, and this store is a read-only copy, which may lack \
+                           the write that the zookie names; send the request to the cluster that issued the zookie";
+    if call.has_other_cluster && is_read_only_copy(views, call.store)? {
+        return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN));
+    }
     if call.past.is_declared && StoreStatus::read(views.key_values(), call.store)?.state != StoreState::Receiving {
         return Ok(());
     }
     require_state(views, call.store, call.store_use)
+}
+
+/// The target of a move is read-only too, but is not open meanwhile: it decides only once it has every write of its source.
+fn is_read_only_copy(views: &dyn ViewSource, store: StoreId) -> Result<bool, Error> {
+    let is_read_only = MigrationTarget::read(views.key_values(), store)?.is_some_and(|target| !target.is_promoted);
+    Ok(is_read_only && StoreStatus::read(views.key_values(), store)?.state == StoreState::Open)
 }
 
 /// Clients retry this error, and a proxy then sends them to the store's new cluster.

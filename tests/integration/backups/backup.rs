@@ -128,7 +128,7 @@ async fn a_backup_under_load_comes_back_as_it_was() {
     let full = restore(&repository, &data, &["--at", &index]).await;
     assert!(full.code == Some(1) && full.err.contains("not empty"), "{full:?}");
     fs::remove_dir_all(&data).unwrap();
-    let restored = restore(&repository, &data, &["--at", &index, "--keep-zookies", "--json"]).await;
+    let restored = restore(&repository, &data, &["--at", &index, "--json"]).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
 
     assert_eq!(cluster.nodes[0].start().await, "member");
@@ -171,17 +171,23 @@ async fn a_backup_under_load_comes_back_as_it_was() {
     assert_eq!(refused(&client, "document:late#view@user:tom", &late).await, [lost.clone(), lost]);
     cluster.assert_same_state().await;
 
-    // Without its zookies it is a stranger.
+    // The same backup once more: the first restored cluster has left a backup, so its zookies are known to be lost too.
+    let abandoned = client.write([delete("document:once#viewer@user:tom")]).await.unwrap();
+    backup(&cluster, 0, &repository).await;
+    let name = said["name"].as_str().unwrap();
     let data = cluster.nodes[2].data.clone();
     fs::remove_dir_all(&data).unwrap();
-    let restored = restore(&repository, &data, &["--at", &index]).await;
+    let restored = restore(&repository, &data, &["--at", name]).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(cluster.nodes[2].start().await, "member");
     let client = cluster.client(2);
     let (rows, _) =
         eventually("it leads itself", SETTLE_LIMIT, async || client.read(filter("document"), fully()).await).await;
     assert_eq!(rows.into_iter().collect::<BTreeSet<_>>(), expected);
-    assert_eq!(refused(&client, "document:late#view@user:tom", &late).await, [Some("FOREIGN_ZOOKIE".to_owned()), None]);
+    let lost = Some("ZOOKIE_FROM_FUTURE".to_owned());
+    for token in [&late, &abandoned] {
+        assert_eq!(refused(&client, "document:once#view@user:tom", token).await, [lost.clone(), lost.clone()]);
+    }
     client.write([touch("document:more#viewer@user:tom")]).await.unwrap();
 }
 

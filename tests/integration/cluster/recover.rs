@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_consistency::Zookie;
+use quorate_core::model::Revision;
 use tonic::Code;
 
 use crate::harness::wire::authzed::ZedToken;
@@ -78,8 +80,17 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
     load.verify_exactly_with(&client, &["document:old#viewer@user:tom"]).await;
     let new = client.write([create("document:new#viewer@user:tom")]).await.unwrap();
     assert_eq!(check(&cluster, survivor, "document:new#view@user:tom", &new).await, Ok(true));
-    assert_eq!(check(&cluster, survivor, "document:old#view@user:tom", &old).await, Err("FOREIGN_ZOOKIE".to_owned()));
-    assert!(client.check("document:new#view@user:tom", at_least(&old)).await.unwrap().allowed);
+    // After the last known commit, the lost majority may have had other entries, although this cluster has such indexes.
+    let committed = said["committed_index"].as_u64().expect("a number");
+    assert_eq!(said["zookies_kept_through"].as_u64(), Some(committed), "{said}");
+    let [shared, lost] = [committed, committed + 1].map(|index| {
+        let zookie = Zookie { revision: Revision::new(index), ..Zookie::decode(&old.token).unwrap() };
+        ZedToken { token: zookie.encode() }
+    });
+    assert_eq!(check(&cluster, survivor, "document:new#view@user:tom", &shared).await, Ok(false));
+    assert!(client.check("document:new#view@user:tom", at_least(&shared)).await.unwrap().allowed);
+    let refused = client.check("document:new#view@user:tom", at_least(&lost)).await.expect_err("it may be lost");
+    assert_eq!(reason_of(&refused).as_deref(), Some("ZOOKIE_FROM_FUTURE"), "{refused:?}");
 
     // An old member that comes back with all that it had: it is no member, and it changes nothing.
     fs::rename(&kept, &cluster.nodes[returning].data).unwrap();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::harness::{
-    Client, Cluster, KEY, Ran, SETTLE_LIMIT, Settings, binary, delete, eventually, filter, fully, run_at, run_command,
-    touch,
+    Client, Cluster, KEY, Ran, SETTLE_LIMIT, Settings, at_least, binary, delete, eventually, filter, fully, reason_of,
+    run_at, run_command, touch,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -231,6 +231,32 @@ async fn a_read_only_target_takes_only_the_migration_until_it_is_promoted() {
     here.client(1).write([delete("document:2#viewer@user:tom"), delete("document:3#viewer@user:tom")]).await.unwrap();
     refused(migrate(&source, &here, &args).await, "the store was promoted");
     assert_eq!(content(&here.client(0), "document").await, ["document:1#viewer@user:tom"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_copy_refuses_zookies_of_other_clusters_until_it_is_promoted() {
+    use crate::harness::wire::authzed::ZedToken;
+
+    const GRANT: &str = "document:1#viewer@user:tom";
+    let source = Cluster::form(1).await;
+    let here = Cluster::form_beside(&source, 1).await;
+    let own = here.client(0).write([touch(GRANT)]).await.unwrap();
+    let revocation = source.client(0).write([delete(GRANT)]).await.unwrap();
+    let both = ZedToken { token: format!("{},{}", own.token, revocation.token) };
+    let of_spicedb = ZedToken { token: "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned() };
+    let check = async |zookie: &ZedToken| {
+        let answer = here.client(0).check("document:1#view@user:tom", at_least(zookie)).await;
+        answer.map(|answer| answer.allowed).map_err(|status| reason_of(&status).unwrap_or_default())
+    };
+
+    for (command, of_source) in [("read-only", Err("FOREIGN_ZOOKIE".to_owned())), ("promote", Ok(true))] {
+        let ran = run_at(&here, 0, &["store", command, "default"]).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert_eq!(check(&revocation).await, of_source, "{command}");
+        assert_eq!(check(&both).await, of_source, "{command}");
+        assert_eq!(check(&own).await, Ok(true), "{command}");
+        assert_eq!(check(&of_spicedb).await, Ok(true), "{command}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

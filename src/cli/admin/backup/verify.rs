@@ -84,7 +84,7 @@ async fn restore(source: &Source, args: &VerifyArgs) -> Result<Exit, Failure> {
     let target = args.at.as_deref().map_or(Target::Latest, Target::BackupWithLog);
     let (plan, Replayed { state, holder, .. }) = source.restore_node(target, &temporary.path().join("node")).await?;
     let (name, index, until) = (&plan.full.name, state.position().index, time_text(plan.until_ms));
-    holder.perform(state, false, None).await.map_err(|error| Failure::new(error.to_string()).at(name))?;
+    holder.perform(state, BTreeSet::new(), None).await.map_err(|error| Failure::new(error.to_string()).at(name))?;
     let document = json!({ "name": name, "index": index.index(), "until": until, "restored": true });
     print_answer(
         args.json,

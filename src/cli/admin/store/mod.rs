@@ -237,14 +237,16 @@ Examples:
   quorate store read-only default --writer migration
 
 The key needs the scope `admin`. Until `quorate store promote`, only `quorate migrate` with the named key can change the \
-store's relationships and schemas. Suspensions and floors stay possible.";
+store's relationships and schemas. Suspensions and floors stay possible. Reads with a zookie of another Quorate cluster \
+are refused, since the store may lack that write.";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
   quorate store promote default
 
 The key needs the scope `admin`. Changes that the migration has not copied yet are lost, including revocations: if the \
-source still runs, stop its writes and run `quorate migrate verify` first.";
+source still runs, stop its writes and run `quorate migrate verify` first. The store then accepts zookies of other \
+clusters again.";
 
 async fn set_read_only(
     connection: &ConnectionArgs,

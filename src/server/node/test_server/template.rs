@@ -34,6 +34,7 @@ pub(super) async fn write(
         staleness: StalenessBound::None,
         is_full: false,
         at_least: Default::default(),
+        has_other_cluster: false,
         version: None,
         past: Past::default(),
         store_use: Default::default(),

@@ -310,3 +310,16 @@ async fn a_version_that_was_kept_since_its_move_gets_no_author_when_history_expi
     node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
     assert_eq!(services.versions.schema_versions(call(), None, 0).await.expect("listed").kept[0].record, None);
 }
+
+#[tokio::test]
+async fn the_target_of_a_move_accepts_zookies_of_other_clusters_until_it_is_made_a_copy() {
+    let target = Side::receiving().await;
+    let foreign = Call { has_other_cluster: true, ..crate::testing::call() };
+    for state in [StoreState::Paused, StoreState::Open] {
+        target.set_state(state).await;
+        target.services.backend.require_store(foreign).expect("it has every write of its source");
+    }
+    target.services.stores.set_only_writer(call(), &default(), Some("copier".to_owned())).await.expect("it is open");
+    let refused = target.services.backend.require_store(foreign).expect_err("it may lag");
+    assert_eq!(refused.code, ErrorCode::ForeignZookie);
+}
