@@ -40,7 +40,7 @@ import grpc_client
 import tables
 from callgrind import CountedCluster, Counts, Window, missing_symbols
 from expiring import say
-from grpc_client import FULLY_CONSISTENT, MINIMIZE_LATENCY, Client, check, check_request, expect
+from grpc_client import FULLY_CONSISTENT, MINIMIZE_LATENCY, NO_CONSISTENCY, Client, check, check_request, expect
 from harness import end_on_signals, scratch_folder, wait_for
 
 PEOPLE, DOCUMENTS, CHAINS = 5000, 1000, 100
@@ -120,16 +120,19 @@ def write(client: Client, step: int) -> None:
 
 
 check_fully = partial(check_direct, consistency=FULLY_CONSISTENT)
+check_by_default = partial(check_direct, consistency=NO_CONSISTENCY)
 ROWS = [
     Row("direct viewer", "CheckPermission", partial(check_direct, together=8), steps=80, together=8),
     Row("through 3 groups", "CheckPermission", check_groups, steps=80, together=8),
     Row("fully consistent, one node", "CheckPermission", check_fully, steps=320),
+    Row("no consistency named, one node", "CheckPermission", check_by_default, steps=320),
     Row("lookup of 1,000 resources", "LookupResources", list_documents, steps=8),
     Row("lookup of 1,000 resources, in pages", "LookupResources", partial(list_documents, in_pages=True), steps=8),
     Row("who can view: all 5,000 people", "LookupSubjects", list_viewers, steps=1),
     Row("who can view: all 5,000 people, in pages", "LookupSubjects", partial(list_viewers, in_pages=True), steps=1),
     *(Row(f"who can view: {n} of 5,000 people", "LookupSubjects", partial(list_viewers, count=n), steps=8) for n in FEW_VIEWERS),
     Row("fully consistent, three nodes", "CheckPermission", check_fully, steps=96, nodes=3),
+    Row("no consistency named, three nodes", "CheckPermission", check_by_default, steps=96, nodes=3),
     Row("write, three nodes", "WriteRelationships", write, steps=64, nodes=3),
 ]
 

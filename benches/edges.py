@@ -77,7 +77,7 @@ class Edges(Nodes):
             "subject": {"object": {"objectType": "user", "objectId": "probe"}},
         }
         body = json.dumps({"updates": [{"operation": "OPERATION_TOUCH", "relationship": relationship}]})
-        headers = {"content-type": "application/json", "authorization": f"Bearer {KEY}", "quorate-await": "enforced"}
+        headers = {"content-type": "application/json", "authorization": f"Bearer {KEY}", "quorate-await": "required"}
         connection = http.client.HTTPConnection("127.0.0.1", self.gateways[0], timeout=30)
         connection.connect()
         begun = time.monotonic()

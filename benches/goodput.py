@@ -60,7 +60,9 @@ class Workload:
     lead_in_s: float = 0
 
 
-LIST = v1.LookupResourcesRequest(resource_object_type="report", permission="view", subject=messages.subject("ann"))
+LIST = v1.LookupResourcesRequest(
+    consistency=messages.FAST, resource_object_type="report", permission="view", subject=messages.subject("ann")
+)
 CHECKS = Workload(
     Request(messages.CHECK, messages.check("doc:plan", "ann").SerializeToString()),
     factor=1.3,

@@ -110,6 +110,7 @@ def expect(what: str, found: object, wanted: object) -> None:
 # --- Calls. Objects are written TYPE:ID, and every subject is a user.
 
 MINIMIZE_LATENCY, FULLY_CONSISTENT = field(1, field(1, 1)), field(1, field(4, 1))
+NO_CONSISTENCY = b""
 DENIED, ALLOWED, CONDITIONAL = b"\1", b"\2", b"\3"
 TOUCH = 2
 

@@ -32,6 +32,7 @@ from typing import Any
 
 import grpc  # type: ignore[import-untyped]
 import tables
+from grpc_client import MINIMIZE_LATENCY
 from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
 from openfga import OpenFGA
 from peers import peer_program
@@ -153,7 +154,7 @@ class Store:
             answer = await self.call(OPENFGA + "Check", fields(self.name, key) + field(4, self.version))
             assert answer.startswith(field(1, True)), answer
         else:
-            answer = await self.call(PERMISSIONS + "CheckPermission", query(name, "view", user, first=2))
+            answer = await self.call(PERMISSIONS + "CheckPermission", MINIMIZE_LATENCY + query(name, "view", user, first=2))
             assert answer.endswith(field(2, 2)), answer
 
     async def lookup(self, number: int) -> None:
@@ -170,7 +171,7 @@ def touches(viewers: Iterable[tuple[str, str]]) -> bytes:
 
 
 def resources_of(user: str) -> bytes:
-    return fields("kind0", "view", fields(fields("user", user)), first=2)
+    return MINIMIZE_LATENCY + fields("kind0", "view", fields(fields("user", user)), first=2)
 
 
 async def run_all(calls: Iterable[Awaitable[object]], at_once: int = 16) -> int:

@@ -33,9 +33,10 @@ enum Mode {
     FreshNew,
     Exact,
     Full,
+    Unnamed,
 }
 
-const MODES: [(Mode, &str); 7] = [
+const MODES: [(Mode, &str); 8] = [
     (Mode::Minimize, "`minimize_latency`"),
     (Mode::MaxStaleness, "`quorate-max-staleness: 500ms`"),
     (Mode::MaxLag, "`quorate-max-lag: 100`"),
@@ -43,6 +44,7 @@ const MODES: [(Mode, &str); 7] = [
     (Mode::FreshNew, "`at_least_as_fresh`, the newest zookie"),
     (Mode::Exact, "`at_exact_snapshot`"),
     (Mode::Full, "`fully_consistent`"),
+    (Mode::Unnamed, "no consistency named"),
 ];
 
 /// The clients that ask, and the writes meanwhile.
@@ -77,7 +79,7 @@ impl Mode {
     fn request(self, tokens: &Tokens) -> Request<CheckPermissionRequest> {
         let consistency: Option<Consistency> = match self {
             Self::Minimize => minimize(),
-            Self::MaxStaleness | Self::MaxLag => None,
+            Self::MaxStaleness | Self::MaxLag | Self::Unnamed => None,
             Self::FreshOld => at_least(&tokens.old),
             Self::FreshNew => at_least(&tokens.newest.lock()),
             Self::Exact => exactly(&tokens.old),
@@ -94,7 +96,7 @@ impl Mode {
         let metadata = match self {
             Self::MaxStaleness => Some(("quorate-max-staleness", "500ms")),
             Self::MaxLag => Some(("quorate-max-lag", "100")),
-            Self::Minimize | Self::FreshOld | Self::FreshNew | Self::Exact | Self::Full => None,
+            Self::Minimize | Self::FreshOld | Self::FreshNew | Self::Exact | Self::Full | Self::Unnamed => None,
         };
         if let Some((name, value)) = metadata {
             request.metadata_mut().insert(name, value.parse().expect("plain text"));
@@ -146,7 +148,7 @@ async fn write_until(stop: Arc<AtomicBool>, client: Client, writer: usize, token
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures for a minute: make cost"]
+#[ignore = "measures for a minute: make bench NAME=cost"]
 async fn of_each_mode() {
     let cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;

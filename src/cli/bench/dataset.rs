@@ -556,9 +556,9 @@ impl Query {
     }
 
     /// As a check of its own.
-    pub(crate) fn to_check(&self, consistency: Consistency) -> CheckPermissionRequest {
+    pub(crate) fn to_check(&self, consistency: impl Into<Option<Consistency>>) -> CheckPermissionRequest {
         CheckPermissionRequest {
-            consistency: Some(consistency),
+            consistency: consistency.into(),
             resource: self.resource(),
             permission: self.permission.to_owned(),
             subject: self.subject(),

@@ -152,6 +152,8 @@ impl BenchArgs {
 /// The consistency of reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ReadConsistency {
+    /// Names no consistency, so the server's default applies
+    Default,
     /// The node's own state
     Minimize,
     /// At the zookie or later

@@ -45,6 +45,7 @@ pub(super) async fn measure(
 
 fn freshness(lag: ReadConsistency) -> Result<ConsistencyPreference, Failure> {
     match lag {
+        ReadConsistency::Default => Ok(ConsistencyPreference::Unspecified),
         ReadConsistency::Minimize => Ok(ConsistencyPreference::MinimizeLatency),
         ReadConsistency::Full => Ok(ConsistencyPreference::HigherConsistency),
         ReadConsistency::Fresh | ReadConsistency::Exact => {
@@ -83,7 +84,7 @@ pub(super) async fn prepare_copy(
     if wanted.workload == Workload::Mix {
         return Err(only_checks());
     }
-    let operations = wanted.workload.prepare(wanted.dataset, wanted.args, &Consistency::default(), wanted.seed)?;
+    let operations = wanted.workload.prepare(wanted.dataset, wanted.args, None, wanted.seed)?;
     Ok(prepared(all_translated(&operations, &store, freshness).ok_or_else(only_checks)?))
 }
 

@@ -87,19 +87,21 @@ async fn prepare_cluster(
     }
     let token = wanted.zookie.map_or(token, |token| ZedToken { token: token.to_owned() });
     let requirement = match wanted.lag {
-        ReadConsistency::Minimize => Requirement::MinimizeLatency(true),
-        ReadConsistency::Fresh => Requirement::AtLeastAsFresh(token.clone()),
-        ReadConsistency::Full => Requirement::FullyConsistent(true),
-        ReadConsistency::Exact => Requirement::AtExactSnapshot(token.clone()),
+        ReadConsistency::Default => None,
+        ReadConsistency::Minimize => Some(Requirement::MinimizeLatency(true)),
+        ReadConsistency::Fresh => Some(Requirement::AtLeastAsFresh(token.clone())),
+        ReadConsistency::Full => Some(Requirement::FullyConsistent(true)),
+        ReadConsistency::Exact => Some(Requirement::AtExactSnapshot(token.clone())),
     };
+    // A client that reads its own writes always names a consistency, since a server's default may not show them.
     let zookie = match wanted.lag {
-        ReadConsistency::Full => Requirement::FullyConsistent(true),
+        ReadConsistency::Default | ReadConsistency::Full => Requirement::FullyConsistent(true),
         ReadConsistency::Minimize | ReadConsistency::Fresh | ReadConsistency::Exact => {
             Requirement::AtLeastAsFresh(token)
         }
     };
-    let consistency = Consistency { requirement: Some(requirement) };
-    let operations = wanted.workload.prepare(dataset, wanted.args, &consistency, wanted.seed)?;
+    let consistency = requirement.map(|requirement| Consistency { requirement: Some(requirement) });
+    let operations = wanted.workload.prepare(dataset, wanted.args, consistency.as_ref(), wanted.seed)?;
     let by = if wanted.workload == Workload::Import { WriteMethod::Import } else { WriteMethod::Write };
     Ok(PreparedWorkload { operations, by, zookie, loaded })
 }
@@ -107,7 +109,7 @@ async fn prepare_cluster(
 async fn prepare_etcd(lane: &NodeConnection, wanted: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
     let serializable = match wanted.lag {
         ReadConsistency::Minimize => true,
-        ReadConsistency::Full => false,
+        ReadConsistency::Default | ReadConsistency::Full => false,
         ReadConsistency::Fresh | ReadConsistency::Exact => {
             return Err(Failure::usage("--etcd needs --consistency full or minimize"));
         }

@@ -136,7 +136,7 @@ impl Workload {
         self,
         dataset: &Dataset,
         args: &WorkloadArgs,
-        consistency: &Consistency,
+        consistency: Option<&Consistency>,
         seed: u64,
     ) -> Result<Arc<[Operation]>, Failure> {
         let random = &mut StdRng::seed_from_u64(seed);
@@ -176,12 +176,12 @@ pub(super) fn empty() -> Operation {
 struct WorkloadContext<'a> {
     dataset: &'a Dataset,
     args: &'a WorkloadArgs,
-    consistency: &'a Consistency,
+    consistency: Option<&'a Consistency>,
 }
 
 impl WorkloadContext<'_> {
     fn check(&self, query: &Query) -> Operation {
-        let request = query.to_check(self.consistency.clone());
+        let request = query.to_check(self.consistency.cloned());
         Operation::new(Call::Check, &request, Expected::Decision(query.allowed), 1)
     }
 
@@ -228,7 +228,7 @@ impl WorkloadContext<'_> {
                 })
                 .collect();
             let request = CheckBulkPermissionsRequest {
-                consistency: Some(self.consistency.clone()),
+                consistency: self.consistency.cloned(),
                 items: queries.iter().map(Query::to_item).collect(),
                 with_tracing: false,
             };
@@ -252,7 +252,7 @@ impl WorkloadContext<'_> {
     fn lookup_resources(&self, list: List) -> Operation {
         let user = ObjectReference { object_type: "user".to_owned(), object_id: list.user() };
         let request = LookupResourcesRequest {
-            consistency: Some(self.consistency.clone()),
+            consistency: self.consistency.cloned(),
             resource_object_type: "doc".to_owned(),
             permission: "view".to_owned(),
             subject: Some(SubjectReference { object: Some(user), optional_relation: String::new() }),
@@ -264,7 +264,7 @@ impl WorkloadContext<'_> {
 
     fn lookup_subjects(&self, list: List) -> Operation {
         let request = LookupSubjectsRequest {
-            consistency: Some(self.consistency.clone()),
+            consistency: self.consistency.cloned(),
             resource: Some(ObjectReference { object_type: "doc".to_owned(), object_id: list.document() }),
             permission: "view".to_owned(),
             subject_object_type: "user".to_owned(),

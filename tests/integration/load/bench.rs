@@ -56,6 +56,7 @@ async fn every_workload_is_answered_rightly_and_a_wrong_answer_is_noticed() {
         "--workload nested-groups --depth 24 --clients 4,8",
         "--workload arrow-chain --consistency exact",
         "--workload fan-out",
+        "--workload flat --consistency default",
         "--workload set-algebra --consistency fresh",
         "--workload lookup-resources",
         "--workload lookup-subjects",
