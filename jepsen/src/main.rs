@@ -61,7 +61,8 @@ struct Run {
     /// The binary under test.
     #[arg(long)]
     binary: PathBuf,
-    /// An earlier program. Every other node begins with it, and each restart by a fault changes a node's program.
+    /// An earlier program, of version 1.7.0 or later. Every other node begins with it, and each restart by a fault changes a
+    /// node's program.
     #[arg(long, value_name = "PROGRAM", conflicts_with = "mutant")]
     earlier: Option<PathBuf>,
     /// Name of the test.
@@ -219,13 +220,11 @@ async fn start(arguments: Run) -> ExitCode {
     faults.retain(|kind| kind.min_edges() <= usize::from(arguments.edges) && (has_source || !kind.is_of_connectors()));
     let has_local_reads = !arguments.local_reads.is_empty();
     faults.retain(|kind| has_local_reads || !kind.needs_local_reads());
-    faults.retain(|kind| {
-        (kind.is_quick() || !only_quick) && (arguments.earlier.is_none() || !kind.needs_present_nodes())
-    });
+    faults.retain(|kind| kind.is_quick() || !only_quick);
     clean_up();
     let ground = Capabilities::find();
-    for line in ground.not_tested() {
-        eprintln!("not tested here: {line}");
+    if !ground.may_skip_missing() {
+        return no_run(&format!("not possible here: {}", ground.not_tested().join("; ")));
     }
     let regions = Regions { at_ms: arguments.regions, link_kib: arguments.narrow, local_reads: arguments.local_reads };
     let nodes = 1..=usize::from(arguments.voters + arguments.learners);

@@ -366,7 +366,6 @@ fn settings(options: &Options) -> Settings {
         late_packets: 0,
         local_reads: LocalReads { regions: options.regions.local_reads.clone(), ..LocalReads::default() },
         versions: options.versions.clone(),
-        is_mixed: options.earlier.is_some(),
         mutant: options.mutant.clone(),
         not_tested: Vec::new(),
         incomplete: None,

@@ -555,7 +555,6 @@ fn settings(seed: u64) -> Settings {
         overtime_seconds: 0,
         local_reads: LocalReads::default(),
         versions: vec![],
-        is_mixed: false,
         mutant: None,
         not_tested: vec![],
         incomplete: None,

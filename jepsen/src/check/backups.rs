@@ -17,12 +17,8 @@ pub(super) fn check(record: &Record) -> Verdict {
             let failure = backup.failure.as_deref().unwrap_or_default();
             format!("the backup of node {:?} at {index} reported success, and {failure}", fault.nodes)
         });
-        // Earlier programs hand out whatever state they have.
-        if !record.settings.is_mixed {
-            let (least, by) = timeline.before(fault.from);
-            verdict
-                .expect(index >= least, &[by], || format!("a backup is of {index}, and {least} was answered before"));
-        }
+        let (least, by) = timeline.before(fault.from);
+        verdict.expect(index >= least, &[by], || format!("a backup is of {index}, and {least} was answered before"));
         backups.push(backup);
     }
     backups.sort_by_key(|backup| backup.index);

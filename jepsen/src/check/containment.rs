@@ -7,8 +7,7 @@ use super::{Property, Record, Verdict};
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Contained);
     for fault in &record.faults {
-        // Nodes of an earlier program are a disturbance, too.
-        let is_alone = fault.is_alone(&record.faults) && !record.settings.is_mixed;
+        let is_alone = fault.is_alone(&record.faults);
         for expectation in fault.expectations() {
             if !expectation.held && expectation.only_alone && !is_alone {
                 verdict.undecided += 1;

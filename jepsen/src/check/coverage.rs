@@ -262,7 +262,7 @@ impl Thresholds {
             let is_of_edges = [Property::Enforced, Property::Edges].contains(&verdict.property);
             // Only faults give these an opportunity, and those are demanded by kind.
             let is_of_faults = [Property::Backups, Property::Contained].contains(&verdict.property);
-            // Beside an earlier program there are no trails. Otherwise, one that lacks anything is a violation.
+            // A trail that lacks anything is a violation.
             let is_absent = is_of_faults
                 || verdict.property == Property::Trail
                 || (is_of_edges && self.by_edges == 0)

@@ -17,8 +17,7 @@ pub(super) fn check(record: &Record) -> Verdict {
     let left = record.rows.iter().filter_map(|row| Some((row.key.as_str(), (row.enforced_at?, None))));
     // For each user: when its revocation was answered, and the operation, if it is one.
     let revocations: BTreeMap<&str, (u64, Option<u64>)> = written.chain(left).collect();
-    // Earlier programs do not wait for nodes.
-    let is_promised = |operation: &&Operation| operation.workload == Workload::Edge && !record.settings.is_mixed;
+    let is_promised = |operation: &&Operation| operation.workload == Workload::Edge;
     for operation in record.edges.iter().chain(record.operations.iter().filter(is_promised)) {
         for (user, is_in) in said(operation) {
             // A query sent before that answer may be answered from an older state.
@@ -96,8 +95,6 @@ mod tests {
         let mut at_a_node = record.clone();
         at_a_node.operations.push(Operation { node: 1, ..record.edges[1].clone() });
         assert_eq!(found(&at_a_node), (2, 4));
-        at_a_node.settings.is_mixed = true;
-        assert_eq!(found(&at_a_node), (1, 3));
         for operation in &mut record.operations {
             if let Outcome::Ok(Answer::Written { enforced, .. }) = &mut operation.outcome {
                 *enforced = enforced.map(|_| false);

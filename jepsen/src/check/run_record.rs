@@ -30,7 +30,7 @@ pub struct Settings {
     /// The overtime: how many more seconds clients and faults ran, to reach the `thresholds`.
     #[serde(default)]
     pub overtime_seconds: u64,
-    /// The maximum staleness of reads that ask for no consistency level, in milliseconds.
+    /// The maximum staleness of reads with `minimize_latency`, in milliseconds.
     pub ceiling_ms: u64,
     /// When the run began, in milliseconds since 1970.
     #[serde(default)]
@@ -52,9 +52,6 @@ pub struct Settings {
     pub local_reads: LocalReads,
     /// The version that the tested binary reports, and its commit.
     pub versions: Vec<(String, String)>,
-    /// Whether some nodes ran an earlier version of Quorate.
-    #[serde(default)]
-    pub is_mixed: bool,
     /// The deliberate bug in the binary, if any.
     pub mutant: Option<String>,
     /// What was not tested, because this machine does not allow it.

@@ -46,6 +46,8 @@ const REPLAYED: &str = "quorate-replayed";
 /// Header that makes a write wait until every edge decides by it.
 const AWAIT: &str = "quorate-await";
 const ENFORCED: &str = "quorate-enforced";
+/// Reason of the error for a write that took effect, but that somebody may not decide by yet.
+const NOT_ENFORCED: &str = "NOT_ENFORCED";
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// Metadata field with the name of a write.
 const OP: &str = "op";
@@ -67,6 +69,8 @@ pub struct Client {
     deadline: Duration,
     /// Whether writes wait until every edge decides by them.
     awaits: bool,
+    /// Whether its linearizable reads name no consistency, and so rely on the default of the nodes.
+    pub(super) relies_on_default: bool,
     /// How long it waits before the second page of a listing.
     pub(super) page_pause: Duration,
 }
@@ -108,7 +112,15 @@ impl Client {
             .connect_timeout(Duration::from_secs(1))
             .tcp_nodelay(true)
             .connect_lazy();
-        Self { channel, lineage, store: 0, deadline: DEADLINE, awaits: false, page_pause: Duration::ZERO }
+        Self {
+            channel,
+            lineage,
+            store: 0,
+            deadline: DEADLINE,
+            awaits: false,
+            relies_on_default: false,
+            page_pause: Duration::ZERO,
+        }
     }
 
     /// The same client, with a long deadline.
@@ -119,6 +131,11 @@ impl Client {
     /// The same client, whose writes wait until every edge decides by them.
     pub fn enforcing(self) -> Self {
         Self { deadline: ENFORCING_DEADLINE, awaits: true, ..self }
+    }
+
+    /// The same client, whose linearizable reads name no consistency. Not for edges, which then answer from their replicas.
+    pub fn relying_on_default(self) -> Self {
+        Self { relies_on_default: true, ..self }
     }
 
     /// The same client, which waits so long before the second page of a listing.
@@ -147,7 +164,7 @@ impl Client {
     fn awaited<T>(&self, message: T) -> Rpc<T> {
         let mut rpc = self.timed(message);
         if self.awaits {
-            rpc.metadata_mut().insert(AWAIT, ascii("enforced"));
+            rpc.metadata_mut().insert(AWAIT, ascii("required"));
         }
         rpc
     }
@@ -204,10 +221,19 @@ impl Client {
         };
         match result {
             Ok(Ok(answer)) => Outcome::Ok(answer),
-            Ok(Err(ClientError::Status(status))) => outcome_of(&status, changes),
+            Ok(Err(ClientError::Status(status))) => match self.index_of_unenforced(&status) {
+                Some(index) => Outcome::Ok(Answer::Written { index, replayed: false, enforced: Some(false) }),
+                None => outcome_of(&status, changes),
+            },
             Ok(Err(ClientError::Nonsense(what))) => unclear(Failure::NONSENSE, what),
             Err(_) => unclear("gave-up", String::new()),
         }
+    }
+
+    /// The index of the write, if the error says that it took effect and only the wait for its enforcement has failed.
+    fn index_of_unenforced(&self, status: &Status) -> Option<u64> {
+        let info = status.get_details_error_info().filter(|info| info.reason == NOT_ENFORCED)?;
+        self.index(Some(&api::ZedToken { token: info.metadata.get("zookie")?.clone() })).ok()
     }
 
     async fn write(&self, write: &Write) -> Result<Answer, ClientError> {

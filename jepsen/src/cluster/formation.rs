@@ -174,10 +174,7 @@ impl Cluster {
         let logs = plan.folder.join(format!("node-{number}"));
         let data = disk.as_ref().map_or(logs.as_path(), Disk::path).join("data");
         let mut config = plan.configuration(number, host, client, peer, &data);
-        // An earlier program does not know the setting.
-        if plan.earlier.is_none() {
-            config.push_str(&super::trail_files::configuration(&data));
-        }
+        config.push_str(&super::trail_files::configuration(&data));
         let file = logs.join("quorate.toml");
         let written = std::fs::create_dir_all(&logs).and_then(|()| std::fs::write(&file, config));
         written.map_err(|error| ClusterError::File(file.clone(), error))?;

@@ -276,6 +276,7 @@ impl Client {
         use api::consistency::Requirement;
         let token = |index: u64| api::ZedToken { token: self.zookie(index).encode() };
         let requirement = match mode {
+            Mode::Full if self.relies_on_default => return None,
             Mode::Full => Requirement::FullyConsistent(true),
             Mode::Fresh(known) => Requirement::AtLeastAsFresh(token(known.index)),
             Mode::Exact(known) => Requirement::AtExactSnapshot(token(known.index)),

@@ -107,11 +107,7 @@ fn last_index(folder: &Path) -> Option<u64> {
 
 impl Cluster {
     /// The trails of these nodes, which have applied the log `through` an index, once they have the change at `newest`.
-    /// There are none beside an earlier program.
     pub async fn trails(&self, nodes: &[usize], newest: u64, through: u64) -> io::Result<Vec<Trail>> {
-        if self.plan.earlier.is_some() {
-            return Ok(Vec::new());
-        }
         let began = Instant::now();
         let mut reader = LineReader::default();
         let mut trails = Vec::new();

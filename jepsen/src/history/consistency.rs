@@ -18,7 +18,7 @@ pub struct Token {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Linearizable.
+    /// Linearizable. Half of the clients ask nodes for it by naming no consistency.
     Full,
     /// At least as fresh as a zookie.
     Fresh(Token),

@@ -211,18 +211,13 @@ impl FaultKind {
 
     /// Whether it is a procedure of several steps, which takes ten seconds or more.
     pub fn is_long(self) -> bool {
-        self.needs_present_nodes()
+        matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage | Self::SlowLeader)
             || matches!(self, Self::EdgeCopy | Self::HistoryEnd | Self::SlowDisk | Self::Replace | Self::Backup)
     }
 
     /// Whether a quick run has it.
     pub fn is_quick(self) -> bool {
         !self.is_long() && !matches!(self, Self::Deaf | Self::RelayMove)
-    }
-
-    /// Whether earlier programs do not withstand it.
-    pub fn needs_present_nodes(self) -> bool {
-        matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage | Self::SlowLeader)
     }
 
     /// Whether all other faults wait for it.

@@ -78,7 +78,7 @@ const REMOVALS: Plan = Plan { faults: &[FaultKind::Replace], seconds: 70, ..CALM
 /// A holder goes on answering while it lacks what the others show.
 const LOCAL_READS: Plan = Plan { faults: &[FaultKind::HolderCut], seconds: 60, has_local_reads: true, ..CALM };
 
-pub(super) const MUTANTS: [Mutant; 46] = [
+pub(super) const MUTANTS: [Mutant; 47] = [
     Mutant {
         id: "M1",
         name: "skip-wait",
@@ -445,6 +445,14 @@ pub(super) const MUTANTS: [Mutant; 46] = [
         name: "reads-do-not-wait",
         bug: "a linearizable read shows what a holder of a read lease lacks",
         plan: LOCAL_READS,
+        meant: &[Property::RealTime, Property::Registers],
+        is_quick: false,
+    },
+    Mutant {
+        id: "M47",
+        name: "default-read-is-local",
+        bug: "a read that names no consistency answers from what the node has",
+        plan: LAGGING,
         meant: &[Property::RealTime, Property::Registers],
         is_quick: false,
     },

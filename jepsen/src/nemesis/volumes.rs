@@ -30,8 +30,7 @@ pub(super) async fn backup(stage: &RunContext, victim: usize, luck: u64) -> Inje
     if (luck / 64).is_multiple_of(4) {
         stage.cluster.remove_backups();
     }
-    // Earlier programs have no continuous backup.
-    let restored = if (luck / 256).is_multiple_of(3) || stage.cluster.is_mixed() {
+    let restored = if (luck / 256).is_multiple_of(3) {
         stage.cluster.back_up_and_restore(victim).await
     } else {
         stage.cluster.restore_from_log(victim, luck / 1_024).await

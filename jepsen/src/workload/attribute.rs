@@ -85,8 +85,8 @@ impl Episode {
                 let raised = vec![self.touch("record:*#level@int:8")];
                 self.write(hand, raised, None).await?;
             }
-            // A deletion that finds nothing speaks against the undo, too. Earlier programs keep no trace of it.
-            2 if !hand.stage.cluster.is_mixed() => {
+            // A deletion that finds nothing speaks against the undo, too.
+            2 => {
                 undone.push(self.touch(LEVEL));
                 let repeated = vec![self.delete(OLD)];
                 self.write(hand, repeated, None).await?;

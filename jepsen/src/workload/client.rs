@@ -96,7 +96,7 @@ pub struct ClientProcess {
 impl ClientProcess {
     /// A client with a number of its own.
     pub fn new(stage: &RunContext, workload: Workload, number: u64) -> Self {
-        let clients = (1..=stage.cluster.size()).map(|node| stage.cluster.client(node)).collect();
+        let clients = clients_of_nodes(stage, Store::Default, number);
         let random = StdRng::seed_from_u64(stage.seed.wrapping_mul(1_000_003).wrapping_add(number));
         let store = Store::Default;
         Self { stage: stage.clone(), random, workload, store, number, process: number, names: 0, clients }
@@ -104,7 +104,7 @@ impl ClientProcess {
 
     /// The same client, for this store.
     pub fn in_store(self, store: Store) -> Self {
-        let clients = (1..=self.clients.len()).map(|node| self.stage.cluster.client_in(store, node)).collect();
+        let clients = clients_of_nodes(&self.stage, store, self.number);
         Self { store, clients, ..self }
     }
 
@@ -278,6 +278,14 @@ impl ClientProcess {
         let (from, outcome) = self.ask(node, Request::ContentCheck { query: query.clone() }).await;
         token_of(from, &outcome)
     }
+}
+
+/// The linearizable reads of every odd process name no consistency, unless an earlier program, whose default is weaker, may
+/// answer them.
+fn clients_of_nodes(stage: &RunContext, store: Store, number: u64) -> Vec<Client> {
+    let relies_on_default = !number.is_multiple_of(2) && !stage.cluster.is_mixed();
+    let clients = (1..=stage.cluster.size()).map(|node| stage.cluster.client_in(store, node));
+    clients.map(|client| if relies_on_default { client.relying_on_default() } else { client }).collect()
 }
 
 fn token_of(from: u64, outcome: &Outcome) -> Option<Token> {
