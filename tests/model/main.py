@@ -28,6 +28,7 @@ CATCHING_SEED = 1
 
 # At least one for each rule, with the ways in which it may show.
 MUTANTS = {
+    "default-read-is-local": ["a read without a consistency is stale"],
     "leaver-forgets-names": ["suspensions"],
     "failed-row-gives-nothing": ["relationships"],
     "silence-ignores-other-types": ["the node answers from a silent source"],

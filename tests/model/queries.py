@@ -62,9 +62,8 @@ def stored_relationships(cluster: Cluster) -> set[str]:
 def bulk_check(cluster: Cluster, at: str | None = None, version: str | None = None) -> tuple[set[Query] | None, Json]:
     """What is allowed, now or at a time, and the whole answer; `None` if the call is refused."""
     items = [check_item(*query) for query in QUERIES]
-    body = {"items": items} if at else {"items": items, "consistency": FULL}
     headers = {"quorate-at": at, "quorate-past": "true"} if at else {"quorate-schema-version": version} if version else {}
-    status, [answer] = cluster.try_call("/v1/permissions/checkbulk", body, headers)
+    status, [answer] = cluster.try_call("/v1/permissions/checkbulk", {"items": items}, headers)
     if status != 200 or any("item" not in pair for pair in answer["pairs"]):
         return None, answer
     decisions = zip(QUERIES, answer["pairs"], strict=True)
@@ -137,13 +136,13 @@ class Lists:
         subject = {"object": reference(f"user:{self.person}")}
         body = {"resourceObjectType": "document", "permission": self.permission, "subject": subject, "optionalLimit": 1}
         documents = set()
-        while page := self.cluster.call("/v1/permissions/resources", {**body, "consistency": FULL, "context": CONTEXT}):
+        while page := self.cluster.call("/v1/permissions/resources", {**body, "context": CONTEXT}):
             documents.add(page[0]["resourceObjectId"])
             body["optionalCursor"] = page[0]["afterResultCursor"]
         compare("resources at the node", documents, self.documents)
         query = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user", "context": CONTEXT}
         people: set[str] = set()
-        paged: Json = {**query, "permission": self.permission, "consistency": FULL, "optionalConcreteLimit": 2}
+        paged: Json = {**query, "permission": self.permission, "optionalConcreteLimit": 2}
         while page := self.cluster.call("/v1/permissions/subjects", paged):
             for found in page:
                 name = found["subject"]["subjectObjectId"]

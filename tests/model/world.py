@@ -14,6 +14,7 @@ from pathlib import Path
 
 from contextual import compare_contextual
 from harness import KEY
+from lagging_node import revoke_beside_lagging_node
 from model import FOREVER, QUERIES, Account, Model, Query, Row, Version, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
@@ -363,6 +364,9 @@ class World:
         if oldest := next(iter(self.model.released), None):
             self.cluster.run("schema", "retire", oldest)
             del self.model.released[oldest]
+
+    def revoke_beside_lagging_node(self) -> None:
+        revoke_beside_lagging_node(self.cluster, self.model, f"lagging-{len(self.past)}")
 
     def replace_key(self) -> None:
         self.readers.replace()
