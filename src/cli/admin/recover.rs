@@ -28,7 +28,8 @@ The command can also make a separate cluster from a copy of a node's data direct
 Without --abandon-cluster, the exit code is 2.
 
 The new cluster has all stores of the old one. Its other members must join again. Old zookies stay valid up to the last \
-index that the node knew to be committed, and later ones are refused. The old data is kept in the directory before-ID beside the new data.";
+index that the node knew to be committed, and later ones are refused. The old data is kept in the directory \
+before-ID beside the new data.";
 
 /// The arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
