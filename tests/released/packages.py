@@ -1,6 +1,6 @@
-"""Runs an earlier commit's tests of the packages for Python and Node.js against the packages of this checkout.
+"""Runs the last release's tests of the packages for Python and Node.js against the packages of this checkout.
 
-Those tests include the examples of that commit's python.md and typescript.md. Its tutorial's application is tested too.
+Those tests include the examples of that release's python.md and typescript.md. Its tutorial's application is tested too.
 Every test must pass, apart from the statements in EXCUSES.
 
 Usage: packages.py COMMIT PATH-TO-QUORATE [ARGUMENT-OF-tests/sdk/run...]
@@ -25,7 +25,6 @@ SOURCES = ("src/sdk", "proto", "Cargo.toml")
 class Excuse:
     """A statement of a released test that fails today. Only that statement is replaced, so the rest of its test still counts."""
 
-    release: str
     file: str
     test: str
     # There is no other kind. If a correct program could notice the change, the package is at fault.
@@ -35,91 +34,8 @@ class Excuse:
     instead: str
 
 
-EXCUSES = [
-    Excuse(
-        "1.4.0",
-        "tests/sdk/python/test_client.py",
-        "test_one_async_client_serves_tasks_and_several_loops",
-        "a test of internals",
-        "the private dictionary of channels has moved",
-        failing="len(async_quorate._channels)",
-        instead="len(async_quorate._channels._by_loop)",
-    ),
-    Excuse(
-        "1.4.0",
-        "tests/sdk/calls.py",
-        "a_slow_call_gets_more_time_and_a_rate_limit_a_pause",
-        "a test of internals",
-        "the first attempt may now run until the call's deadline, beside the second",
-        failing="relay.calls[0].seconds_left < 21 < relay.calls[1].seconds_left",
-        instead="21 < relay.calls[1].seconds_left",
-    ),
-    Excuse(
-        "1.4.0",
-        "tests/sdk/calls.py",
-        "a_write_whose_answer_is_lost_takes_effect_once",
-        "an error that is now a right answer",
-        "a resume has an idempotency key, so its retry succeeds, and still leaves the later suspension alone",
-        failing="""with raises("Unavailable", effect="unknown"):
-            client.resume("user:ann")
-        assert relay.sent("Resume", KEY_HEADER) == [None] and""",
-        instead="""assert client.resume("user:ann")["ended"] == 1 and""",
-    ),
-    Excuse(
-        "1.5.0",
-        "tests/sdk/python/test_sqlalchemy.py",
-        "test_a_filter_never_selects_a_class_of_another_type",
-        "an error that is now a right answer",
-        "a base class lists the rows of its own type",
-        failing="""with pytest.raises(InvalidRequest, match="Memo declares another"):
-        permitted(client, session, Paper, "view", "user:bob")""",
-        instead="""client.write_schema(client.call("ReadSchema")["schemaText"] + " definition paper { relation view: user }")
-    client.write([touch(("paper", it), "view", "user:bob") for it in (2, 3, 4)])
-    assert session.scalars(sa.select(Paper.id).where(permitted(client, session, Paper, "view", "user:bob"))).all() == [2]""",
-    ),
-    Excuse(
-        "1.5.0",
-        "tests/sdk/python/test_django.py",
-        "test_a_filter_is_refused_for_a_subclass_of_another_type",
-        "an error that is now a right answer",
-        "Paper.objects returns only instances of Paper, also for the rows of its child",
-        failing="""with pytest.raises(InvalidRequest, match="Contract declares another"):
-        permitted(client, Paper, "view", "user:ann")""",
-        instead="""Paper.objects.filter(permitted(client, Paper, "view", "user:ann"))""",
-    ),
-    Excuse(
-        "1.5.0",
-        "tests/sdk/python/test_django.py",
-        "test_a_filter_is_refused_for_a_subclass_of_another_type",
-        "an error that is now a right answer",
-        "Letter.objects returns only instances of Letter, whatever manager its proxy has",
-        failing="""with pytest.raises(InvalidRequest, match="Draft declares another"):
-        permitted(client, Letter, "view", "user:ann")""",
-        instead="""Letter.objects.filter(permitted(client, Letter, "view", "user:ann"))""",
-    ),
-    Excuse(
-        "1.5.0",
-        "tests/sdk/python/test_django.py",
-        "test_a_subclass_with_its_own_primary_key_must_keep_the_id",
-        "an error that is now a right answer",
-        "the filter is right for Ticket.objects, and is refused only in a query of the subclass",
-        failing="""    permitted(client, Ticket, "view", "user:ann")""",
-        instead="""    NumberedTicket.objects.filter(permitted(client, Ticket, "view", "user:ann"))""",
-    ),
-    *(
-        Excuse(
-            release,
-            "tests/sdk/python/test_client.py",
-            "test_the_refusal_of_an_address_names_the_setting",
-            "a test of a wrong result",
-            "in a store with an OpenFGA model, the hint to escape ids lifted suspensions",
-            failing=f'match="escape_ids"):\n        client.{call}(',
-            instead=f'match="ann=40example=2Ecom"):\n        client.{call}(',
-        )
-        for release in ("1.4.0", "1.5.0", "1.6.0")
-        for call in ("grant", "check")
-    ),
-]
+# For the tests of the last release. Each release empties the list.
+EXCUSES: list[Excuse] = []
 
 
 def git(*arguments: str) -> bytes:
@@ -129,8 +45,6 @@ def git(*arguments: str) -> bytes:
 def check_out(commit: str, tree: Path) -> str:
     """Writes the commit's files, but with today's packages. Returns the commit's version."""
     subprocess.run(["tar", "-x", "-C", tree], input=git("archive", commit), check=True)
-    if not (tree / "tests/sdk/run").exists():
-        sys.exit(f"{commit} has no packages yet: name 1.4.0 or a later commit")
     version: str = re.findall(r'^version = "(.*)"$', (tree / "Cargo.toml").read_text(), re.MULTILINE)[0]
     for source in SOURCES:
         if (tree / source).is_dir():
@@ -172,8 +86,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         version = check_out(commit, Path(folder))
         for excuse in EXCUSES:
-            if excuse.release == version:
-                apply(excuse, Path(folder))
+            apply(excuse, Path(folder))
         # The tests keep their dependencies beside the binary, and each release has its own.
         binary = program.parent / "released" / version / "quorate"
         binary.parent.mkdir(parents=True, exist_ok=True)
