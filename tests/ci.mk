@@ -171,6 +171,12 @@ test-connectors: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/connectors/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools"
 
+## test-stored-data: the data directories, backups and sources' positions that each release has stored; as root.
+## ARGS="--only 1.7.0/sources" selects cases
+test-stored-data: packages-test-slow
+	$(BINARIES)
+	$(LIMITED) tests/released/stored/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
+
 ## test-deny: licences, sources and known vulnerabilities of the dependencies, by cargo-deny and deny.toml
 test-deny: packages-test
 	tests/deny/run "$(CARGO_TARGET_DIR)/tools"

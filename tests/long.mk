@@ -116,11 +116,16 @@ test-h2spec: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/third-party/h2spec $(PROGRAM)
 
-## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. If RELEASED is a commit,
-## run its tests of the packages for Python and Node.js against today's packages. Not in CI
+## test-released: check compatibility with RELEASED, the last release's binary, and run a mixed-version cluster.
+## If RELEASED is a commit, run its tests of the packages for Python and Node.js against today's packages. Not in CI
 test-released: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/released/run "$(RELEASED)" $(PROGRAM)
+
+## add-stored-data: write the data of this version into tests/released/data/, with the release binary, and test that data; as root
+add-stored-data: packages-test-slow
+	$(RELEASE)
+	$(LIMITED) tests/released/stored/run $(MEASURED) "$(CARGO_TARGET_DIR)/tools" --add
 
 ## test-bystanders: clients that did nothing wrong, beside each kind of client that strains a node; in the release binary.
 ## ONLY=watches,flood selects rows by name; RELEASED is a binary to compare with. Not in CI

@@ -6,6 +6,7 @@ import pwd
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -21,9 +22,12 @@ SETTINGS = ("unix_socket_directories=", "track_commit_timestamp=on", "shared_buf
 class Postgres(Processes):
     """A new server that answers queries. `settings` are words such as `wal_level=logical`.
 
-    The standby of a `primary` has the same port, at `standby_host`."""
+    The standby of a `primary` has the same port, at `standby_host`. With the `system_identifier` of an earlier server, clients take
+    this server for that one."""
 
-    def __init__(self, *settings: str, primary: "Postgres | None" = None, standby_host: str = "127.0.0.2") -> None:
+    def __init__(
+        self, *settings: str, primary: "Postgres | None" = None, standby_host: str = "127.0.0.2", system_identifier: int = 0
+    ) -> None:
         # Debian has the programs in a directory of their own for each version.
         initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)
         if initdb is None:
@@ -44,6 +48,11 @@ class Postgres(Processes):
             if primary:
                 create = [f"{self.programs}/pg_basebackup", "-d", primary.url, "-D", str(self.data), "-R", "-N", "-c", "fast"]
             subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **options)
+            if system_identifier:
+                # The control file begins with the identifier. pg_resetwal mends the file's checksum, and starts a matching log.
+                with (self.data / "global/pg_control").open("r+b") as control:
+                    control.write(system_identifier.to_bytes(8, sys.byteorder))
+                subprocess.run([f"{self.programs}/pg_resetwal", "--force", self.data], check=True, capture_output=True, **options)
             flags = [f"--{setting}" for setting in (f"port={self.port}", f"listen_addresses={host}", *SETTINGS, *settings)]
             self.spawn("server", [f"{self.programs}/postgres", "-D", str(self.data), *flags], **options)
             self.await_output("server", "starting PostgreSQL")
