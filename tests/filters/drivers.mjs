@@ -24,6 +24,7 @@ const operand = ({ expression, variable, value }) =>
 const attributes = Object.keys(models.optional.fields).map((name) => [`request.resource.attr.${name}`, name]);
 const columnNames = { 'request.resource.id': 'id', ...Object.fromEntries(attributes) };
 const toQueryPlan = ({ kind, condition }) => ({ kind, condition: condition && operand(condition), columnNames });
+const toWhere = (plan) => toPrisma(plan, { dialect: 'postgresql' });
 
 /** Plans keep the form that Cerbos' adapter takes. With long lists, Prisma gives wrong rows for its result. */
 function throughCerbos(queryPlan) {
@@ -98,8 +99,8 @@ const WAYS = {
     two: async () => [],
   },
   filter: {
-    one: ({ table, filter }) => inPrisma(table, toPrisma(toQueryPlan(filter))),
-    two: async (table, lines) => [await inPrisma(table, { AND: lines.map(({ filter }) => toPrisma(toQueryPlan(filter))) })],
+    one: ({ table, filter }) => inPrisma(table, toWhere(toQueryPlan(filter))),
+    two: async (table, lines) => [await inPrisma(table, { AND: lines.map(({ filter }) => toWhere(toQueryPlan(filter))) })],
   },
   package: {
     async one(line) {
@@ -108,7 +109,7 @@ const WAYS = {
       const rows = await inPostgres(forTable(line.table, sql`SELECT n FROM TABLE WHERE n >= ${0} AND ${await filterOf(line)}`));
       if (line.table in models) {
         const plan = await quorate.queryPlan(line.type, line.permission, line.subject, optionsOf(line));
-        for (const convert of line.table === 'lengthy' ? [toPrisma] : [toPrisma, throughCerbos]) {
+        for (const convert of line.table === 'lengthy' ? [toWhere] : [toWhere, throughCerbos]) {
           assert.deepEqual((await inPrisma(line.table, convert(plan))) ?? rows, rows, JSON.stringify(plan));
         }
       }

@@ -93,8 +93,17 @@ def a_conditional_answer_is_never_true(store: Store) -> None:
     assert client.lookup_resources("note", "view", "user:ann").all() == []
     assert client.lookup_subjects("note:1", "view", "user").all() == []
     assert [sorted(it["excluded"]) for it in client.lookup_subjects("note:2", "view", "user").all()] == [["ann", "bob"]]
-    found = client.filter("note", "view", "user:ann", dialect="sqlite")
+    with raises("InvalidRequest") as error:
+        client.filter("note", "view", "user:ann", dialect="sqlite")
+    assert "lacks amount" in error["message"]
+    found = client.filter("note", "view", "user:ann", dialect="sqlite", columns={"owner": "owner_id"})
     assert (found["incomplete"], found["missing_context"]) == (True, ["amount"])
+    assert client.filter("note", "view", "user:bob", dialect="sqlite")["condition"] == "1 = 0"
+    own = [(*ANN, {"amount": fn.bigint(str(2**53 + 1))}), (*ANN, {"amount": 5}), (*ANN, {"other": 1}), ANN]
+    assert client.check_many(own) == [False, True, False, False]
+    assert client.check_many(own, context={"amount": 7}) == [False, True, True, True]
+    with raises("InvalidRequest"):
+        client.check_many([(*ANN, "amount")])
     assert client.lookup_resources("note", "view", "user:ann", context={"amount": 5}).all() == ["1"]
     # A double cannot tell these two amounts apart.
     assert [client.check(*ANN, context={"amount": fn.bigint(str(2**53 + it))}) for it in (0, 1)] == [True, False]

@@ -24,7 +24,7 @@ test('the examples do what the page says', async (t) => {
   assert.deepEqual(ids.toSorted(), ['10', '8', '9']);
   assert.ok(stores.some(({ name }) => name === 'acme'));
   assert.match(JSON.stringify(wheres), /"ownerId":{"equals":"bob"}/);
-  assert.equal(queries.length, 2);
+  assert.equal(queries.length, 1);
   for (const { text, values } of queries) {
     assert.deepEqual([...new Set(text.match(/\$\d+/g))].sort(), values.map((_, at) => `$${at + 1}`).sort(), text);
   }

@@ -45,6 +45,8 @@ definition note {
     permission view = viewer - banned
 }`;
 
+const POSTGRESQL = { dialect: 'postgresql' };
+
 /** A client of a new store of `serve-testing`. */
 async function connect(t, settings = {}) {
   const quorate = Client.fromEnv({ key: randomUUID(), timeoutMs: 120_000, ...settings });
@@ -75,6 +77,17 @@ test('what a compiler would find is refused, and writes nothing', async (t) => {
     () => quorate.grant(...ann, { expiresAt: '2030-01-01' }),
     () => quorate.authorizeChange(...ann, { relationships: [touch(...ann)] }),
     () => quorate.check(...ann, { relationships: null }),
+    () => quorate.check(...ann, { relationships: undefined }),
+    () => quorate.filter('note', 'view', 'user:ann', { relationships: undefined }),
+    () => quorate.lookupResources('note', 'view', 'user:ann', { relationships: undefined }).toArray(),
+    () => quorate.check(...ann, {}, { relationships: [] }),
+    () => quorate.filter('note', 'view', 'user:ann', {}, { relationships: [] }),
+    () => quorate.queryPlan('note', 'view', 'user:ann', {}, { relationships: [] }),
+    () => quorate.lookupSubjects('note:7', 'view', 'user', {}, { relationships: [] }),
+    () => quorate.grant(...ann, {}, { expiresAt: new Date() }),
+    () => quorate.write([touch(...ann)], {}, { preconditions: [] }),
+    () => touch(...ann, {}, { expiresAt: new Date() }),
+    () => quorate.checkMany([[...ann, {}, {}]]),
     () => quorate.check(...ann, { relationships: touch(...ann) }),
     () => quorate.check(...ann, { relationships: [touch(...ann)].values() }),
     () => quorate.check(...ann, { relationships: [sdk.remove(...ann)] }),
@@ -300,14 +313,34 @@ test('a filter without await throws, and so does a form that would be wrong', as
   const query = ['note', 'view', 'user:ann'];
   const [filter, plan] = [quorate.filter(...query), quorate.queryPlan(...query)];
   assert.throws(() => filter.condition, /`await` missing/);
-  assert.throws(() => sdk.toPrisma(plan), /`await` missing/);
-  await assert.rejects(filter.then(sdk.toPrisma), InvalidRequest);
+  assert.throws(() => sdk.toPrisma(plan, POSTGRESQL), /`await` missing/);
+  await assert.rejects(filter.then((it) => sdk.toPrisma(it, POSTGRESQL)), InvalidRequest);
   for (const options of [{ dialect: 'elasticsearch' }, { placeholder: '%s' }]) {
     await assert.rejects(async () => (await quorate.filter(...query, options)).into(sql), InvalidRequest);
   }
   const time = { operator: 'timestamp', operands: [{ value: '2030-01-01T00:00:00.0005Z' }] };
   const condition = { operator: 'ge', operands: [{ name: 'request.resource.id' }, time] };
-  await assert.rejects(async () => sdk.toPrisma({ ...(await plan), kind: 'KIND_CONDITIONAL', condition }), /would round/);
+  const rounding = { ...(await plan), kind: 'KIND_CONDITIONAL', condition };
+  assert.throws(() => sdk.toPrisma(rounding, POSTGRESQL), /would round/);
+});
+
+test('toPrisma needs the database, and refuses the texts of MySQL unless their collation is binary', async (t) => {
+  const quorate = await connect(t);
+  const planOf = (table) => quorate.queryPlan('note', 'view', 'user:ann', table);
+  const texts = await planOf({ id: 'slug', columns: { banned: { name: 'bannedId', type: 'text' }, level: { type: 'integer' } } });
+  for (const options of [undefined, {}, { dialect: 'sqlserver' }]) assert.throws(() => sdk.toPrisma(texts, options), /dialect/);
+  assert.throws(() => sdk.toPrisma(texts, { dialect: 'mysql' }), /ignore case in slug, bannedId, so/);
+  assert.throws(() => sdk.toPrisma(texts, { dialect: 'mysql', binaryCollation: ['slug'] }), /ignore case in bannedId, so/);
+  assert.deepEqual(sdk.toPrisma(texts, { dialect: 'mysql', binaryCollation: ['slug', 'bannedId'] }), sdk.toPrisma(texts, POSTGRESQL));
+  const numbers = await planOf({ id: { type: 'integer' }, columns: { banned: { type: 'uuid' } } });
+  assert.deepEqual(sdk.toPrisma(numbers, { dialect: 'mysql' }), sdk.toPrisma(numbers, POSTGRESQL));
+});
+
+test('a plan that only a missing value makes empty throws', async (t) => {
+  const quorate = await connect(t);
+  await quorate.grant('note:7', 'viewer', 'user:ann', { caveat: 'is_account', caveatContext: { wanted: 1 } });
+  await assert.rejects(quorate.queryPlan('note', 'view', 'user:ann'), { name: 'InvalidRequest', message: /lacks account/ });
+  assert.equal((await quorate.queryPlan('note', 'view', 'user:ann', { context: { account: 2 } })).kind, 'KIND_ALWAYS_DENIED');
 });
 
 test('each form of a filter has every parameter in its place', async (t) => {
@@ -336,7 +369,7 @@ test('no ban is lost if Prisma splits the first longest list', () => {
     const among = { operator: 'in', operands: [{ name: 'request.resource.id' }, { value: banned }] };
     const plan = { kind: 'KIND_CONDITIONAL', condition: { operator: 'not', operands: [among] } };
     const listsOf = (where) => where.AND?.flatMap(listsOf) ?? [where.key.notIn];
-    const lists = listsOf(sdk.toPrisma({ ...plan, columnNames: { 'request.resource.id': 'key' } }));
+    const lists = listsOf(sdk.toPrisma({ ...plan, columnNames: { 'request.resource.id': 'key' } }, POSTGRESQL));
     assert.deepEqual(
       lists
         .sort((one, other) => other.length - one.length)

@@ -23,6 +23,7 @@ await quorate.write([touch('note:7', 'viewer', everyone('user')), remove('note:7
   preconditions: [mustExist(matching({ resource: 'note:7' }))],
 });
 const allowed: boolean = await quorate.check('note:7', 'view', 'user:ann', { atLeast: [written, row.zookie] });
+await quorate.checkMany([['note:7', 'view', 'user:ann', { amount: 5 }]]);
 const ids: string[] = await quorate.lookupResources('note', 'view', 'user:ann').toArray();
 await quorate.checkMany(ids.map((id) => [['note', id], 'view', 'user:ann']));
 for await (const found of quorate.lookupSubjects('note:7', 'view', 'user')) {
@@ -55,5 +56,7 @@ await quorate.check(members('group:eng', 'member'), 'view', 'user:ann');
 await quorate.write([matching({ resource: 'note:7' })]);
 // @ts-expect-error: the check of a change takes no contextual relationships
 await quorate.authorizeChange('note:7', 'view', 'user:ann', { relationships });
+// @ts-expect-error: a list that may be missing
+await quorate.check('note:7', 'view', 'user:ann', { relationships: undefined });
 // @ts-expect-error: a suspension needs a reason
 await quorate.suspend('user:ann', {});

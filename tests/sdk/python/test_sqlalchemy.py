@@ -3,7 +3,6 @@
 import asyncio
 import uuid
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 import pytest
@@ -12,6 +11,7 @@ from quorate_client import AsyncClient, Client, Column, InvalidRequest, Resource
 from quorate_client.sqlalchemy import assert_filter_matches_checks, permitted
 from sqlalchemy.dialects import mysql, postgresql
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.ext.declarative import ConcreteBase
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, aliased, joinedload, mapped_column, relationship, selectinload
 
 ORG = uuid.UUID("0b9e6d1c-7a3f-4c52-9d10-5e8f2a6b4c7d")
@@ -43,8 +43,6 @@ class Paper(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     kind: Mapped[str]
     folder_id: Mapped[int | None] = mapped_column(sa.ForeignKey("papers.id"))
-    papers: Mapped[list["Paper"]] = relationship(foreign_keys=folder_id, viewonly=True)
-    memos: Mapped[list["Memo"]] = relationship(foreign_keys=folder_id, viewonly=True)
 
 
 class Memo(Paper):
@@ -144,29 +142,52 @@ def test_a_filter_works_in_eager_loads_updates_and_deletions(client: Client, ses
     assert session.scalars(sa.select(Note.id).where(Note.reply_to.is_not(None))).all() == [3, 4]
 
 
-@pytest.mark.parametrize("load", [joinedload, selectinload])
-def test_related_rows_are_filtered_by_a_loaders_criteria(client: Client, session: Session, load: Any) -> None:
-    for user, expected in ("bob", {1: [2], 2: [3], 3: [4], 4: []}), ("ann", {1: [2], 2: [], 3: [], 4: []}):
-        session.commit()
-        condition = permitted(client, session, Note, "view", ("user", user))
-        notes = session.scalars(sa.select(Note).options(load(Note.replies.and_(condition)))).unique()
-        assert {note.id: [reply.id for reply in note.replies] for note in notes} == expected
-        session.expunge_all()
-
-
-@pytest.mark.parametrize("load", [joinedload, selectinload, sa.orm.lazyload])
-def test_the_manuals_recipe_for_related_rows_outlasts_a_commit(client: Client, session: Session, load: Any) -> None:
-    session.add(org := Org(id=ORG))
+@pytest.mark.parametrize("load", [joinedload, selectinload, sa.orm.subqueryload, sa.orm.lazyload])
+@pytest.mark.parametrize("is_in_relationship", [False, True])
+def test_a_filter_in_a_loaders_criteria_is_refused(client: Client, session: Session, load: Any, is_in_relationship: bool) -> None:
+    session.add(Org(id=ORG))
     session.commit()
-    assert len(org.notes) == 2
-    for user, expected in ("ann", [2]), ("cleo", []):
-        criteria = sa.orm.with_loader_criteria(Note, permitted(client, session, Note, "view", ("user", user)))
-        session.scalars(
-            sa.select(Org).options(load(Org.notes), criteria).execution_options(populate_existing=True)
-        ).unique().one()
-        for step in session.flush, session.commit, partial(session.refresh, org):
-            step()
-            assert [note.id for note in org.notes] == expected
+    session.expunge_all()
+    ann = permitted(client, session, Note, "view", "user:ann") & (Note.id > 0)
+    options = [load(Org.notes.and_(ann))] if is_in_relationship else [load(Org.notes), sa.orm.with_loader_criteria(Note, ann)]
+    with pytest.raises(InvalidRequest, match="query of their own"):
+        list(session.scalars(sa.select(Org).options(*options)).unique().one().notes)
+    assert session.scalars(sa.select(Note.id).where(Note.org_id.in_([ORG]), ann)).all() == [2]
+    assert session.scalars(sa.select(Note.id).select_from(Org).join(Org.notes.and_(ann))).all() == [2]
+
+
+def test_a_text_with_a_loose_or_is_refused_beside_a_filter(client: Client, session: Session) -> None:
+    ann, ids = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id)
+    loose: Any = sa.text("(author = 'x')\nor author = 'bob'")
+    statements: list[Any] = [ids.where(ann, loose), ids.where(loose).where(ann), ids.where(sa.and_(ann, loose), Note.id > 0)]
+    statements += [ids.where(ann, sa.literal_column("0 OR 1")), sa.select(ids.where(ann, loose).subquery())]
+    statements += [sa.delete(Note).where(ann, loose), sa.update(Note).where(ann, loose).values(author="eve")]
+    for statement in statements:
+        with pytest.raises(InvalidRequest, match="bypass the filter"):
+            session.execute(statement)
+    with pytest.raises(InvalidRequest, match="bypass the filter"):
+        session.query(Note).filter(ann).filter(loose).all()
+    for safe in "(author = ')' OR (author = 'bob'))", "author = 'bob' AND author != 'a or b'":
+        assert session.scalars(ids.where(ann, sa.text(safe))).all() == [2]
+
+
+def test_concrete_inheritance_is_refused(client: Client, session: Session) -> None:
+    class Own(DeclarativeBase):
+        pass
+
+    class Draft(ConcreteBase, Own):
+        __tablename__, __quorate__ = "drafts", Resource("note")
+        __mapper_args__: Any = {"polymorphic_identity": "draft", "concrete": True}  # noqa: RUF012 (SQLAlchemy's attribute)
+        id: Mapped[int] = mapped_column(primary_key=True)
+
+    class Contract(Draft):
+        __tablename__, __quorate__ = "contracts", Resource("org")
+        __mapper_args__: Any = {"polymorphic_identity": "contract", "concrete": True}  # noqa: RUF012 (SQLAlchemy's attribute)
+        id: Mapped[int] = mapped_column(primary_key=True)
+
+    for model in Draft, Contract, aliased(Contract):
+        with pytest.raises(InvalidRequest, match="concrete inheritance"):
+            permitted(client, session, model, "view", "user:ann")
 
 
 def test_an_outer_join_without_a_row_selects_nothing(client: Client, session: Session) -> None:
@@ -230,14 +251,11 @@ def test_a_base_class_is_refused_without_its_discriminator(client: Client, sessi
 
 
 @pytest.mark.usefixtures("papers")
-@pytest.mark.parametrize("load", [joinedload, selectinload, sa.orm.subqueryload, sa.orm.lazyload])
-@pytest.mark.parametrize(("model", "name", "expected"), [(Memo, "memos", [3, 4]), (Paper, "papers", [2])])
-def test_related_rows_are_tested_by_their_own_discriminator(
-    client: Client, session: Session, load: Any, model: Any, name: str, expected: list[int]
-) -> None:
-    criteria = sa.orm.with_loader_criteria(model, permitted(client, session, model, "view", "user:cleo"))
-    folder = session.scalars(sa.select(Paper).where(Paper.id == 1).options(load(getattr(Paper, name)), criteria)).unique().one()
-    assert sorted(it.id for it in getattr(folder, name)) == expected
+@pytest.mark.parametrize(("model", "expected"), [(Memo, [3, 4]), (Paper, [2])])
+def test_related_rows_are_tested_by_their_own_discriminator(client: Client, session: Session, model: Any, expected: list[int]) -> None:
+    folder, child = aliased(Paper), aliased(model)
+    query = sa.select(child.id).select_from(folder).join(child, child.folder_id == folder.id).where(folder.id == 1)
+    assert sorted(session.scalars(query.where(permitted(client, session, child, "view", "user:cleo")))) == expected
 
 
 def test_a_table_and_its_alias_can_be_filtered(client: Client, session: Session) -> None:

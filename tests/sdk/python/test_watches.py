@@ -1,6 +1,7 @@
 """What ends a watch: a `with` block, `close()` of a client, and `close()` of the watch. Each test runs with both clients."""
 
 import asyncio
+import contextvars
 import inspect
 import pickle
 import uuid
@@ -48,6 +49,11 @@ async def in_task(function: Callable[[], Any]) -> Any:
         return await result_of(function())
 
     return await asyncio.create_task(call())
+
+
+async def elsewhere(function: Callable[[], Any]) -> Any:
+    """In a task that the caller's blocks have not started."""
+    return await contextvars.Context().run(asyncio.create_task, in_task(function))
 
 
 async def waiting_reader(changes: Any) -> "asyncio.Task[None]":
@@ -104,12 +110,23 @@ def test_a_block_of_a_used_client_ends_only_the_watches_that_it_created(trial: T
             await result_of((client if use == "a check" else client.with_actor("ann")).check(*ANN))
         async with block(client):
             own = [client.watch(), client.with_actor("ann").watch()]
-            others = [await asyncio.to_thread(client.watch), await in_task(client.watch), *earlier]
+            in_thread = await asyncio.get_running_loop().run_in_executor(None, client.watch)
+            others = [in_thread, await elsewhere(client.watch), *earlier]
             assert all([await read(it) for it in others])
             reader = await waiting_reader(own[0])
         await reader
         assert await trial.go_on(*own) == [False, False] and all(await trial.go_on(*others))
         assert trial.warnings() == ["the end of a `with` block"]
+
+    trial.run(main())
+
+
+def test_each_block_ends_the_watches_of_the_tasks_that_it_started(trial: Trial) -> None:
+    async def main() -> None:
+        for _ in range(3):
+            async with block(trial.client):
+                reader = await waiting_reader(await in_task(trial.client.watch))
+            await asyncio.wait_for(reader, PATIENCE)
 
     trial.run(main())
 
@@ -141,7 +158,7 @@ def test_nested_and_overlapping_blocks_each_end_their_own_watches(trial: Trial) 
         async with block(client):
             outer = client.watch()
             async with block(client):
-                inner, other = client.watch(), asyncio.create_task(job())
+                inner, other = client.watch(), asyncio.create_task(elsewhere(job))
                 await has_entered.wait()
             assert await trial.go_on(outer, inner) == [True, False]
             may_leave.set()

@@ -9,7 +9,7 @@ import * as kyselyOrm from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
 import { type Filter, type QueryPlan, toPrisma } from 'quorate-client';
-import { DataTypes, Op, Sequelize, literal } from 'sequelize';
+import { DataTypes, Sequelize } from 'sequelize';
 import { DataSource } from 'typeorm';
 
 const url = process.env.DATABASE_URL ?? '';
@@ -21,60 +21,65 @@ const typeorm = await new DataSource({ type: 'postgres', url }).initialize();
 const sequelize = new Sequelize(url.replace(/\?.*/, ''), { logging: false });
 const sqlite = new PrismaClient({ adapter: new PrismaLibSql({ url: `file:${process.env.SQLITE_FILE}` }) });
 
-/** Selects the rows that pass two filters, in a query that also has a parameter of its own. */
+/** Selects the rows that pass two filters. `other` stands beside an OR without parentheses, which must not bypass `visible`. */
 type Select = (table: string, visible: Filter, other: Filter) => Promise<readonly unknown[]>;
 
 export const IN_POSTGRESQL: Record<string, Select> = {
-  async Drizzle(table, visible, other) {
-    const { and, gte, sql } = drizzleOrm;
-    const notes = pgTable(table, { n: integer() });
-    const yours = and(gte(notes.n, 0), other.into(sql));
-    const query = drizzle(pool).select().from(notes);
-    return query.where(and(yours, visible.into(sql)));
+  async Drizzle(name, visible, other) {
+    const { sql } = drizzleOrm;
+    const db = drizzle(pool);
+    const table = pgTable(name, { n: integer() });
+    const notes = db.select().from(table).where(visible.into(sql)).as('notes');
+    const query = db.select().from(notes);
+    return query.where(sql`${notes.n} < ${0} OR ${notes.n} IN (SELECT n FROM ${table} WHERE ${other.into(sql)})`);
   },
   async Kysely(table, visible, other) {
     const { sql } = kyselyOrm;
-    const query = kysely.selectFrom(table).select('n').where('n', '>=', 0);
+    const db = kysely;
+    const query = db.selectFrom(db.selectFrom(table).selectAll().where(visible.into(sql<boolean>)).as('notes'));
     return query
-      .where(visible.into(sql<boolean>))
-      .where(other.into(sql<boolean>))
+      .select('notes.n')
+      .where(sql<boolean>`n < ${0} OR ${other.into(sql)}`)
       .execute();
   },
   async 'postgres.js'(table, visible, other) {
     const sql = postgresJs;
-    return sql`SELECT n FROM ${sql(table)} WHERE n >= ${0} AND ${visible.into(sql)} AND ${other.into(sql)}`;
+    return sql`SELECT n FROM (SELECT * FROM ${sql(table)} WHERE ${visible.into(sql)}) AS notes WHERE n < ${0} OR ${other.into(sql)}`;
   },
   async Knex(table, visible, other) {
-    const query = knex(table).select('n').where('n', '>=', 0);
-    return query.whereRaw(...visible.positional()).whereRaw(...other.positional());
+    const query = knex.from(knex(table).whereRaw(...visible.positional()).as('notes'));
+    return query.select('n').where('n', '<', 0).orWhereRaw(...other.positional());
   },
   async TypeORM(table, visible, other) {
-    const query = typeorm.createQueryBuilder().select('n').from(table, 'note').where('n >= :p1', { p1: 0 });
+    const query = typeorm.createQueryBuilder().select('n').from(table, 'note');
     return query
-      .andWhere(...visible.named())
-      .andWhere(...other.named())
+      .innerJoin('(SELECT 1)', 'permitted', ...visible.named())
+      .where('n < :p1', { p1: 0 })
+      .orWhere(...other.named())
       .getRawMany();
   },
   async Sequelize(tableName, visible, other) {
-    const [first, firstReplacements] = other.named();
-    const defaultScope = { where: { [Op.and]: literal(first), n: { [Op.gte]: 0 } } };
-    const options = { tableName, timestamps: false, defaultScope, whereMergeStrategy: 'and' } as const;
-    const Note = sequelize.define(tableName, { n: { type: DataTypes.INTEGER, primaryKey: true } }, options);
+    const Note = sequelize.define(tableName, { n: { type: DataTypes.INTEGER, primaryKey: true } }, { timestamps: false });
     const [condition, replacements] = visible.named();
-    Object.assign(replacements, firstReplacements);
-    return Note.findAll({ where: literal(condition), replacements });
+    const [search, values] = other.named();
+    Object.assign(replacements, values, { least: 0 });
+    const text = `SELECT n FROM (SELECT * FROM ${tableName} WHERE ${condition}) AS notes WHERE n < :least OR ${search}`;
+    return sequelize.query(text, { replacements, model: Note });
   },
 };
 
 export async function inSqlite(table: string, visible: Filter): Promise<unknown[]> {
-  return sqlite.$queryRaw`SELECT n FROM ${Prisma.raw(table)} WHERE n >= ${0} AND ${visible.into(Prisma.sql)}`;
+  const notes = Prisma.sql`(SELECT * FROM ${Prisma.raw(table)} WHERE ${visible.into(Prisma.sql)}) AS notes`;
+  return sqlite.$queryRaw`SELECT n FROM ${notes} WHERE n < ${0} OR n >= ${0}`;
 }
+
+const toWhere = (plan: QueryPlan) => toPrisma(plan, { dialect: 'sqlite' });
 
 /** Is only compiled. */
 export const wheresOf = (plan: QueryPlan): [Prisma.noteWhereInput, Prisma.noteWhereInput, Prisma.folderWhereInput] => [
-  toPrisma(plan),
-  { AND: [toPrisma(plan), { title: '' }], folder: toPrisma(plan) },
-  { notes: { some: toPrisma(plan) } },
+  toWhere(plan),
+  { AND: [toWhere(plan), { title: '' }], folder: toWhere(plan) },
+  { notes: { some: toWhere(plan) } },
 ];
 
 export async function close(): Promise<void> {

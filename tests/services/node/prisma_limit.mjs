@@ -14,7 +14,8 @@ function refusedForLength(error) {
 const upTo = (length) => Array.from({ length }, (_, at) => at + 1);
 const node = (operator, ...operands) => ({ operator, operands });
 const among = (ids) => node('in', { name: 'request.resource.id' }, { value: ids });
-const whereOf = (condition) => toPrisma({ kind: 'KIND_CONDITIONAL', condition, columnNames: { 'request.resource.id': 'id' } });
+const whereOf = (condition) =>
+  toPrisma({ kind: 'KIND_CONDITIONAL', condition, columnNames: { 'request.resource.id': 'id' } }, { dialect: 'sqlite' });
 const idsOf = (rows) => rows.map((row) => row.id).sort((one, other) => one - other);
 
 test('no query selects a forbidden row', async () => {

@@ -190,7 +190,7 @@ class AsyncClient(BaseClient):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Like `close`. But if the original client was used before the block, only this task's watches from the block end."""
+        """Like `close`. But if the original client was used before the block, only watches from the block and its tasks end."""
         with self._watches.leaving_block():
             await self.close()
 

@@ -28,7 +28,7 @@ from ._steps import Emit, Flow, ItemFlow, Metadata, Receive, Subscribe, Wait
 
 T = TypeVar("T")
 
-_CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE = 2, 1, 3
+_CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE, _ALWAYS_DENIED = 2, 1, 3, 2
 _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
 # A watch that a node has accepted, and that has lasted this long, was no failed attempt.
 _SERVED_SECONDS = 1
@@ -144,17 +144,29 @@ def explain(
     return decode_explanation(self._spelling, _decision(answer), answer.debug_trace.check)
 
 
+def _bulk_item(client: BaseClient, check: Iterable[Any], shared: Context | None) -> dict[str, Any]:
+    match tuple(check):
+        case (resource, permission, subject):
+            return _query(client, resource, permission, subject, shared)
+        case (resource, permission, subject, Mapping() as own):
+            return _query(client, resource, permission, subject, {**(shared or {}), **own})
+    raise InvalidRequest(f"a check is (resource, permission, subject), optionally with a dictionary as its context, not {check!r}")
+
+
 def check_many(
     self: BaseClient,
-    checks: Iterable[tuple[Name, str, Name]],
+    checks: Iterable[tuple[Name, str, Name] | tuple[Name, str, Name, Context]],
     *,
     at_least: Zookies = None,
     context: Context | None = None,
     relationships: ContextualRelationships = (),
     timeout: float | None = None,
 ) -> Flow[list[bool]]:
-    """The answer to each (resource, permission, subject), in order. Raises if one of them cannot be answered."""
-    items, answers = [_query(self, *one, context) for one in checks], Answers()
+    """The answer to each (resource, permission, subject), in order. Raises if one of them cannot be answered.
+
+    A check may have a context as its fourth part, whose values override those of `context`.
+    """
+    items, answers = [_bulk_item(self, one, context) for one in checks], Answers()
     consistency, contextual = self._consistency(at_least), encode_contextual(self._spelling, relationships)
     for start in range(0, len(items), _CHECKS_PER_CALL):
         batch = {"items": items[start : start + _CHECKS_PER_CALL]}
@@ -305,6 +317,8 @@ def filter_resources(
     condition = answer.elasticsearch_query if dialect == "elasticsearch" else sql.condition
     if not condition:
         raise QuorateError("the answer has no condition")
+    if missing and answer.filter.kind == _ALWAYS_DENIED:
+        raise InvalidRequest(f"this filter would select no row, because `context` lacks {', '.join(missing)}")
     return Filter(
         condition, tuple(sql.parameters), tuple(sql.parameter_names), answer.filtered_at.token, answer.incomplete, missing
     )

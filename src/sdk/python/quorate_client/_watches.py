@@ -1,7 +1,8 @@
 """Which watches end with a client's `close()`, or with a `with` block.
 
 A `with` block around one job must not end the watch with which another thread keeps a copy: that watch's loop would end without an
-error, and the copy would keep revoked grants. So a block ends all watches only if it began with the life of the client.
+error, and the copy would keep revoked grants. So a block ends all watches only if it began with the life of the client. A later
+block ends the watches of its own code, and of the tasks that this code has started.
 """
 
 import asyncio
@@ -76,12 +77,7 @@ class _Block:
     """An open `with` block, and the watches that end with it."""
 
     def __init__(self, watches: _WatchSet) -> None:
-        self.watches, self.owner = watches, _caller()
-
-    def surrounds_caller(self) -> bool:
-        """A block outside any task, as around `asyncio.run`, surrounds all tasks of its thread."""
-        thread, task = _caller()
-        return self.owner in ((thread, task), (thread, None))
+        self.watches, self.owner, self.is_open = watches, _caller(), True
 
 
 def _caller() -> tuple[int, object]:
@@ -92,6 +88,8 @@ def _caller() -> tuple[int, object]:
         return threading.get_ident(), None
 
 
+# A task inherits these from the code that starts it. A block may end in another context, so some of these may have ended.
+_surrounding_blocks: ContextVar[tuple[_Block, ...]] = ContextVar("surrounding_blocks", default=())
 # A block ends through `close()`, which a subclass may override. This tells `close()` whose block is ending, and what ends with it.
 _ending_block: ContextVar["tuple[Watches, _WatchSet] | None"] = ContextVar("ending_block", default=None)
 
@@ -115,8 +113,8 @@ class Watches:
 
     def add(self, watch: Watch) -> None:
         self._all.add(watch)
-        for block in self._blocks.copy():
-            if block.surrounds_caller():
+        for block in _surrounding_blocks.get():
+            if block in self._blocks:
                 block.watches.add(watch)
         if self._original:
             self._original.add(watch)
@@ -124,7 +122,8 @@ class Watches:
     def enter_block(self) -> None:
         if not self._original:
             was_used, self._is_used = self._is_used, True
-            self._blocks.append(_Block(_WatchSet() if was_used else self._all))
+            self._blocks.append(block := _Block(_WatchSet() if was_used else self._all))
+            _surrounding_blocks.set((*(it for it in _surrounding_blocks.get() if it.is_open), block))
 
     @contextmanager
     def leaving_block(self) -> Iterator[None]:
@@ -142,6 +141,7 @@ class Watches:
             block = next((it for it in blocks if it.owner == _caller()), blocks[0])
             with suppress(ValueError):
                 self._blocks.remove(block)
+                block.is_open = False
                 return block.watches
         return self._all
 

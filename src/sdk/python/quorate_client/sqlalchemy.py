@@ -8,12 +8,15 @@ session.scalars(select(Note).where(permitted(quorate, session, Note, "view", "us
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+import re
+from collections.abc import Coroutine, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, overload
 
 import sqlalchemy
 from sqlalchemy import types
 from sqlalchemy.ext.compiler import compiles
+from sqlalchemy.orm import Load
+from sqlalchemy.sql import operators, visitors
 from sqlalchemy.sql.util import ClauseAdapter, _deep_annotate
 from sqlalchemy.sql.visitors import InternalTraversal
 
@@ -31,6 +34,9 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 __all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
+
+_QUOTED = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|--.*|/\*[\s\S]*?\*/""")
+_INNERMOST_PARENTHESES = re.compile(r"\([^()]*\)")
 
 
 class Permitted(sqlalchemy.ColumnElement[bool]):
@@ -69,6 +75,10 @@ def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
     # "default" is the dialect of str(query).
     if compiler.dialect.name != "default":
         require_dialect(element.dialect, compiler.dialect.name)
+    _refuse_loader_criteria(element, compiler.statement)
+    for level in compiler.stack[-1:]:
+        for criteria in ("_where_criteria", "_having_criteria"):
+            _refuse_loose_or(getattr(level["selectable"], criteria, ()), element.dialect)
     condition = fill(
         element.condition,
         compiler.post_process_text,
@@ -76,6 +86,39 @@ def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
         lambda at: compiler.process(element.parameters[at], **options),
     )
     return "(" + " AND ".join([condition, *(compiler.process(it, **options) for it in element.criteria)]) + ")"
+
+
+def _refuse_loader_criteria(element: Permitted, statement: Any) -> None:
+    """SQLAlchemy reloads a collection without its criteria: after `merge`, and with `and_()` after each commit."""
+    loads = (load for option in getattr(statement, "_with_options", ()) if isinstance(option, Load) for load in option.context)
+    parts = (part for load in loads for criterion in load._extra_criteria for part in visitors.iterate(criterion))
+    if "for_loader_criteria" in element._annotations or any(isinstance(part, Permitted) for part in parts):
+        raise InvalidRequest(
+            "SQLAlchemy can drop a filter that is in `with_loader_criteria` or in a loader's `and_()`, and then loads forbidden "
+            "rows: select the related rows in a query of their own, with the filter in its `where`"
+        )
+
+
+def _refuse_loose_or(criteria: Iterable[Any], dialect: Dialect) -> None:
+    """SQLAlchemy puts no parentheses around a text, so `FILTER AND a OR b` would select every row with `b`."""
+    conjuncts = list(_conjuncts(criteria))
+    if not any(isinstance(it, Permitted) for it in conjuncts):
+        return
+    for it in conjuncts:
+        text = it.text if isinstance(it, sqlalchemy.TextClause) else it.name if getattr(it, "is_literal", False) else ""
+        outside, count = _QUOTED.sub(" ", text), 1
+        while count:
+            outside, count = _INNERMOST_PARENTHESES.subn(" ", outside)
+        if re.search(r"\bx?or\b|\|\|" if dialect == "mysql" else r"\bor\b", outside, re.IGNORECASE):
+            raise InvalidRequest(f"the OR in {text!r} would bypass the filter: put the whole text into parentheses, or use `or_`")
+
+
+def _conjuncts(criteria: Iterable[Any]) -> Iterator[Any]:
+    for it in criteria:
+        if isinstance(it, sqlalchemy.BooleanClauseList) and it.operator is operators.and_:
+            yield from _conjuncts(it.clauses)
+        else:
+            yield it
 
 
 @overload
@@ -162,7 +205,12 @@ def _own_rows(model: Any, id_column: Any) -> tuple[Any, ...]:
     if isinstance(inspected, sqlalchemy.FromClause):
         return ()
     mapper = inspected.mapper
-    loaded = [it for it in mapper.self_and_descendants if not it.concrete or it in inspected.with_polymorphic_mappers]
+    if any(it.concrete for it in mapper.base_mapper.self_and_descendants):
+        raise InvalidRequest(
+            f"{mapper.class_.__name__} uses concrete inheritance, where SQLAlchemy applies one class's filter to the rows of the "
+            "others: use single or joined table inheritance"
+        )
+    loaded = list(mapper.self_and_descendants)
     discriminator = _discriminator(inspected)
     if discriminator is None:
         remedy = "load the discriminator (`polymorphic_on`), or query each subclass with a filter of its own"

@@ -18,9 +18,9 @@ import { Failure } from './failure.js';
 import { Filter, type FilterOptions, type QueryPlan, SQL_OPTIONS, TABLE_OPTIONS, type Table } from './filters.js';
 import { type Description, describe, requireAwait, toQueryPlan } from './filters.js';
 import { findMethod } from './methods.js';
-import type { CallOptions, CheckOptions, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
+import type { CallOptions, CheckOptions, Context, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
 import { CHECK_OPTIONS, COMMON_OPTIONS, READ_OPTIONS, WRITE_OPTIONS } from './options.js';
-import { invalid, optionalText, requireArray, requireObject, requireOptions, requireText } from './options.js';
+import { invalid, optionalText, refuseSpareArguments, requireArray, requireObject, requireOptions, requireText } from './options.js';
 import { toContext, toFlag, toHeader, toTimestamp } from './options.js';
 import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
 import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
@@ -31,7 +31,8 @@ import { SETTINGS, type Settings, fromEnvironment } from './settings.js';
 import { MAY_SHORTEN, type Method } from './transport.js';
 import { type Change, type WatchOptions, watch } from './watch.js';
 
-export type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName];
+/** The values of a check's own `context` override those of the call's. */
+export type Check = readonly [resource: ObjectName, permission: string, subject: SubjectName, context?: Context];
 export type ConditionalWriteOptions = WriteOptions & { preconditions?: readonly Precondition[] };
 type Answer = Pick<permissions.CheckPermissionResponse, 'permissionship' | 'partialCaveatInfo'>;
 
@@ -78,16 +79,19 @@ export class Client {
 
   /** Throws `Denied` unless the subject has the permission. */
   async authorize(resource: ObjectName, permission: string, subject: SubjectName, options?: CheckOptions): Promise<void> {
+    refuseSpareArguments(arguments, 4);
     this.#requireAllowed(await this.decide(resource, permission, subject, options), [resource, permission, subject]);
   }
 
   /** Whether the subject has the permission. Without `await`, the result is a promise, which is truthy. */
   async check(resource: ObjectName, permission: string, subject: SubjectName, options?: CheckOptions): Promise<boolean> {
+    refuseSpareArguments(arguments, 4);
     return (await this.decide(resource, permission, subject, options)).allowed;
   }
 
   /** A check with its details. Test `allowed`: the result itself is truthy. */
   async decide(resource: ObjectName, permission: string, subject: SubjectName, options: CheckOptions = {}): Promise<Decision> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, CHECK_OPTIONS);
     const call = this.#session.query(options, 'check');
     const request = { ...this.#item([resource, permission, subject], options), consistency: call.consistency };
@@ -102,6 +106,7 @@ export class Client {
     subject: SubjectName,
     options: CheckOptions = {},
   ): Promise<Explanation> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, CHECK_OPTIONS);
     const call = this.#session.query(options);
     const metadata = call.metadata.clone();
@@ -113,11 +118,16 @@ export class Client {
 
   /** The answers to many checks, in their order. Throws if one of them fails. */
   async checkMany(checks: readonly Check[], options: CheckOptions = {}): Promise<boolean[]> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, CHECK_OPTIONS);
     const call = this.#session.query(options, 'check');
     const items = requireArray('the checks', checks).map((check) => {
-      if (!Array.isArray(check) || check.length !== 3) throw invalid('each check', '[resource, permission, subject]', check);
-      return this.#item(check, options);
+      if (!Array.isArray(check) || check.length < 3 || check.length > 4) {
+        throw invalid('each check', '[resource, permission, subject], optionally with a context', check);
+      }
+      const item = this.#item(check, options);
+      if (check.length === 3) return item;
+      return { ...item, context: { ...item.context, ...toContext('context', requireObject("a check's context", check[3])) } };
     });
     const answers: boolean[] = [];
     while (answers.length < items.length) {
@@ -142,6 +152,7 @@ export class Client {
     subject: SubjectName,
     options: Omit<CheckOptions, 'atLeast' | 'relationships'> = {},
   ): Promise<string> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, ['context', ...COMMON_OPTIONS]);
     const check: Check = [resource, permission, subject];
     const method = ConsistencyService.method.contentChangeCheck;
@@ -151,22 +162,26 @@ export class Client {
 
   /** The ids of the objects of `type` on which the subject has the permission. Conditional results are left out. */
   lookupResources(type: string, permission: string, subject: SubjectName, options?: CheckOptions): List<string> {
+    refuseSpareArguments(arguments, 4);
     return new List(() => this.#lookupResources(type, permission, subject, options));
   }
 
   /** The ids of the subjects of `type` that have the permission, and an `Everyone` for a wildcard. */
   lookupSubjects(resource: ObjectName, permission: string, type: string, options?: CheckOptions): List<string | Everyone> {
+    refuseSpareArguments(arguments, 4);
     return new List(() => this.#lookupSubjects(resource, permission, type, options));
   }
 
   /** The stored relationships that match. */
   relationships(pattern: Matching, options?: ReadOptions): List<Relationship> {
+    refuseSpareArguments(arguments, 2);
     return new List(() => this.#relationships(pattern, options));
   }
 
   /** A condition for your database that selects the objects of `type` on which the subject has the permission. */
   filter(type: string, permission: string, subject: SubjectName, options: FilterOptions = {}): Promise<Filter> {
     const request = async (): Promise<Filter> => {
+      refuseSpareArguments(arguments, 4);
       requireOptions(options, [...TABLE_OPTIONS, ...SQL_OPTIONS, ...CHECK_OPTIONS]);
       const table = describe(options, this.#session.names, false);
       return new Filter(await this.#filter(type, permission, subject, options, table), options);
@@ -181,6 +196,7 @@ export class Client {
     subject: SubjectName,
     options: Table & CheckOptions = {},
   ): Promise<QueryPlan> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, [...TABLE_OPTIONS, ...CHECK_OPTIONS]);
     const table = describe(options, this.#session.names, true);
     return toQueryPlan(await this.#filter(type, permission, subject, options, table), table);
@@ -188,6 +204,7 @@ export class Client {
 
   /** Every change of relationships, once and in order. The watch starts with the first iteration, and resumes at any node. */
   watch(options: WatchOptions = {}): AsyncGenerator<Change, void, undefined> {
+    refuseSpareArguments(arguments, 1);
     return watch(this.#session, this.#session.closing, options);
   }
 
@@ -198,6 +215,7 @@ export class Client {
     subject: SubjectName,
     options: Qualifiers & WriteOptions = {},
   ): Promise<Written> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, [...QUALIFIERS, ...WRITE_OPTIONS]);
     const { caveat, caveatContext, expiresAt, ...rest } = options;
     return this.write([touch(resource, relation, subject, { caveat, caveatContext, expiresAt })], rest);
@@ -205,18 +223,21 @@ export class Client {
 
   /** Deletes one relationship, if it exists. The subject may still have access by others. */
   async revoke(resource: ObjectName, relation: string, subject: SubjectName, options: WriteOptions = {}): Promise<Written> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, WRITE_OPTIONS);
     return this.write([remove(resource, relation, subject)], options);
   }
 
   /** Replaces the value of an attribute; for a set, adds the value. */
   async setAttribute(object: ObjectName, name: string, given: Value | Reference, options: WriteOptions = {}): Promise<Written> {
+    refuseSpareArguments(arguments, 4);
     requireOptions(options, WRITE_OPTIONS);
     return this.write([touch(object, name, given instanceof Reference ? given : value(given))], options);
   }
 
   /** Applies all updates or none. */
   async write(updates: readonly Update[], options: ConditionalWriteOptions = {}): Promise<Written> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
     const session = this.#session;
     const request = {
@@ -232,6 +253,7 @@ export class Client {
     pattern: Matching,
     options: ConditionalWriteOptions = {},
   ): Promise<Written & { readonly deleted: number }> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
     const session = this.#session;
     const request = {
@@ -244,6 +266,7 @@ export class Client {
 
   /** Deletes every relationship of the object, as resource or subject. Bans go too. */
   async deleteObject(object: ObjectName, options: WriteOptions = {}): Promise<DeletedObject> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, WRITE_OPTIONS);
     const session = this.#session;
     const request = { object: session.names.object(object) };
@@ -255,6 +278,7 @@ export class Client {
 
   /** Denies every check of a subject, or of several. */
   async suspend(subjects: ObjectName | readonly ObjectName[], options: SuspendOptions): Promise<Suspended> {
+    refuseSpareArguments(arguments, 2);
     const reason = requireText('the option `reason`', options?.reason);
     requireOptions(options, [...WRITE_OPTIONS, 'until', 'allStores', 'origin']);
     const session = this.#session;
@@ -272,6 +296,7 @@ export class Client {
 
   /** Ends suspensions. Below feature level 16, this takes no `idempotencyKey`, and is not retried after an unknown outcome. */
   async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, [...WRITE_OPTIONS, 'allStores', 'origin']);
     const call = this.#session.write(options);
     const { response, ...edges } = await this.#session.unary(
@@ -284,6 +309,7 @@ export class Client {
 
   /** Replaces the store's schema. */
   async writeSchema(schema: string, options: WriteOptions = {}): Promise<Written> {
+    refuseSpareArguments(arguments, 2);
     requireOptions(options, WRITE_OPTIONS);
     const request = { schema: requireText('the schema', schema) };
     const call = this.#session.write(options);
@@ -297,6 +323,7 @@ export class Client {
     schema: string,
     options: Omit<WriteOptions, 'wait' | 'idempotencyKey'> = {},
   ): Promise<Client> {
+    refuseSpareArguments(arguments, 3);
     requireOptions(options, ['reason', ...COMMON_OPTIONS]);
     requireText('the schema', schema);
     // The id tells this call's store from another one of the same name, if an answer is lost.
@@ -325,6 +352,7 @@ export class Client {
 
   /** Any other method of `authzed.api.v1` or `quorate.v1`, with messages as JSON. A stream of responses becomes an array. */
   async call<Result = JsonObject>(name: string, request: JsonObject = {}, options: CallOptions = {}): Promise<Result> {
+    refuseSpareArguments(arguments, 3);
     requireOptions(options, ['metadata', 'wait', ...COMMON_OPTIONS]);
     const session = this.#session;
     const { method, kind, takesKey, canRevoke } = findMethod(name);

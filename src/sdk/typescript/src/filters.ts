@@ -164,6 +164,8 @@ export interface QueryPlan extends Pick<Filter, 'zookie' | 'incomplete' | 'missi
   readonly condition: PlanOperand | undefined;
   /** The column's name for each variable of the condition. */
   readonly columnNames?: Readonly<Record<string, string>>;
+  /** The names of the columns that are described as text, or without a type. */
+  readonly textColumns?: readonly string[];
 }
 
 export const ID_VARIABLE = 'request.resource.id';
@@ -245,7 +247,11 @@ export function describe(options: FilterOptions, names: Names, isPlan: boolean):
 export function toQueryPlan(response: wire.FilterResourcesResponse, table: Description): QueryPlan {
   const { kind, condition } = response.filter ?? {};
   const columns = Object.entries(table.columnNames ?? {}).map(([field, name]) => [`request.resource.attr.${field}`, name]);
-  const rest = { columnNames: Object.fromEntries([[ID_VARIABLE, table.idColumn], ...columns]), ...summary(response) };
+  const columnNames = Object.fromEntries([[ID_VARIABLE, table.idColumn], ...columns]);
+  const isText = (column?: { type?: wire.FilterColumn_Type }): boolean => !column?.type || column.type === Type.TEXT;
+  const texts = Object.entries(table.columnNames ?? {}).filter(([field]) => isText(table.columnTypes?.[field]));
+  const textColumns = [...(isText(table.idType) ? [table.idColumn ?? ''] : []), ...texts.map(([, name]) => name)];
+  const rest = { columnNames, textColumns, ...summary(response) };
   if (kind === Kind.CONDITIONAL) return { kind: 'KIND_CONDITIONAL', condition: toOperand(condition), ...rest };
   return { kind: kind === Kind.ALWAYS_ALLOWED ? 'KIND_ALWAYS_ALLOWED' : 'KIND_ALWAYS_DENIED', condition: undefined, ...rest };
 }
@@ -260,5 +266,8 @@ function toOperand(operand: wire.FilterOperand | undefined): PlanOperand {
 
 function summary(response: wire.FilterResourcesResponse): Pick<Filter, 'zookie' | 'incomplete' | 'missingContext'> {
   const { filteredAt, incomplete, missingRequiredContext } = response;
+  if (missingRequiredContext.length > 0 && response.filter?.kind === Kind.ALWAYS_DENIED) {
+    throw new InvalidRequest(`this filter would select no row, because \`context\` lacks ${missingRequiredContext.join(', ')}`);
+  }
   return { zookie: filteredAt?.token ?? '', incomplete, missingContext: missingRequiredContext };
 }

@@ -26,7 +26,7 @@ export type { Matching, Part, Pattern, Precondition, Qualifiers, Relationship, U
 export { sql } from './filters.js';
 export type { Column, ColumnType, Filter, FilterOptions, PlanOperand, Query, QueryPlan, Table } from './filters.js';
 export { toPrisma } from './prisma.js';
-export type { PrismaWhere } from './prisma.js';
+export type { PrismaOptions, PrismaWhere } from './prisma.js';
 export type { Change, WatchOptions } from './watch.js';
 export {
   AbortError,

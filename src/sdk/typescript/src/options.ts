@@ -31,8 +31,8 @@ export interface ReadOptions extends CommonOptions {
 
 export interface CheckOptions extends ReadOptions {
   context?: Context | undefined;
-  /** Up to 200 results of `touch`, which count for this call only, such as the groups of a login token. */
-  relationships?: readonly Update[] | undefined;
+  /** Up to 200 results of `touch`, which count for this call only, such as the groups of a login token. For none, pass `[]`. */
+  relationships?: readonly Update[];
 }
 
 export interface WaitOptions extends CommonOptions {
@@ -100,6 +100,12 @@ export function requireOptions(options: unknown, names: readonly string[], what 
   for (const name in options) {
     if (!names.includes(name)) throw new InvalidRequest(`${what} have no \`${name}\`, only: ${names.join(', ')}`);
   }
+}
+
+/** Options in a spare argument would be lost, and with them perhaps a ban. */
+export function refuseSpareArguments(given: IArguments, count: number): void {
+  if (given.length <= count) return;
+  throw new InvalidRequest(`this call takes ${count} arguments, but got ${given.length}: put all options into one object`);
 }
 
 export function requireText(what: string, given: unknown): string {

@@ -9,12 +9,21 @@
 
 import { InvalidRequest, QuorateError } from './errors.js';
 import { ID_VARIABLE, type PlanOperand, type QueryPlan } from './filters.js';
-import { invalid } from './options.js';
+import { invalid, requireArray, requireOptions } from './options.js';
 
 /** Fits the `where` of every model. */
 export interface PrismaWhere {
   AND: {}[];
 }
+
+export interface PrismaOptions {
+  /** The `provider` of your datasource. MariaDB is `mysql`. */
+  dialect: 'postgresql' | 'mysql' | 'sqlite';
+  /** For `mysql`: the text fields whose collation is binary and does not pad. Other text fields are refused. */
+  binaryCollation?: readonly string[];
+}
+
+const DIALECTS = ['postgresql', 'mysql', 'sqlite'];
 
 /** Conditions without any list would need no measures, but are up to 100 times slower in PostgreSQL. */
 const VALUES_PER_LIST = 32;
@@ -30,13 +39,29 @@ const COMPARISONS = new Map([
 ]);
 
 /** The `where` for a result of `queryPlan`. The `name` of each column is the name of its field in the model. */
-export function toPrisma(plan: QueryPlan): PrismaWhere {
+export function toPrisma(plan: QueryPlan, options: PrismaOptions): PrismaWhere {
   const id = plan?.columnNames?.[ID_VARIABLE];
   if (id === undefined) throw invalid('the plan', 'a result of queryPlan()', plan);
+  requireExactText(plan, options ?? {});
   const everyRow = { [id]: { notIn: [] } };
   if (plan.kind === 'KIND_CONDITIONAL') return { AND: [everyRow, toCondition(plan, plan.condition, false)] };
   // Prisma ignores an empty `OR` inside `AND`.
   return { AND: [plan.kind === 'KIND_ALWAYS_ALLOWED' ? everyRow : { [id]: { in: [] } }] };
+}
+
+/** Goes by the description of the table, so that the error does not depend on one user's permissions. */
+function requireExactText(plan: QueryPlan, options: PrismaOptions): void {
+  requireOptions(options, ['dialect', 'binaryCollation']);
+  if (!DIALECTS.includes(options.dialect)) {
+    throw invalid('the option `dialect` of toPrisma', `one of ${DIALECTS.join(', ')}`, options.dialect);
+  }
+  const binary = requireArray('binaryCollation', options.binaryCollation ?? []);
+  const inexact = (plan.textColumns ?? Object.values(plan.columnNames ?? {})).filter((name) => !binary.includes(name));
+  if (options.dialect !== 'mysql' || inexact.length === 0) return;
+  throw new InvalidRequest(
+    `by default, MySQL and MariaDB ignore case in ${inexact.join(', ')}, so Ann would get the rows of ann. Describe the type ` +
+      'of a field that is no text; give a text a binary collation, and list it in `binaryCollation`; or use `$queryRaw`',
+  );
 }
 
 function toCondition(plan: QueryPlan, node: PlanOperand | undefined, isNegated: boolean): object {

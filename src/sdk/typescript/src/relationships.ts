@@ -6,7 +6,7 @@ import { timestampDate } from '@bufbuild/protobuf/wkt';
 import * as core from '../generated/authzed/api/v1/core_pb.js';
 import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
 import { InvalidRequest } from './errors.js';
-import { type Context, invalid, requireOptions, requireText, toContext, toTimestamp } from './options.js';
+import { type Context, invalid, refuseSpareArguments, requireOptions, requireText, toContext, toTimestamp } from './options.js';
 import { type Names, type ObjectName, type Reference, type SubjectName, nameToText } from './references.js';
 import { encode } from './transport.js';
 
@@ -86,11 +86,13 @@ export type Precondition = Part<'precondition'>;
 
 /** Writes the relationship. If it exists, this replaces its caveat and expiration. */
 export function touch(resource: ObjectName, relation: string, subject: SubjectName, qualifiers: Qualifiers = {}): Update {
+  refuseSpareArguments(arguments, 4);
   return update(core.RelationshipUpdate_Operation.TOUCH, resource, relation, subject, qualifiers);
 }
 
 /** Creates the relationship. If it exists, the whole write fails with `AlreadyExists`. */
 export function create(resource: ObjectName, relation: string, subject: SubjectName, qualifiers: Qualifiers = {}): Update {
+  refuseSpareArguments(arguments, 4);
   return update(core.RelationshipUpdate_Operation.CREATE, resource, relation, subject, qualifiers);
 }
 

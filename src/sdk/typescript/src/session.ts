@@ -10,7 +10,7 @@ import { AWAIT, type Call, IDEMPOTENCY_KEY } from './failover.js';
 import { type CheckOptions, type ReadOptions, type WaitOptions, type WriteOptions, type Zookie } from './options.js';
 import { invalid, optionalFlag, requireOptions, requireText, toFlag, toHeader, toSignal, toTimeoutMs } from './options.js';
 import { Names } from './references.js';
-import { toContextual } from './relationships.js';
+import { type Update, toContextual } from './relationships.js';
 import { SETTINGS, type Settings } from './settings.js';
 import { type Method, Transport } from './transport.js';
 
@@ -91,7 +91,8 @@ export class Session {
 
   /** A check, a lookup or a filter. One with contextual relationships goes to the nodes, since edges refuse those. */
   query(options: CheckOptions, kind: 'check' | 'read' = 'read'): Read {
-    const { relationships = [] } = options;
+    // `undefined` is refused, since a list that a cache lacks may have had a ban.
+    const relationships = ('relationships' in options ? options.relationships : []) as readonly Update[];
     const [read, contextual] = [this.read(options, kind), toContextual(relationships, this.names)];
     if (contextual.length === 0) return read;
     const metadata = read.metadata.clone();
