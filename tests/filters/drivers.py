@@ -40,10 +40,10 @@ class TooManyParameters(Exception):
     """A library has refused a query for its length."""
 
 
-def sqlalchemy_by_sql(table: sqlalchemy.Table, sql: Json) -> Any:
+def sqlalchemy_by_sql(table: sqlalchemy.Table | sqlalchemy.Subquery, sql: Json) -> Any:
     parameters = [sqlalchemy.bindparam(*pair, unique=True) for pair in zip(sql["parameterNames"], sql["parameters"])]
     condition = sqlalchemy.text(sql["condition"]).bindparams(*parameters)
-    return sqlalchemy.select(table).join(sqlalchemy.select(1).subquery(), condition)
+    return sqlalchemy.select(table).where(condition).subquery(table.name)
 
 
 def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
@@ -57,8 +57,8 @@ def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
     operators = {op: lambda c, v, op=op: getattr(operator, op)(c, typed(c, v)) for op in ("eq", "lt", "le", "gt", "ge")}
     operators["in"] = lambda c, values: c.in_([typed(c, v) for v in values])
     plan = PlanResourcesResponse("", "view", "document", "", PlanResourcesFilter.from_dict(answer["filter"]))
-    condition = get_query(plan, table, columns, operator_override_fns=operators).whereclause
-    return sqlalchemy.select(table).join(sqlalchemy.select(1).subquery(), sqlalchemy.true() if condition is None else condition)
+    query = get_query(plan, table, columns, operator_override_fns=operators, null_attribute_representation="explicit")
+    return query.subquery(table.name)
 
 
 def django_by_sql(Document: Any, sql: Json) -> Any:
@@ -179,11 +179,10 @@ class Databases:
             names = answer["sql"]["parameterNames"]
             condition = " AND ".join(["1 = 1", *(f":{name} = 'other'" for name in names)])
             other = {"condition": condition, "parameterNames": names, "parameters": ["other"] * len(names)}
-            [joined] = sqlalchemy_by_sql(reflected, other).get_final_froms()
-            return search_in_sqlalchemy(sqlalchemy_by_sql(reflected, answer["sql"]).where(joined.onclause))
+            return search_in_sqlalchemy(sqlalchemy_by_sql(sqlalchemy_by_sql(reflected, other), answer["sql"]))
 
         def search_in_sqlalchemy(permitted: Any) -> Any:
-            return self.sqlalchemy.execute(permitted.where(sqlalchemy.text(SEARCH)))
+            return self.sqlalchemy.execute(sqlalchemy.select(permitted).where(sqlalchemy.text(SEARCH)))
 
         def search_in_django(answer: Json) -> Any:
             permitted = django_by_sql(model, answer["sql"])

@@ -12,7 +12,9 @@ import jakarta.persistence.criteria.Expression;
 import java.util.ArrayList;
 import java.util.List;
 import org.hibernate.query.criteria.HibernateCriteriaBuilder;
+import org.springframework.data.domain.Page;
 import org.springframework.data.domain.PageRequest;
+import org.springframework.data.domain.Pageable;
 import org.springframework.data.domain.Sort;
 import org.springframework.data.jpa.domain.Specification;
 import org.springframework.data.jpa.repository.JpaRepository;
@@ -52,14 +54,13 @@ public class ShareDocuments {
         return QuorateConnection.call(FilterServiceGrpc.newBlockingStub(channel), stub -> stub.filterResources(request)).getSql();
     }
 
-    static <T> Specification<T> permitted(SqlFilter sql, Specification<T> search) {
-        return (root, query, builder) -> {
+    static <T> Page<T> findPermitted(JpaSpecificationExecutor<T> repository, SqlFilter sql, Specification<T> search, Pageable page) {
+        Specification<T> permitted = (root, query, builder) -> {
             var arguments = new ArrayList<Expression<?>>(List.of(builder.literal("(" + sql.getCondition() + ")")));
             sql.getParametersList().forEach(value -> arguments.add(((HibernateCriteriaBuilder) builder).value(value)));
-            var isPermitted = builder.isTrue(builder.function("sql", Boolean.class, arguments.toArray(Expression[]::new)));
-            var isFound = search.toPredicate(root, query, builder);
-            return isFound == null ? isPermitted : builder.and(isPermitted, isFound);
+            return builder.isTrue(builder.function("sql", Boolean.class, arguments.toArray(Expression[]::new)));
         };
+        return repository.findAll(permitted.and(search), page);
     }
 
     static Specification<Document> titled(String pattern) {
@@ -68,9 +69,10 @@ public class ShareDocuments {
 
     static void show(String when, Channel channel, Documents documents, SubjectReference user, Consistency at) throws InterruptedException {
         var sql = filter(channel, user, at);
-        var page = documents.findAll(permitted(sql, titled("%a%").or(titled("%e%"))), PageRequest.of(0, 2, Sort.by("title")));
+        var page = findPermitted(documents, sql, titled("%a%").or(titled("%e%")), PageRequest.of(0, 2, Sort.by("title")));
+        long count = findPermitted(documents, sql, Specification.unrestricted(), PageRequest.of(0, 1)).getTotalElements();
         System.out.printf("%s: ids %s; first page %s; %d of %d found%n", when, String.join(",", viewableIds(channel, user, at)),
-                String.join(",", page.map(it -> it.title)), page.getTotalElements(), documents.count(permitted(sql, Specification.unrestricted())));
+                String.join(",", page.map(it -> it.title)), page.getTotalElements(), count);
     }
 
     static WriteRelationshipsRequest change(RelationshipUpdate.Operation operation, String folder, SubjectReference user) {

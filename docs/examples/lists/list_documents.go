@@ -61,12 +61,10 @@ func filter(gateway, key, user, placeholder string) (SQL, error) {
 	return answer.SQL, nil
 }
 
-// The placeholder must be `?`. Add your own conditions before Order: outside the subquery, no Or can bypass the filter.
-// The filter stands twice, because GORM reads only the outer Where if you pass this query to Where, Preload or Joins.
+// The placeholder must be `?`. In GORM's chained calls, an Or or a join could bypass the filter.
 func withGorm(db *gorm.DB, sql SQL) (documents []Document, err error) {
-	err = db.Table("(?) AS documents",
-		db.Session(&gorm.Session{NewDB: true}).Model(&Document{}).Select("*").Where(gorm.Expr(sql.Condition, sql.Parameters...)),
-	).Where(gorm.Expr(sql.Condition, sql.Parameters...)).Order("created_at DESC").Limit(20).Find(&documents).Error
+	query := "SELECT * FROM (SELECT * FROM documents WHERE " + sql.Condition + ") AS documents ORDER BY created_at DESC LIMIT 20"
+	err = db.Raw(query, sql.Parameters...).Scan(&documents).Error
 	return documents, err
 }
 
