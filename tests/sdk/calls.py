@@ -274,11 +274,9 @@ def each_write_says_what_it_waits_for(store: Store) -> None:
             client.delete_object("note:1", **options)
             client.write_schema(SCHEMA, **options)
             client.suspend("user:ann", reason="test", **options)
-            client.resume("user:ann", **options)
             client.call("DeleteRelationships", {"relationshipFilter": {"resourceType": "note"}}, **options)
-            writes = [it for it in relay.calls if it.method != "Check"]
-            assert len({it.metadata[KEY_HEADER] for it in writes}) == 10
-            return set(map(waits_for, writes))
+            assert len({it.metadata[KEY_HEADER] for it in relay.calls}) == 9
+            return set(map(waits_for, relay.calls))
 
         usual, never, always = (store.connect(relay.port, **it) for it in ({}, {"wait": False}, {"wait": True}))
         assert sent_by(usual) == {IF_REVOKING}
@@ -286,6 +284,11 @@ def each_write_says_what_it_waits_for(store: Store) -> None:
         assert sent_by(always) == sent_by(never, wait=True) == {ALWAYS}
         with raises("InvalidRequest"):
             usual.revoke("note:1", "viewer", "user:ann", wait="")
+
+        relay.calls.clear()
+        for client in usual, always:
+            client.resume("user:ann")
+        assert [waits_for(it) for it in relay.calls if it.method == "Resume"] == [NEVER, ALWAYS]
 
         relay.calls.clear()
         usual.call("WriteSchema", {"schema": SCHEMA}, metadata={"quorate-await": "required"})

@@ -153,7 +153,7 @@ def only_revocations_wait_unless_the_caller_chooses(shared: list[Store]) -> None
         raise AssertionError("the write has not waited")
 
     def write_each_way(store: Store) -> None:
-        usual, never, hasty = store.connect(*alive), store.connect(*alive, wait=False), store.connect(*alive, wait_timeout=1)
+        usual, never, hasty = (store.connect(*alive, **it) for it in (dict[str, Any](), {"wait": False}, {"timeout": 2, "wait_timeout": 2}))
         usual.grant(*VIEWER)
         revocations: list[Callable[..., object]] = [
             lambda client, **options: client.grant("note:1", "banned", "user:ann", **options),
@@ -162,8 +162,10 @@ def only_revocations_wait_unless_the_caller_chooses(shared: list[Store]) -> None
             lambda client, **options: client.suspend("user:ann", reason="test", **options),
             lambda client, **options: client.write_schema(SCHEMA.replace("(viewer + owner)", "owner"), **options),
         ]
-        for revoke in revocations:
+        # In Rust, only a `Write` has the option.
+        for revoke in revocations if store.driver.is_package else revocations[:2]:
             revoke(usual, wait=False)
+        for revoke in revocations:
             revoke(never)
             # A repetition changes nothing, and still waits for the first write.
             wait_for("NotEnforced", partial(is_waiting, partial(revoke, hasty)))

@@ -2,7 +2,7 @@
 
 from urllib.parse import unquote
 
-from calls import ANN, IF_REVOKING, KEY_HEADER, SCHEMA, Store, waits_for
+from calls import ANN, IF_REVOKING, KEY_HEADER, NEVER, SCHEMA, Store, waits_for
 from drivers import fn, raises
 from relay import Relay, cut_after, lose_response, pass_on
 
@@ -37,7 +37,7 @@ def a_removal_waits_and_has_a_new_key(store: Store) -> None:
                 assert store.connect(port, consistency="fast").check(*ANN) is False
             assert client.resume("user:ann", origin="hr")["ended"] == 1 and store.client.check(*ANN) is True
         sent = [it.metadata for it in relay.calls if it.method != "Check"]
-        assert {waits_for(it) for it in relay.calls if it.method not in ("Check", "Resume")} == {IF_REVOKING}
+        assert [waits_for(it) for it in relay.calls if it.method != "Check"] == [IF_REVOKING] * 3 + [NEVER, IF_REVOKING, NEVER]
         assert len({it[KEY_HEADER] for it in sent}) == 6 and {it["quorate-actor"] for it in sent} == {"Zo%C3%AB"}
         assert unquote(sent[0]["quorate-reason"]) == "100% geprüft"
     # Other scenarios share the cluster.

@@ -33,7 +33,7 @@ _KEYED_WRITES = (
 # The writes that can take access away, and obey `quorate-await`.
 _AWAITED_WRITES = (
     "BulkImportRelationships", "DeleteObject", "DeleteRelationships", "FinishRollout", "ImportBulkRelationships", "ReleaseSchema",
-    "ReplaceSchema", "Resume", "RetireSchema", "SetFloors", "SetPointMode", "SetStoreState", "StartRollout", "StepRollout",
+    "ReplaceSchema", "RetireSchema", "SetFloors", "SetPointMode", "SetStoreState", "StartRollout", "StepRollout",
     "StopRollout", "Suspend", "UndoRelationships", "WriteRelationships", "WriteSchema",
 )  # fmt: skip
 

@@ -7,6 +7,7 @@ import string
 import time
 import uuid
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 from urllib.parse import quote
 
@@ -150,9 +151,9 @@ def _call_with_key(
     deadline, given = time.monotonic() + timeout, dict(metadata).get(_KEY_HEADER)
     key = str(uuid.uuid4()) if given is None else given
     # An outage then has the effect "none". Below feature level 16, the caller could not repeat the call with our key.
-    send = call_after_probe if called.name == "Resume" and given is None else call_hedged
+    send = call_after_probe if called.name == "Resume" and given is None else partial(call_hedged, usual_timeout=usual_timeout)
     try:
-        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout, usual_timeout=usual_timeout))
+        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
     except QuorateError as error:
         error.idempotency_key = key if isinstance(key, str) else None
         refuses_keys = called.name == "Resume" and error.details.get("metadata") == _KEY_HEADER

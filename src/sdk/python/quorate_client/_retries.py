@@ -124,13 +124,11 @@ def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
     return (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), timeout)).endpoint
 
 
-def call_after_probe(
-    nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float, usual_timeout: float | None
-) -> Flow[Attempt]:
+def call_after_probe(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
     """Like `call_hedged`, but the first attempt goes to a node that has just responded."""
     deadline = time.monotonic() + timeout
-    node = yield from probe(nodes, min(timeout, usual_timeout or timeout))
-    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic(), usual_timeout).run(node))
+    node = yield from probe(nodes, timeout)
+    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic()).run(node))
 
 
 def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
@@ -164,7 +162,7 @@ class _HedgedCall:
         request: Any,
         metadata: Metadata,
         timeout: float,
-        usual_timeout: float | None,
+        usual_timeout: float | None = None,
     ) -> None:
         self._nodes, self._edges, self._backoff = nodes, edges if edges and edges.hosts else None, Backoff(nodes)
         self._method, self._request, self._metadata = method, request, metadata

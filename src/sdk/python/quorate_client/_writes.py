@@ -202,6 +202,8 @@ def resume(
 ) -> Flow[Resumed]:
     """Ends the suspensions with this `origin` and `all_stores`. Retries and `idempotency_key` need feature level 16."""
     fields = {"subjects": _subjects(self, subjects), "all_stores": all_stores, "origin": origin}
+    # This takes no access away.
+    wait = bool(self._wait) if wait is None else wait
     answer, unawaited = yield from _write(self, "Resume", fields, wait, reason, idempotency_key, timeout)
     return Resumed(answer.zookie, unawaited, answer.ended, len(answer.remaining))
 

@@ -21,7 +21,7 @@ import { findMethod } from './methods.js';
 import type { CallOptions, CheckOptions, Context, ReadOptions, ResumeOptions, SuspendOptions, WriteOptions } from './options.js';
 import { CHECK_OPTIONS, COMMON_OPTIONS, READ_OPTIONS, WRITE_OPTIONS } from './options.js';
 import { invalid, optionalText, refuseSpareArguments, requireArray, requireObject, requireOptions, requireText } from './options.js';
-import { toContext, toFlag, toHeader, toTimestamp } from './options.js';
+import { optionalFlag, toContext, toFlag, toHeader, toTimestamp } from './options.js';
 import { Everyone, type ObjectName, Reference, type SubjectName, type Value, type WireObject, value } from './references.js';
 import type { Matching, Precondition, Qualifiers, Relationship, Update } from './relationships.js';
 import { Part, QUALIFIERS, remove, toRelationship, touch } from './relationships.js';
@@ -298,7 +298,8 @@ export class Client {
   async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
     refuseSpareArguments(arguments, 2);
     requireOptions(options, [...WRITE_OPTIONS, 'allStores', 'origin']);
-    const call = this.#session.write(options);
+    // This takes no access away.
+    const call = this.#session.write({ ...options, wait: optionalFlag('wait', options.wait) ?? this.#session.wait ?? false });
     const { response, ...edges } = await this.#session.unary(
       SuspensionService.method.resume,
       this.#suspension(subjects, options),

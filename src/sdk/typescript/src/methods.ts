@@ -30,7 +30,7 @@ const KEYED_BUT_SENT_ONCE = ['Suspend', 'UndoRelationships'];
 
 /** The writes that can take access away, and obey `quorate-await`. */
 const AWAITED_WRITES = [
-  ...['WriteRelationships', 'DeleteRelationships', 'DeleteObject', 'UndoRelationships', 'Suspend', 'Resume'],
+  ...['WriteRelationships', 'DeleteRelationships', 'DeleteObject', 'UndoRelationships', 'Suspend'],
   ...['WriteSchema', 'ReplaceSchema', 'ReleaseSchema', 'RetireSchema', 'SetFloors', 'SetPointMode', 'SetStoreState'],
   ...['StartRollout', 'StepRollout', 'FinishRollout', 'StopRollout'],
 ];

@@ -31,9 +31,9 @@ export class Session {
   readonly names: Names;
   readonly timeoutMs: number;
   readonly waitTimeoutMs: number;
+  readonly wait: boolean | undefined;
   readonly consistency: WireConsistency;
   readonly transport: Transport;
-  readonly #wait: boolean | undefined;
   readonly #ownsTransport: boolean;
   #closing: AbortController | undefined;
   readonly #settings: Settings;
@@ -48,7 +48,7 @@ export class Session {
     this.names = new Names(toFlag('escapeIds', settings.escapeIds));
     this.timeoutMs = toTimeoutMs('timeoutMs', settings.timeoutMs, 10_000);
     this.waitTimeoutMs = toTimeoutMs('waitTimeoutMs', settings.waitTimeoutMs, Math.max(WAIT_MS, this.timeoutMs));
-    this.#wait = optionalFlag('wait', settings.wait);
+    this.wait = optionalFlag('wait', settings.wait);
     // A key from a file ends with a line break.
     if (key !== undefined) this.#metadata.set('authorization', `Bearer ${toHeader('key', key?.trimEnd?.())}`);
     // A tenant whose name is missing must not reach the default store.
@@ -128,7 +128,7 @@ export class Session {
 
   /** Adds to `metadata` what the call waits for, unless it says so already, and chooses the deadline. */
   awaiting(metadata: Metadata, options: WaitOptions, canRevoke: boolean): Omit<Call, 'kind'> {
-    const wait = optionalFlag('wait', options.wait) ?? (canRevoke && this.#wait);
+    const wait = optionalFlag('wait', options.wait) ?? (canRevoke && this.wait);
     const timeoutMs = toTimeoutMs('timeoutMs', options.timeoutMs, this.timeoutMs);
     const call = { metadata, timeoutMs, signal: toSignal(options.signal) };
     const waiting = { ...call, timeoutMs: toTimeoutMs('timeoutMs', options.timeoutMs, this.waitTimeoutMs) };
