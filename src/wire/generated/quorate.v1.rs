@@ -5436,8 +5436,8 @@ pub struct FollowScope {
     /// The state that the point already has. The node resumes from this state if it can.
     #[prost(message, optional, tag = "2")]
     pub held: ::core::option::Option<HeldState>,
-    /// Whether the point denies the subjects in `suspensions`. If false, the node sends the floor `fully_consistent` for every
-    /// type while any subject is suspended.
+    /// Whether the point denies the subjects in `suspensions`. Must be true: otherwise the stream is refused with
+    /// PERMISSION_DENIED.
     #[prost(bool, tag = "3")]
     pub knows_suspensions: bool,
     /// Whether the point handles a schema with `adds`, and sends `received`. If false, the node sends the whole scope again when
@@ -5557,9 +5557,8 @@ pub mod follow_response {
         /// Sent before `loaded`, and at each index that changes the floors. Without this message, there are no floors.
         #[prost(message, tag = "11")]
         Floors(super::PointFloors),
-        /// Only with `knows_suspensions`: all suspensions before each `loaded`, and then each change, in log order. If this message
-        /// does not come before `loaded`, the sender does not support suspensions, and the point cannot keep its own list up to
-        /// date.
+        /// All suspensions before each `loaded`, and then each change, in log order. If this message does not come before `loaded`,
+        /// the sender does not know who is suspended, and the point cannot keep its own list up to date.
         #[prost(message, tag = "12")]
         Suspensions(super::PointSuspensions),
     }
@@ -6869,8 +6868,7 @@ pub struct FilterResourcesResponse {
     pub missing_required_context: ::prost::alloc::vec::Vec<
         ::prost::alloc::string::String,
     >,
-    /// Always true. A node of version 1.0 leaves it false, and ignores `column_types`, `id_type`, `fixed_values` and
-    /// `placeholder_offset`: do not use its condition if you sent one of them.
+    /// Always true: the node has applied `column_types`, `id_type`, `fixed_values` and `placeholder_offset`.
     #[prost(bool, tag = "7")]
     pub column_types_applied: bool,
 }
@@ -7719,7 +7717,7 @@ pub struct ListDeletedRelationshipsResponse {
     /// Whether there may be more.
     #[prost(bool, tag = "2")]
     pub truncated: bool,
-    /// Echoes the request. False from older nodes, which ignore `all_versions` and `denying`.
+    /// Echoes the request.
     #[prost(bool, tag = "3")]
     pub all_versions: bool,
     /// Echoes the request. False from older nodes, which list relationships instead.
@@ -7785,7 +7783,7 @@ pub struct UndoRelationshipsResponse {
     /// that a migration copied, and possibly for writes of versions before 1.0.
     #[prost(bool, tag = "6")]
     pub traced: bool,
-    /// Whether the node supports `remains`. False from older nodes.
+    /// Always true: the node sets `remains`.
     #[prost(bool, tag = "7")]
     pub marks_remaining: bool,
     /// Set in the first batch if the request names one write of an operation whose other writes are not reverted: a zookie from
