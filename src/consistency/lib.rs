@@ -8,7 +8,6 @@ mod changelog;
 mod floors;
 #[cfg(test)]
 mod fuzz;
-mod replica_age;
 mod requirement;
 mod stability;
 mod timeline;

@@ -12,7 +12,7 @@ use quorate_core::model::{
 };
 use quorate_core::mutant::Mutant;
 use quorate_raft::{
-    AppliedMark, CommitDemand, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, previous_clusters,
+    AppliedMark, CommitDemand, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, ReplicaAge, previous_clusters,
 };
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
@@ -27,7 +27,6 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::Instrument as _;
 
-use crate::replica_age::ReplicaAge;
 use crate::view_source::{ViewSource, ZookieOrigin};
 use crate::{LocalView, Requirement, Zookie, await_stable};
 
@@ -58,7 +57,7 @@ pub struct ReplicaViews {
     removed: watch::Receiver<bool>,
     fence: watch::Receiver<Option<Fence>>,
     lineage: Lineage,
-    freshness: ReplicaAge,
+    freshness: Arc<ReplicaAge>,
     ceiling: Duration,
     freshness_poll: Duration,
 }
@@ -66,7 +65,7 @@ pub struct ReplicaViews {
 /// How a node keeps its own state fresh.
 #[derive(Debug, Clone, Copy)]
 pub struct StalenessOptions {
-    /// The greatest age of the state that any default read is answered from.
+    /// The greatest age of the state that any read of the present is answered from.
     pub ceiling: Duration,
     /// How often the node confirms the age of its state, if no read does so before.
     pub poll: Duration,
@@ -92,7 +91,7 @@ impl ReplicaViews {
             removed: replica.removed(),
             fence: replica.fencing().fence(),
             lineage: replica.lineage(),
-            freshness: ReplicaAge::default(),
+            freshness: replica.points().replica_age(),
             ceiling: options.ceiling,
             freshness_poll: options.poll,
         }
@@ -125,9 +124,11 @@ impl ReplicaViews {
         })
     }
 
-    /// Whether default reads are answered from this node's own state.
+    /// Whether this node's own state is within the maximum staleness.
     pub fn is_fresh(&self) -> bool {
-        !*self.removed.borrow() && self.fence.borrow().is_none() && self.freshness.is_within(self.ceiling)
+        !*self.removed.borrow()
+            && self.fence.borrow().is_none()
+            && self.freshness.min_revision_within(self.ceiling).is_some()
     }
 
     /// Confirms the age of the state periodically, so that reads within a bound need not wait. Ends with the replica.
@@ -176,8 +177,9 @@ impl ReplicaViews {
 
     /// The latest applied revision, of a state no older than `bound`.
     async fn within(&self, bound: Duration, local_only: bool, deadline: Instant) -> Result<Revision, Error> {
-        if self.freshness.is_within(bound) {
-            return Ok(self.applied.borrow().revision);
+        if let Some(least) = self.freshness.min_revision_within(bound) {
+            let applied = self.applied.borrow().revision;
+            return if applied >= least { Ok(applied) } else { self.applied_at_least(least, deadline).await };
         }
         if !local_only {
             return self.confirm(deadline).await;

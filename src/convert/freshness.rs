@@ -17,7 +17,7 @@ use crate::{StalenessBound, ZookieList};
 static CONSISTENCY_HEADER: HeaderName = HeaderName::from_static(metadata::CONSISTENCY);
 static ZOOKIE_HEADER: HeaderName = HeaderName::from_static(metadata::ZOOKIE);
 
-/// The consistency mode of a read. The default is for requests that ask for none.
+/// The consistency mode of a read. The default is the weakest mode, which other parts of a request can strengthen.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Consistency {
     /// The state that this node has.
@@ -30,7 +30,7 @@ pub enum Consistency {
     AtExactSnapshot(String),
 }
 
-/// Converts the consistency of a message; if absent, it is minimal latency. A requirement set to false is meaningless and
+/// Converts the consistency of a message; if absent, it is the weakest mode. A requirement set to false is meaningless and
 /// refused, as in SpiceDB.
 pub fn to_consistency(consistency: Option<wire::Consistency>) -> Result<Consistency, Error> {
     const EMPTY: &str = "the token is empty; where there is none yet, ask for fully_consistent";
@@ -75,14 +75,17 @@ pub struct RequiredFreshness {
     pub is_full: bool,
     /// The greatest age or lag of the state.
     pub staleness: StalenessBound,
+    /// Whether no part of the request names a consistency. A node then reads linearizably, and an edge from its replica.
+    pub is_unspecified: bool,
 }
 
 impl RequiredFreshness {
-    /// Combines the mode in the message of a request with its headers.
-    pub fn resolve(own: Consistency, metadata: &MetadataMap) -> Result<Self, Error> {
+    /// Combines the mode in the message of a request, if it has one, with its headers.
+    pub fn resolve(own: Option<Consistency>, metadata: &MetadataMap) -> Result<Self, Error> {
         let no_headers = MetadataMap::new();
         let metadata = if has_own_names(metadata.as_ref()) { metadata } else { &no_headers };
-        let is_full = match single(metadata.as_ref(), &CONSISTENCY_HEADER)? {
+        let mode = single(metadata.as_ref(), &CONSISTENCY_HEADER)?;
+        let is_full = match mode {
             None | Some("fast") => false,
             Some("full") => true,
             Some(_) => {
@@ -97,6 +100,8 @@ impl RequiredFreshness {
         let named =
             named.map_err(|error| Error::new(error.code, format!("{}: {}", metadata::ZOOKIE, error.message)))?;
         let staleness = StalenessBound::from_metadata(metadata)?;
+        let is_unspecified = own.is_none() && mode.is_none() && header.is_none() && staleness == StalenessBound::None;
+        let own = own.unwrap_or_default();
         let zookies = match &own {
             Consistency::AtLeastAsFresh(tokens) => {
                 Some(named.into_iter().fold(ZookieList::decode(tokens)?, ZookieList::join))
@@ -112,12 +117,12 @@ impl RequiredFreshness {
             (_, Some(all)) if header.is_some() => Consistency::AtLeastAsFresh(all.to_string()),
             (own, _) => own,
         };
-        Ok(Self { consistency, zookies, is_full, staleness })
+        Ok(Self { consistency, zookies, is_full, staleness, is_unspecified })
     }
 
     /// The same for a request whose message has no mode.
     pub fn of_metadata(metadata: &MetadataMap) -> Result<Self, Error> {
-        Self::resolve(Consistency::default(), metadata)
+        Self::resolve(None, metadata)
     }
 
     /// The same for a message of SpiceDB's protocol, whose `field` then has the resolved mode.
@@ -125,7 +130,8 @@ impl RequiredFreshness {
         request: &mut Request<T>,
         field: fn(&mut T) -> &mut Option<wire::Consistency>,
     ) -> Result<Self, Error> {
-        let resolved = Self::resolve(to_consistency(field(request.get_mut()).take())?, request.metadata())?;
+        let own = field(request.get_mut()).take().map(|own| to_consistency(Some(own))).transpose()?;
+        let resolved = Self::resolve(own, request.metadata())?;
         *field(request.get_mut()) = Some(from_consistency(resolved.consistency.clone()));
         Ok(resolved)
     }
@@ -188,6 +194,30 @@ mod tests {
     }
 
     #[test]
+    fn a_mode_a_zookie_or_a_bound_names_a_consistency() {
+        let zookie = token(1, 5);
+        for (name, value, is_unspecified) in [
+            ("quorate-store", "notes", true),
+            ("quorate-consistency", "", true),
+            ("quorate-zookie", "", true),
+            ("quorate-local-only", "false", true),
+            ("quorate-consistency", "fast", false),
+            ("quorate-zookie", zookie.as_str(), false),
+            ("quorate-max-staleness", "1s", false),
+            ("quorate-max-lag", "5", false),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert(name, value.parse().expect("plain text"));
+            let with = |own| RequiredFreshness::resolve(own, &metadata).expect("valid").is_unspecified;
+            assert_eq!(
+                (with(None), with(Some(Consistency::MinimizeLatency))),
+                (is_unspecified, false),
+                "{name}: {value}"
+            );
+        }
+    }
+
+    #[test]
     fn headers_only_strengthen_the_mode_and_no_zookie_is_dropped() {
         use Consistency::{AtExactSnapshot, AtLeastAsFresh, FullyConsistent as Full, MinimizeLatency as Fast};
         let [five, seven, nine, other] = [token(1, 5), token(1, 7), token(1, 9), token(2, 3)];
@@ -223,7 +253,7 @@ mod tests {
         for (own, name, value, expected) in cases {
             let mut metadata = MetadataMap::new();
             metadata.insert(name, value.parse().expect("plain text"));
-            let found = RequiredFreshness::resolve(own.clone(), &metadata).ok();
+            let found = RequiredFreshness::resolve(Some(own.clone()), &metadata).ok();
             let shown =
                 found.clone().map(|it| (it.consistency, it.zookies.map(|it| it.to_string()).unwrap_or_default()));
             assert_eq!(
@@ -235,7 +265,7 @@ mod tests {
             let Some(found) = found else { continue };
             let mut forwarded = MetadataMap::new();
             found.add_to(&mut forwarded);
-            let arrived = RequiredFreshness::resolve(Full, &forwarded).expect("valid");
+            let arrived = RequiredFreshness::resolve(Some(Full), &forwarded).expect("valid");
             assert_eq!((arrived.zookies, arrived.is_full), (found.zookies, found.is_full));
         }
     }

@@ -132,6 +132,12 @@ impl LeaderWatch {
         Some((leader, address))
     }
 
+    /// The present leader, and the term in which it leads.
+    pub(crate) fn current_with_term(&self) -> Option<(NodeId, u64)> {
+        let metrics = self.metrics.borrow_watched();
+        Some((metrics.current_leader?, metrics.vote.leader_id.term))
+    }
+
     /// The leader that this node follows, and the vote by which it leads; `None` where this node has no vote.
     pub(crate) fn followed(&self) -> Option<(NodeId, NodeAddress, Vote)> {
         let metrics = self.metrics.borrow_watched();

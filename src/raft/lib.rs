@@ -80,7 +80,7 @@ pub use disk::{DiskOptions, DiskShortage, disk_warning_bytes};
 pub use disk_fault::{Cause, DiskFault};
 pub use enforcement::{
     AwaitedRevisions, Enforcement, EnforcementPoints, PointConnection, PointSlots, PointState, RenewalResult,
-    SharedDeliveryState,
+    ReplicaAge, SharedDeliveryState,
 };
 pub use fencing::{Fence, Fencing};
 pub use handover::{Handover, HandoverReason};

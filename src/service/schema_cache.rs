@@ -2,13 +2,13 @@
 //! entry never goes stale; the least recently used ones are evicted. Versions with the same text share one plan, whatever
 //! their stores.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use quorate_core::engine::Plan;
-use quorate_core::model::{Error, ErrorCode, Language, ModelUlid, Revision, StoreId};
-use quorate_core::schema::{self, Member, Schema};
+use quorate_core::model::{Error, ErrorCode, Language, ModelUlid, Revision, StoreId, Tuple};
+use quorate_core::schema::{self, DependencyGraph, Member, Schema};
 use quorate_runtime::config::MemorySize;
 use quorate_storage::store::{ReadView, StoreError, StoredModel, StoredSchema};
 
@@ -46,6 +46,8 @@ pub(crate) struct ReadySchema {
     plan_key: Option<PlanKey>,
     /// Whether the data of recent checks was in memory.
     pub(crate) inline_tries: InlineTries,
+    /// Built for the first write that needs it.
+    dependencies: OnceLock<Mutex<DependencyGraph>>,
 }
 
 impl ReadySchema {
@@ -70,11 +72,18 @@ impl ReadySchema {
             plan,
             plan_key: None,
             inline_tries: InlineTries::default(),
+            dependencies: OnceLock::new(),
         }
     }
 
     pub(crate) fn schema(&self) -> &Schema {
         self.plan.schema()
+    }
+
+    /// Whether adding one of `tuples` can take access away, as a ban or the value of an attribute does.
+    pub(crate) fn may_restrict(&self, tuples: &[Tuple]) -> bool {
+        let graph = self.dependencies.get_or_init(|| Mutex::new(DependencyGraph::of(self.schema()))).lock();
+        tuples.iter().any(|tuple| graph.may_restrict(&tuple.key))
     }
 }
 

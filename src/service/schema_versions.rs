@@ -112,10 +112,10 @@ impl VersionService {
             let mut next = match before {
                 None => Some(latest.clone()),
                 Some(id) => match self.first_activation(call, &latest, id).await? {
-                    Some(index) => self.before(call, &latest, index).await?,
+                    Some(index) => self.before(call, index).await?,
                     // The original's versions precede all versions of its copy.
                     None if is_copy && !own.contains(&id) => None,
-                    None if id.written_at() <= zookie.revision => self.before(call, &latest, id.written_at()).await?,
+                    None if id.written_at() <= zookie.revision => self.before(call, id.written_at()).await?,
                     None => Some(latest.clone()),
                 },
             };
@@ -125,7 +125,7 @@ impl VersionService {
                 && let Some(stored) = self.stored_schema(call, &read_context).await?
             {
                 let id = stored.id();
-                next = self.before(call, &read_context, stored.revision).await?;
+                next = self.before(call, stored.revision).await?;
                 // A move or a restore that repeats a call activates its version again.
                 if is_copy && versions.last().is_some_and(|last| last.id == id) {
                     continue;
@@ -215,7 +215,7 @@ impl VersionService {
             return Ok(false);
         }
         // A copy from an earlier feature level has no records. History can tell, or else the first known entry with the version.
-        let Some(then) = self.backend.earlier_read_context(call, latest, at).await? else {
+        let Some(then) = self.backend.earlier_read_context(call, at).await? else {
             let active = self.stored_schema(call, latest).await?.filter(|it| it.id() == id).map(|it| it.revision);
             let kept = latest.releases().and_then(|it| it.kept(id)).map(|it| it.kept_at);
             let first = [active, kept].into_iter().flatten().fold(stored_at, Revision::min);
@@ -239,7 +239,7 @@ impl VersionService {
         {
             let at = found.stored.revision;
             first = Some(at);
-            next = if at == id.written_at() { None } else { self.before(call, &read_context, at).await? };
+            next = if at == id.written_at() { None } else { self.before(call, at).await? };
         }
         Ok(first)
     }
@@ -266,7 +266,7 @@ impl VersionService {
     ) -> Result<Option<ResolvedVersion>, Error> {
         let read_context = match (latest.kept(id), latest.releases().and_then(|releases| releases.retired(id))) {
             (Some(_), _) => Some(latest.clone()),
-            (None, Some(retired)) => self.before(call, latest, retired.retired_at).await?,
+            (None, Some(retired)) => self.before(call, retired.retired_at).await?,
             (None, None) => None,
         };
         let Some(read_context) = read_context else { return Ok(None) };
@@ -289,7 +289,7 @@ impl VersionService {
         let brought = id.written_at();
         // Most came into force when they were written.
         if brought < latest.zookie.revision
-            && let Some(read_context) = self.backend.earlier_read_context(call, latest, brought).await?
+            && let Some(read_context) = self.backend.earlier_read_context(call, brought).await?
             && let Some(stored) = self.stored_schema(call, &read_context).await?
             && stored.id() == id
         {
@@ -303,20 +303,15 @@ impl VersionService {
             if stored.id() == id {
                 return Ok(Some(ResolvedVersion { read_context, version, stored }));
             }
-            next = self.before(call, &read_context, stored.revision).await?;
+            next = self.before(call, stored.revision).await?;
         }
         Ok(None)
     }
 
     /// The state before the entry at `revision`, if it can be read.
-    async fn before(
-        &self,
-        call: Call,
-        read_context: &ReadContext,
-        revision: Revision,
-    ) -> Result<Option<ReadContext>, Error> {
+    async fn before(&self, call: Call, revision: Revision) -> Result<Option<ReadContext>, Error> {
         match revision.index().checked_sub(1) {
-            Some(index) => self.backend.earlier_read_context(call, read_context, Revision::new(index)).await,
+            Some(index) => self.backend.earlier_read_context(call, Revision::new(index)).await,
             None => Ok(None),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_consistency::{ChangeSource, ViewSource};
 use quorate_raft::{EnforcementPoints, Propose};
-use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
+use quorate_runtime::config::{DefaultConsistency, ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -56,6 +56,7 @@ pub struct Services {
     /// The use cases of OpenFGA's clients.
     pub openfga: OpenfgaService,
     pub(crate) backend: Arc<Backend>,
+    pub(crate) default_consistency: DefaultConsistency,
     pub(crate) foreign_zookies: ForeignZookies,
     ready: watch::Sender<bool>,
     is_draining: AtomicBool,
@@ -96,6 +97,7 @@ impl Services {
             stores,
             openfga,
             backend,
+            default_consistency: DefaultConsistency::Full,
             foreign_zookies: ForeignZookies::Full,
             ready: watch::Sender::new(false),
             is_draining: AtomicBool::new(false),
@@ -112,6 +114,11 @@ impl Services {
     /// Sets the limits of OpenFGA's protocol.
     pub fn with_openfga_limits(mut self, limits: OpenfgaSection) -> Self {
         self.openfga.limits = limits;
+        self
+    }
+
+    pub fn with_default_consistency(mut self, default_consistency: DefaultConsistency) -> Self {
+        self.default_consistency = default_consistency;
         self
     }
 

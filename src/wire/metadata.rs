@@ -47,6 +47,10 @@ pub const PROOF: &str = "x-quorate-proof";
 
 /// Asks that a write waits for the enforcement points.
 pub const AWAIT: &str = "quorate-await";
+/// With the value [`REVOKING`], a write that only grants does not wait in spite of [`AWAIT`].
+pub const AWAIT_IF: &str = "x-quorate-await-if";
+/// The value of [`AWAIT_IF`].
+pub const REVOKING: &str = "revoking";
 /// The client's name for its write.
 pub const IDEMPOTENCY_KEY: &str = "quorate-idempotency-key";
 /// `true` lets a `Suspend` with an idempotency key shorten suspensions.

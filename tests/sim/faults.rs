@@ -37,7 +37,7 @@ enum Kind {
     Move,
     /// Appends and snapshots reach a node late, while its other messages pass.
     LateLog,
-    /// A node gives its lease back, and starts again.
+    /// A node reports its stop, gives its lease back, and starts again. Meanwhile it may lack entries, and still gets requests.
     CleanRestart,
 }
 
@@ -250,7 +250,9 @@ impl Faults {
                 self.ends.push((until, End::PromptLog(node.id)));
             }
             _ => {
-                node.spawn(async move { replica.read_leases().resign().await });
+                node.spawn(async move { tokio::join!(replica.points().report_stop(), replica.read_leases().resign()) });
+                node.delay_log(self.net.random(|rng| rng.random_range(0..2000)));
+                self.ends.push((until, End::PromptLog(node.id)));
                 self.ends.push((until, End::Restart(node.id)));
             }
         }

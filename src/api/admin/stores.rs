@@ -53,7 +53,7 @@ impl StoreService for Handlers {
         request: Request<wire::GetStoreRequest>,
     ) -> Result<Response<wire::GetStoreResponse>, Status> {
         let asked = StoreSelector::from_request(request.metadata(), request.extensions());
-        let call = call_with_freshness(&self.services, &request).map_err(to_status)?;
+        let call = call_with_freshness(&self.services, &request, None).map_err(to_status)?;
         // The default store always exists, so a node can answer before it has joined a cluster.
         let is_bounded = call.is_full || call.at_least > Revision::ZERO || call.staleness != StalenessBound::None;
         if is_bounded || !asked.is_default() {

@@ -14,7 +14,7 @@ use quorate_convert::{
     ProofForm, ProofRecipient, encode_batch, encode_found_resource, encode_found_subject, to_check_item,
     to_check_items, with_known_objects,
 };
-use quorate_core::model::{Error, KeyBinding};
+use quorate_core::model::{Error, KeyBinding, UpdateKind};
 use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{Call, Explain, QueryState, Services, StreamReceiver};
@@ -120,7 +120,10 @@ impl PermissionsService for Permissions {
         note_request(|| summary::write(&write));
         binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
         binding.require_preconditions(&write.preconditions).map_err(to_status)?;
+        let additions =
+            awaits.additions(write.updates.iter().map(|it| (it.kind != UpdateKind::Delete).then_some(&it.tuple)));
         let written = self.services.tuples.write_tuples(call, write).await.map_err(to_status)?;
+        let awaits = awaits.unless_granted(&self.services, call, written.zookie, additions).await;
         let response = answer(convert::from_write(written.zookie), written.replayed);
         awaits.wait_and_answer(&self.services, call, written.zookie, response).await
     }

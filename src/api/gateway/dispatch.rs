@@ -310,7 +310,7 @@ pub(super) fn metadata(headers: &HeaderMap) -> MetadataMap {
             }
         } else if (PASSED_ON.contains(&name)
             || name.starts_with(metadata::PREFIX)
-            || name == metadata::RELATIONSHIP_COUNT)
+            || [metadata::RELATIONSHIP_COUNT, metadata::AWAIT_IF].contains(&name))
             && let Ok(name) = HeaderName::try_from(name)
         {
             passed.append(name, value.clone());

@@ -32,7 +32,7 @@ const OWN: [Header; 18] = [
     (
         metadata::AWAIT,
         &["required", "enforced"],
-        "Wait until all nodes and edges enforce the change. At the deadline, `required` fails the call, though the write is stored.",
+        "Wait until all nodes and edges enforce the change. At the deadline, the call fails, though the write is stored.",
     ),
     (metadata::IDEMPOTENCY_KEY, &[], "A new value for each write, and the same for its retries, which it makes safe."),
     (metadata::MAY_SHORTEN, &["true"], "With an idempotency key: also replace a suspension that lasts longer."),
@@ -45,7 +45,7 @@ const OWN: [Header; 18] = [
 
 type Applies = fn(&Method) -> bool;
 
-const OTHERS: [(Header, Applies); 6] = [
+const OTHERS: [(Header, Applies); 7] = [
     (("grpc-timeout", &[], "The deadline of the call, such as `500m` for milliseconds or `5S` for seconds."), |_| true),
     (("x-request-id", &[], "An id for the logs. The answer repeats it."), |_| true),
     (
@@ -59,6 +59,10 @@ const OTHERS: [(Header, Applies); 6] = [
     (
         (metadata::RELATIONSHIP_COUNT, &[], "The number of contextual relationships. If fewer arrive, the call fails."),
         |call| call.has(Property::Contextual),
+    ),
+    (
+        (metadata::AWAIT_IF, &[metadata::REVOKING], "With `quorate-await`: do not wait if the write only grants."),
+        |call| call.has(Property::Await),
     ),
     (("grpc-metadata-x-quorate-watch-records", TRUTH, "Say who made each write, when and why."), is_watch),
     (

@@ -2,12 +2,11 @@
 //! process, such as a sidecar, that answers checks from its own replica) enforces the write. The protocols have no
 //! field for this.
 //!
-//! If the deadline comes first, the value `required` fails the call. With the value `enforced`, the call succeeds, and
-//! only its metadata, which some clients drop, says that the wait was incomplete.
+//! If the deadline comes first, the call fails. With `x-quorate-await-if: revoking`, a write that only grants does not wait.
 
 use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Error, ErrorCode, PointName};
+use quorate_core::model::{Error, ErrorCode, PointName, Tuple};
 use quorate_service::{Call, Services};
 use quorate_wire::metadata;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -21,23 +20,27 @@ const MAX_LIST_BYTES: usize = 1024;
 /// The same in an error, which repeats a list in its message, and twice more in its details.
 const MAX_LIST_BYTES_IN_ERROR: usize = 256;
 
-/// Whether an answer waits for the enforcement points and nodes. Later variants are stricter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Whether an answer waits for the enforcement points and nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AwaitEnforcement {
     No,
-    /// It waits, and reports the result in its metadata.
-    Enforced,
-    /// It waits, and is an error unless the write is enforced.
-    Required,
+    /// It waits, unless the write is known to take access from nobody.
+    IfRevoking,
+    Always,
 }
 
-/// Reads whether `metadata` asks to wait. An interceptor and a call may both add a value; the stricter one counts.
+/// Reads whether `metadata` asks to wait. An interceptor and a call may both add a value.
 pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status> {
-    const MESSAGE: &str = "quorate-await must be required or enforced";
-    metadata.get_all(metadata::AWAIT).iter().try_fold(AwaitEnforcement::No, |strictest, value| match value.as_bytes() {
-        b"enforced" => Ok(strictest.max(AwaitEnforcement::Enforced)),
-        b"required" => Ok(AwaitEnforcement::Required),
-        _ => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
+    let values = metadata.get_all(metadata::AWAIT);
+    if values.iter().any(|value| value != "required" && value != "enforced") {
+        return Err(to_status(Error::new(ErrorCode::InvalidArgument, "quorate-await must be required")));
+    }
+    // Each request to wait needs its own condition: another one is unconditional. An unknown condition counts as met.
+    let conditions = metadata.get_all(metadata::AWAIT_IF).iter().filter(|value| *value == metadata::REVOKING).count();
+    Ok(match values.iter().count() {
+        0 => AwaitEnforcement::No,
+        requests if requests <= conditions => AwaitEnforcement::IfRevoking,
+        _ => AwaitEnforcement::Always,
     })
 }
 
@@ -47,6 +50,23 @@ pub(crate) fn add_zookie(metadata: &mut MetadataMap, zookie: Zookie) {
 }
 
 impl AwaitEnforcement {
+    /// The tuples that [`Self::unless_granted`] needs, copied before the write. `added` is `None` for a deletion.
+    pub(crate) fn additions<'t>(self, added: impl Iterator<Item = Option<&'t Tuple>>) -> Option<Vec<Tuple>> {
+        if self == Self::IfRevoking { added.map(Option::<&Tuple>::cloned).collect() } else { None }
+    }
+
+    /// No wait, if the write at `zookie` had only these `additions`, and they take access from nobody.
+    pub(crate) async fn unless_granted(
+        self,
+        services: &Services,
+        call: Call,
+        zookie: Zookie,
+        additions: Option<Vec<Tuple>>,
+    ) -> Self {
+        let Some(tuples) = additions else { return self };
+        if services.enforcement.has_only_granted(call, zookie, tuples).await { Self::No } else { self }
+    }
+
     /// Marks the headers of the answer to a write on which no decision depends.
     pub(crate) fn answer_at_once(self, headers: &mut HeaderMap) {
         if self != Self::No {
@@ -89,7 +109,7 @@ impl AwaitEnforcement {
         release_applied_change();
         // Even if the wait fails, the write took effect.
         let enforcement = services.enforcement.enforced(call, zookie).await.unwrap_or_default();
-        let fails = self == Self::Required && !enforcement.enforced;
+        let fails = !enforcement.enforced;
         let max_bytes = if fails { MAX_LIST_BYTES_IN_ERROR } else { MAX_LIST_BYTES };
         let points = named(&enforcement.missing, max_bytes);
         let unawaited = named(&enforcement.unawaited, max_bytes);
@@ -161,37 +181,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_strictest_value_counts_and_an_unknown_one_is_refused() {
-        let cases: [(&[&str], _); 7] = [
-            (&[], Some(AwaitEnforcement::No)),
-            (&["enforced"], Some(AwaitEnforcement::Enforced)),
-            (&["required"], Some(AwaitEnforcement::Required)),
-            (&["enforced", "required"], Some(AwaitEnforcement::Required)),
-            (&["required", "enforced"], Some(AwaitEnforcement::Required)),
-            (&["required", "true"], None),
-            (&[""], None),
+    fn the_strictest_request_counts_and_an_unknown_value_is_refused() {
+        use AwaitEnforcement::{Always, IfRevoking, No};
+        let cases: [(&[&str], &[&str], _); 9] = [
+            (&[], &[], Some(No)),
+            (&[], &["revoking"], Some(No)),
+            (&["enforced"], &[], Some(Always)),
+            (&["required"], &[], Some(Always)),
+            (&["required"], &["revoking"], Some(IfRevoking)),
+            (&["required"], &["never"], Some(Always)),
+            (&["required", "enforced"], &["revoking"], Some(Always)),
+            (&["required", "true"], &[], None),
+            (&[""], &[], None),
         ];
-        for (values, expected) in cases {
+        for (values, conditions, expected) in cases {
             let mut metadata = MetadataMap::new();
-            for value in values {
-                metadata.append("quorate-await", value.parse().expect("plain text"));
+            for (name, values) in [("quorate-await", values), ("x-quorate-await-if", conditions)] {
+                for value in values {
+                    metadata.append(name, value.parse().expect("plain text"));
+                }
             }
-            assert_eq!(awaits(&metadata).ok(), expected, "{values:?}");
+            assert_eq!(awaits(&metadata).ok(), expected, "{values:?}, {conditions:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_wait_that_fails_is_an_error_only_if_it_was_required() {
+    async fn a_wait_that_fails_is_an_error() {
         let (_, services) = TestNode::start();
         let written = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
         // No wait for a write to another store can succeed.
         let foreign = Zookie { store: quorate_core::model::StoreId::new(9), ..written };
         for (awaits, zookie, expected) in [
             (AwaitEnforcement::No, written, Ok(None)),
-            (AwaitEnforcement::Enforced, written, Ok(Some("true"))),
-            (AwaitEnforcement::Required, written, Ok(Some("true"))),
-            (AwaitEnforcement::Enforced, foreign, Ok(Some("false"))),
-            (AwaitEnforcement::Required, foreign, Err(Some("false"))),
+            (AwaitEnforcement::IfRevoking, written, Ok(Some("true"))),
+            (AwaitEnforcement::Always, written, Ok(Some("true"))),
+            (AwaitEnforcement::IfRevoking, foreign, Err(Some("false"))),
+            (AwaitEnforcement::Always, foreign, Err(Some("false"))),
         ] {
             let answer = awaits.wait_and_answer(&services, call(), zookie, Response::new(())).await;
             let found = answer.as_ref().map(Response::metadata).map_err(Status::metadata);

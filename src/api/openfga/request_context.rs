@@ -32,32 +32,39 @@ pub(crate) const STORE: &str = "openfga-store-id";
 /// A message about one store.
 pub(super) trait StoreScoped {
     fn store_id(&self) -> &str;
+
+    /// Whether the message asks for the node's replica.
+    fn minimizes_latency(&self) -> bool;
 }
 
 macro_rules! of_store {
-    ($($message:ident),* $(,)?) => {
+    ($($message:ident $(.$preference:ident)?),* $(,)?) => {
         $(impl StoreScoped for $message {
             fn store_id(&self) -> &str {
                 &self.store_id
+            }
+
+            fn minimizes_latency(&self) -> bool {
+                [$(self.$preference())?].contains(&ConsistencyPreference::MinimizeLatency)
             }
         })*
     };
 }
 
 of_store!(
-    BatchCheckRequest,
-    CheckRequest,
+    BatchCheckRequest.consistency,
+    CheckRequest.consistency,
     DeleteStoreRequest,
-    ExpandRequest,
+    ExpandRequest.consistency,
     GetStoreRequest,
-    ListObjectsRequest,
-    ListUsersRequest,
+    ListObjectsRequest.consistency,
+    ListUsersRequest.consistency,
     ReadAssertionsRequest,
     ReadAuthorizationModelRequest,
     ReadAuthorizationModelsRequest,
     ReadChangesRequest,
-    ReadRequest,
-    StreamedListObjectsRequest,
+    ReadRequest.consistency,
+    StreamedListObjectsRequest.consistency,
     WriteAssertionsRequest,
     WriteAuthorizationModelRequest,
     WriteRequest,
@@ -95,7 +102,8 @@ pub(super) async fn resolve_store<M: Validate + StoreScoped>(
     let ulid = store_ulid(request.get_ref())?;
     // The message names the store, whatever `quorate-store` says: clients send that with all their calls.
     let asked = StoreSelector::from_request(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
-    let call = call_with_freshness(services, &request).map_err(from_error)?;
+    let own = request.get_ref().minimizes_latency().then_some(Consistency::MinimizeLatency);
+    let call = call_with_freshness(services, &request, own).map_err(from_error)?;
     let found = asked.find(services, call).await.map_err(|error| match error.code {
         ErrorCode::UnknownStore => no_store(),
         _ => from_error(error),

@@ -55,10 +55,12 @@ pub(super) async fn write(
     });
     let keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
     binding.require_all(keys.map(|key| &key.resource.object_type)).map_err(from_error)?;
+    let additions = awaits.additions(write.deletes.iter().map(|_| None).chain(write.writes.iter().map(Some)));
     let written = services.openfga.write(call, write).await;
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     let response = with_state(headers::answer(WriteResponse {}, written.replayed), written.zookie);
     let response = if let Some(model) = model { with_model(response, model) } else { response };
+    let awaits = awaits.unless_granted(services, call, written.zookie, additions).await;
     awaits.wait_and_answer_openfga(services, call, written.zookie, response).await
 }
 

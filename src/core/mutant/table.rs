@@ -316,6 +316,12 @@ mutants! {
         RebuildMissesChanges,
         /// An edge goes on with the rebuild of its graph although relations are added.
         RebuildOutlastsAddition,
+        /// A read that names no consistency is answered from the node's replica.
+        DefaultReadIsLocal,
+        /// A node that has reported its stop still answers from its replica.
+        StoppedNodeAnswers,
+        /// A stale node that a write has not waited for later answers without that write.
+        StaleNodeForgetsWrite,
         /// An awaited write waits for no node.
         AwaitSkipsNodes,
         /// An awaited write does not wait for a node that was removed a moment ago.

@@ -46,6 +46,7 @@ impl Sign {
 }
 
 /// The objects that an edge leads to.
+#[derive(Debug)]
 enum Step {
     SameObject,
     /// The same object, from the left side of an arrow. An arrow reads only the relationships stored there, not the members
@@ -56,6 +57,7 @@ enum Step {
     Naming(RelationName, SubjectRelationFilter),
 }
 
+#[derive(Debug)]
 struct Edge {
     to: TypeMember,
     sign: Sign,
@@ -93,7 +95,7 @@ pub struct AccessEffect {
 }
 
 /// For each member of a schema, the members that are computed from it.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct DependencyGraph {
     edges: HashMap<TypeMember, Vec<Edge>>,
     /// The edges from `subject.name`, by that name. They leave every attribute of the name, and are stored once.

@@ -78,6 +78,13 @@ impl EnforcementPoints {
             PointRequest::Silence { node_id, at } => codec::encode(&self.silence(node_id, at).await),
             PointRequest::Shadows => codec::encode(&self.here.shadows()),
             PointRequest::ClockJumps => codec::encode(&self.here.clock_jumps()),
+            PointRequest::RequireIfStale { at, ceiling } => {
+                codec::encode(&self.replica_age.require_if_stale(at, ceiling))
+            }
+            PointRequest::Stopped { process, term } => {
+                self.read_indexes.lock().record_stop(from, process, term);
+                codec::encode(&())
+            }
         }
     }
 

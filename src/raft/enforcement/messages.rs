@@ -49,6 +49,11 @@ pub(crate) enum PointRequest {
     /// To any node: report which of its points doubt a jump of their clock. The answer is a list of instance numbers, each
     /// with the jump in milliseconds. Earlier versions refuse the query.
     ClockJumps,
+    /// To any node: if its state is older than `ceiling`, it must answer no later read from a state before `at`. The answer says
+    /// whether its state was that old.
+    RequireIfStale { at: Revision, ceiling: Duration },
+    /// To the leader of `term`: this process of the sender has given its last answer. The answer is empty.
+    Stopped { process: u64, term: u64 },
 }
 
 /// A point's request for a lease.

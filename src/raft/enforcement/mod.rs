@@ -5,9 +5,9 @@
 //! Modules, from caller to callee: `wait` (a write waits, on any node) → `leases` (the leader knows which points are
 //! missing) → `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the
 //! leader, `messages` has what nodes send each other, and `quorate_core::enforcement` the rules. A point may connect to
-//! any node, and each node reports to the leader what its points confirm. `nodes` lets a write wait for the nodes, too,
-//! and `read_index_history` tells `nodes` how long to wait for a silent node. `slots` counts the points against their
-//! limits.
+//! any node, and each node reports to the leader what its points confirm. `nodes` lets a write wait for the nodes, too:
+//! `read_index_history` says how long to wait for a silent node, and `replica_age` whether this node answers at all. `slots`
+//! counts the points against their limits.
 
 mod connections;
 mod leases;
@@ -15,6 +15,7 @@ pub(crate) mod messages;
 mod nodes;
 mod read_index_history;
 mod renewals;
+mod replica_age;
 mod slots;
 mod wait;
 
@@ -34,6 +35,7 @@ use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::apply::{PointRecord, PointTable};
 use read_index_history::ReadIndexHistory;
+pub use replica_age::ReplicaAge;
 pub use slots::PointSlots;
 use slots::Refusals;
 use tokio::sync::{mpsc, watch};
@@ -57,6 +59,7 @@ pub struct EnforcementPoints {
     retired: watch::Receiver<Arc<BTreeSet<NodeId>>>,
     known_nodes: Mutex<KnownNodes>,
     read_indexes: Mutex<ReadIndexHistory>,
+    replica_age: Arc<ReplicaAge>,
     /// The origin of the times that are passed to the rules in `quorate_core::enforcement`.
     begun: Instant,
     /// Whether the node had a state when it started.
@@ -98,6 +101,7 @@ impl EnforcementPoints {
             retired,
             known_nodes: Mutex::default(),
             read_indexes: Mutex::default(),
+            replica_age: Arc::default(),
             begun: monotonic(),
             has_restarted,
             here: LocalPoints::default(),
@@ -116,6 +120,11 @@ impl EnforcementPoints {
     /// The points, as far as this node has applied.
     pub fn table(&self) -> Arc<PointTable> {
         Arc::clone(&self.table.borrow())
+    }
+
+    /// The age of this node's state, which its reads confirm and obey.
+    pub fn replica_age(&self) -> Arc<ReplicaAge> {
+        Arc::clone(&self.replica_age)
     }
 
     /// The revision up to which this node has applied.

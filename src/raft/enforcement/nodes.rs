@@ -7,6 +7,9 @@
 //! when it last gave the node such an index; without the leader, the wait counts from now, since the write is
 //! committed.
 //!
+//! A node that answers no checks delays no write. One that joins or catches up says so when it is asked (`replica_age`). One
+//! that stops in order has told the leader, which then counts it as silent for ever.
+//!
 //! A node that was removed may not know it, so the write waits for that node as for a member.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +36,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a node has to respond before the leader is asked about it. Most do.
 const SILENT_AFTER: Duration = Duration::from_millis(20);
+/// Pause before a node that lacks the write is asked again whether it is stale.
+const STALE_PAUSE: Duration = Duration::from_millis(250);
 /// The clock of another node may be slower than this one by one part in this many.
 const DRIFT: u32 = 20;
 
@@ -103,7 +108,7 @@ impl EnforcementPoints {
         };
         let max_node_wait = Self::max_node_wait(ceiling);
         let of_stores = join_all(stores.into_iter().map(|store| self.enforced(store, at, deadline)));
-        let (of_stores, missing_nodes) = tokio::join!(of_stores, self.missing_nodes(at, max_node_wait, deadline));
+        let (of_stores, missing_nodes) = tokio::join!(of_stores, self.missing_nodes(at, ceiling, deadline));
         let enforced = missing_nodes.is_empty();
         let mut all = Enforcement { enforced, missing_nodes, max_node_wait, ..Enforcement::default() };
         for of_store in of_stores {
@@ -114,11 +119,22 @@ impl EnforcementPoints {
         all
     }
 
-    /// Records that a node asks for a read index. Must be called before that index is determined.
-    pub(crate) fn note_read_index_request(&self, node_id: NodeId) {
+    /// Ends this node's answers from its own replica, and tells the leader, so that no write waits for this process. If the
+    /// report is lost, writes wait as after a crash.
+    pub async fn report_stop(&self) {
+        self.replica_age.stop();
+        let of_another = |(leader, _): &(NodeId, u64)| *leader != self.peers.node_id();
+        if let Some((leader, term)) = self.leader.current_with_term().filter(of_another) {
+            let stopped = PointRequest::Stopped { process: self.peers.process(), term };
+            self.ask_node::<()>(leader, &stopped).await;
+        }
+    }
+
+    /// Records that a process of a node asks for a read index. Must be called before that index is determined.
+    pub(crate) fn note_read_index_request(&self, node_id: NodeId, process: u64) {
         let mut history = self.read_indexes.lock();
         // Read under the lock: once `silence` has seen an entry applied, no request is recorded with an earlier index.
-        history.record(node_id, self.applied(), self.now());
+        history.record(node_id, process, self.applied(), self.now());
     }
 
     /// As the leader: for how long a node has been given no read index before `at`. It gets none any more.
@@ -152,8 +168,9 @@ impl EnforcementPoints {
     }
 
     /// The nodes that may still answer from a state before `at` at the deadline.
-    async fn missing_nodes(self: &Arc<Self>, at: Revision, max_wait: Duration, deadline: Instant) -> Vec<NodeId> {
+    async fn missing_nodes(self: &Arc<Self>, at: Revision, ceiling: Duration, deadline: Instant) -> Vec<NodeId> {
         self.note_cluster();
+        let max_wait = Self::max_node_wait(ceiling);
         let me = self.peers.node_id();
         let nodes = self.known_nodes.lock().answering(max_wait, self.now());
         let nodes = if Mutant::AwaitSkipsNodes.is_on() { Vec::new() } else { nodes };
@@ -162,6 +179,7 @@ impl EnforcementPoints {
             tokio::select! {
                 biased;
                 () = self.applied_by(node_id, at) => None,
+                () = self.until_stale(node_id, at, ceiling) => None,
                 () = self.wait_out(node_id, at, max_wait) => None,
                 () = sleep_until(deadline.into()) => Some(node_id),
             }
@@ -185,6 +203,14 @@ impl EnforcementPoints {
             }
         };
         let _ = timeout_at(latest.into(), waited).await;
+    }
+
+    /// Returns once a node has said that its state is too old to answer from, and that its next answer will have the entry at `at`.
+    async fn until_stale(&self, node_id: NodeId, at: Revision, ceiling: Duration) {
+        sleep(SILENT_AFTER).await;
+        while self.ask_node(node_id, &PointRequest::RequireIfStale { at, ceiling }).await != Some(true) {
+            sleep(STALE_PAUSE).await;
+        }
     }
 
     /// Returns once `member` has said that it has applied the entry at `at`.

@@ -3,6 +3,9 @@
 //!
 //! A node counts the age of its state from such a request. So the state of a node that lacks an entry is at least as
 //! old as the node's last request for an index before that entry.
+//!
+//! The requests of a process that has reported its stop no longer count. That report may arrive late, when the node's next
+//! process runs already, so each process has its own requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,22 +14,33 @@ use quorate_core::model::{NodeId, Revision};
 
 /// Requests within this time are recorded together, so a write may wait that much longer than it must.
 const SPAN: Duration = Duration::from_millis(250);
-/// The most spans of one node: over a minute. Older ones are merged.
+/// The most spans of one process: over a minute. Older ones are merged.
 const MAX_SPANS: usize = 256;
-/// The most nodes that are told apart.
-const MAX_NODES: usize = 1_024;
+/// The most processes that are told apart.
+const MAX_PROCESSES: usize = 1_024;
 
 /// The requests that one node has received. Whatever is forgotten counts as later than it was.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexHistory {
     /// The last term in which this node led.
     term: Option<u64>,
-    /// Until this time, any node may have been given any index: by an earlier leader, for example.
-    complete_from: Duration,
-    by_node: BTreeMap<NodeId, VecDeque<Requests>>,
+    /// Until this time, an earlier leader may have given any node any index.
+    elected_at: Duration,
+    /// The requests until this time are forgotten.
+    forgotten_at: Option<Duration>,
+    by_process: BTreeMap<(NodeId, u64), VecDeque<Requests>>,
+    stops: BTreeMap<NodeId, Stop>,
 }
 
-/// Consecutive requests of one node.
+/// The last stop that a node has reported.
+#[derive(Debug, Clone, Copy)]
+struct Stop {
+    process: u64,
+    /// A term that had a leader by then. No leader of an earlier term has given an index to a later process.
+    term: u64,
+}
+
+/// Consecutive requests of one process.
 #[derive(Debug, Clone, Copy)]
 struct Requests {
     /// None of them was given an earlier index.
@@ -39,17 +53,21 @@ impl ReadIndexHistory {
     /// Records that this node leads in `term`.
     pub(super) fn lead(&mut self, term: u64, now: Duration) {
         if self.term != Some(term) {
-            *self = Self { term: Some(term), complete_from: now, by_node: BTreeMap::new() };
+            (self.term, self.elected_at) = (Some(term), now);
         }
     }
 
     /// Records a request that has arrived, and is going to get `min_index` or a later one.
-    pub(super) fn record(&mut self, node_id: NodeId, min_index: Revision, now: Duration) {
-        if self.by_node.len() >= MAX_NODES {
-            self.by_node.clear();
-            self.complete_from = now;
+    pub(super) fn record(&mut self, node_id: NodeId, process: u64, min_index: Revision, now: Duration) {
+        if self.stops.get(&node_id).is_some_and(|stop| stop.process == process) {
+            return;
         }
-        let spans = self.by_node.entry(node_id).or_default();
+        if self.by_process.len() >= MAX_PROCESSES {
+            self.by_process.clear();
+            self.stops.clear();
+            self.forgotten_at = Some(now);
+        }
+        let spans = self.by_process.entry((node_id, process)).or_default();
         match spans.back_mut() {
             Some(span) if span.min_index == min_index || now < span.first + SPAN => span.last = now,
             Some(_) | None => spans.push_back(Requests { min_index, first: now, last: now }),
@@ -61,10 +79,21 @@ impl ReadIndexHistory {
         }
     }
 
+    /// Records that a process has given its last answer, while it knew the leader of `term`.
+    pub(super) fn record_stop(&mut self, node_id: NodeId, process: u64, term: u64) {
+        self.by_process.remove(&(node_id, process));
+        self.stops.insert(node_id, Stop { process, term });
+    }
+
     /// For how long the node has been given no index before `at`.
     pub(super) fn silence(&self, node_id: NodeId, at: Revision, now: Duration) -> Duration {
-        let span = self.by_node.get(&node_id).and_then(|spans| spans.iter().rfind(|span| span.min_index < at));
-        now.saturating_sub(span.map_or(Duration::ZERO, |span| span.last).max(self.complete_from))
+        let processes = self.by_process.range((node_id, 0)..=(node_id, u64::MAX));
+        let last_requests =
+            processes.filter_map(|(_, spans)| Some(spans.iter().rfind(|span| span.min_index < at)?.last));
+        let has_stopped_since = self.stops.get(&node_id).is_some_and(|stop| Some(stop.term) == self.term);
+        let by_earlier_leader = (!has_stopped_since).then_some(self.elected_at);
+        let last = last_requests.chain(by_earlier_leader).chain(self.forgotten_at).max();
+        last.map_or(Duration::MAX, |last| now.saturating_sub(last))
     }
 }
 
@@ -81,7 +110,7 @@ mod tests {
         let mut history = ReadIndexHistory::default();
         history.lead(2, second(1));
         for (index, time) in [(5, 2), (5, 3), (7, 4), (9, 6)] {
-            history.record(NodeId(3), Revision::new(index), second(time));
+            history.record(NodeId(3), 1, Revision::new(index), second(time));
         }
         history.lead(2, second(7));
         let silence =
@@ -93,12 +122,32 @@ mod tests {
     }
 
     #[test]
+    fn a_stop_counts_for_one_process_and_one_term() {
+        let (node, index) = (NodeId(3), Revision::new(5));
+        let silence = |history: &ReadIndexHistory| history.silence(node, Revision::new(9), second(10));
+        let mut history = ReadIndexHistory::default();
+        history.lead(2, second(1));
+        history.record(node, 71, index, second(2));
+        history.record_stop(node, 71, 2);
+        history.record(node, 71, index, second(3));
+        assert_eq!(silence(&history), Duration::MAX);
+
+        history.record(node, 72, index, second(4));
+        history.record_stop(node, 71, 2);
+        assert_eq!(silence(&history), second(6), "a late report says nothing about the next process");
+
+        history.record_stop(node, 72, 2);
+        history.lead(4, second(8));
+        assert_eq!(silence(&history), second(2), "the leader of term 3 may have answered another process");
+    }
+
+    #[test]
     fn a_forgotten_read_index_counts_as_later() {
         let mut history = ReadIndexHistory::default();
         for time in 1..=1_000 {
-            history.record(NodeId(3), Revision::new(time), second(time));
+            history.record(NodeId(3), 1, Revision::new(time), second(time));
         }
-        assert_eq!(history.by_node[&NodeId(3)].len(), MAX_SPANS);
+        assert_eq!(history.by_process[&(NodeId(3), 1)].len(), MAX_SPANS);
         assert_eq!(history.silence(NodeId(3), Revision::new(2), second(1_000)), second(255));
         assert_eq!(history.silence(NodeId(3), Revision::new(991), second(1_000)), second(10));
     }

@@ -120,14 +120,17 @@ impl EnforcementPoints {
     async fn ask_others<T: DeserializeOwned>(&self, nodes: &BTreeSet<NodeId>, request: &PointRequest) -> Vec<T> {
         let me = self.peers.node_id();
         let others = nodes.clone().into_iter().filter(|node_id| *node_id != me && !self.lacks_reports(*node_id));
-        let answers = others.map(|node_id| async move {
-            let address = self.leader.address_of(node_id)?.peer;
-            let asked = codec::encode(request);
-            // A follower may not know the version of another one, and the refusal of an earlier version is no failure.
-            let reply = self.peers.ask(Rpc::Points, &address, node_id, MessageKind::Points, asked, REQUEST_TIMEOUT);
-            codec::decode::<Vec<T>>(&reply.await.ok()?.payload).ok()
-        });
+        let answers = others.map(|node_id| self.ask_node::<Vec<T>>(node_id, request));
         join_all(answers).await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Asks another node once; `None` if no answer arrived.
+    pub(super) async fn ask_node<T: DeserializeOwned>(&self, node_id: NodeId, request: &PointRequest) -> Option<T> {
+        let address = self.leader.address_of(node_id)?.peer;
+        let asked = codec::encode(request);
+        // A follower may not know the version of another one, and the refusal of an earlier version is no failure.
+        let reply = self.peers.ask(Rpc::Points, &address, node_id, MessageKind::Points, asked, REQUEST_TIMEOUT);
+        codec::decode(&reply.await.ok()?.payload).ok()
     }
 
     /// Removes a point unless it has a lease, which shows that it still runs.

@@ -240,4 +240,7 @@ pub(super) fn point_messages(golden: &mut Golden) {
     golden.message("shadows_reply", &vec![7_u64]);
     golden.message("clock_jumps_request", &PointRequest::ClockJumps);
     golden.message("clock_jumps_reply", &vec![(7_u64, -2_i64)]);
+    let of_nodes =
+        [PointRequest::RequireIfStale { at, ceiling: timeout }, PointRequest::Stopped { process: 7, term: 3 }];
+    golden.message("unserving_node_requests", &of_nodes);
 }

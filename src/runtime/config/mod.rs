@@ -41,7 +41,7 @@ pub use openfga::{OpenfgaOverrides, OpenfgaSection};
 pub use peer::{PeerOverrides, PeerSection};
 pub use quorate_io::variable;
 pub use raft::{RaftOverrides, RaftSection};
-pub use reads::{ForeignZookies, ReadsOverrides, ReadsSection};
+pub use reads::{DefaultConsistency, ForeignZookies, ReadsOverrides, ReadsSection};
 pub use telemetry::{
     LogFormat, LogOverrides, LogSection, MetricsOverrides, MetricsSection, Ratio, TracesOverrides, TracesSection,
 };

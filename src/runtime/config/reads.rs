@@ -1,10 +1,20 @@
-//! The section `[reads]` of a node's configuration: the maximum staleness of reads, and how zookies of other clusters
-//! are treated.
+//! The section `[reads]` of a node's configuration: the default consistency and the maximum staleness of reads, and how
+//! zookies of other clusters are treated.
 
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
 use super::{ConfigError, invalid};
+
+/// The consistency of a read that names none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum DefaultConsistency {
+    /// Linearizable.
+    Full,
+    /// The node's own replica, within the maximum staleness.
+    Fast,
+}
 
 /// What a node does with a read that carries a zookie of another cluster, or a token of SpiceDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -20,7 +30,10 @@ section! {
     /// Freshness of a node's own state.
     #[derive(Debug)]
     ReadsSection, ReadsOverrides, "reads" {
-        /// Maximum staleness, in milliseconds, of reads without a consistency requirement [default: 10000]
+        /// Consistency of reads that name none; OpenFGA's API always has full [default: full]
+        #[arg(value_name = "MODE")]
+        default_consistency: DefaultConsistency = DefaultConsistency::Full, "default-consistency", "QUORATE_DEFAULT_CONSISTENCY";
+        /// Maximum staleness, in milliseconds, of watches and of reads from the node's own replica [default: 10000]
         #[arg(value_name = "MS")]
         max_staleness_ms: u64 = 10_000, "max-staleness-ms", "QUORATE_MAX_STALENESS_MS";
         /// Time, in milliseconds, between two checks of how old the node's state is [default: 200]

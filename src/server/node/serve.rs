@@ -86,6 +86,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let shutdown_delay = Duration::from_millis(config.client.shutdown_delay_ms);
     let trail = config.audit.trail().map(TrailDirectory::open).transpose().map_err(ServeError::Trail)?;
     let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
+    let services = services.with_default_consistency(config.reads.default_consistency);
     let services = Arc::new(services.with_foreign_zookies(config.reads.foreign_zookies));
     let peer_services = PeerServer::default();
     let connections = Arc::new(Connections::new(secrets.peer.clone()));
@@ -144,9 +145,9 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         let fault = fault.as_ref().map(ToString::to_string);
         audit.stop(fault.as_deref()).await;
     }
-    // While appends still arrive: from then on, a holder of a read lease would hold up all writes.
+    // While appends still arrive: from then on, this node would hold up revocations, and as a holder of a read lease all writes.
     if let MembershipState::Member(member) = node.membership_state() {
-        member.replica.read_leases().resign().await;
+        tokio::join!(member.replica.points().report_stop(), member.replica.read_leases().resign());
     }
     stop_peers.cancel();
     let peers_ended = tokio::time::timeout(PEER_SHUTDOWN_TIMEOUT, peer_server).await.unwrap_or(Ok(Ok(())));

@@ -37,9 +37,7 @@ impl Backend {
     async fn context_at(&self, call: Call, requirement: Requirement, path: ReadPath<'_>) -> Result<ReadContext, Error> {
         let views = self.views()?;
         let beside = staleness_requirement(call.staleness);
-        // A read whose message has no mode may take any state, unless its headers ask for more.
-        let is_raised = call.is_full && requirement == Requirement::MinimizeLatency;
-        let requirement = if is_raised { Requirement::FullyConsistent } else { requirement };
+        let requirement = call.strengthen(requirement);
         let requirements = ViewRequirements::unraised(requirement, beside, views.ceiling());
         let view = self.view(call, &requirements, path).await?;
         self.with_version(call, requirement, view, None).await
@@ -120,13 +118,8 @@ impl Backend {
     }
 
     /// The read context at an earlier revision; `None` if history does not go back that far.
-    pub(crate) async fn earlier_read_context(
-        &self,
-        call: Call,
-        read_context: &ReadContext,
-        at: Revision,
-    ) -> Result<Option<ReadContext>, Error> {
-        match self.views()?.view(read_context.store, Requirement::AtExactSnapshot(at), call.deadline).await {
+    pub(crate) async fn earlier_read_context(&self, call: Call, at: Revision) -> Result<Option<ReadContext>, Error> {
+        match self.views()?.view(call.store, Requirement::AtExactSnapshot(at), call.deadline).await {
             Ok(view) => self.assemble(call, view, None).map(Some),
             Err(error) if error.code == ErrorCode::RevisionExpired => Ok(None),
             Err(error) => Err(error),

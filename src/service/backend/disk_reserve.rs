@@ -9,7 +9,6 @@
 use quorate_consistency::{Requirement, is_incomplete_copy};
 use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleUpdate, UpdateKind};
 use quorate_core::mutant::Mutant;
-use quorate_core::schema::{DependencyGraph, Schema};
 use quorate_raft::DiskShortage;
 use quorate_state_machine::{
     Applied, CommandBody, GuardedUndo, MovedState, OpenfgaChange, PrescannedChange, ReleaseChange, StoreAlteration,
@@ -18,6 +17,7 @@ use quorate_state_machine::{
 
 use super::{Backend, ReadContext};
 use crate::Call;
+use crate::schema_cache::ReadySchema;
 
 impl Backend {
     /// Refuses `body` if it only grants access, or adds data to an incomplete copy. If it repeats a write that took effect,
@@ -152,7 +152,7 @@ fn added_tuples(body: &CommandBody) -> Option<Vec<Tuple>> {
 /// Whether writing `tuples` takes access from nobody, under any version of the schema that is in use.
 fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Error> {
     for ready in read_context.versions_in_use()? {
-        if may_revoke(ready.schema(), tuples) {
+        if may_revoke(&ready, tuples) {
             return Ok(false);
         }
     }
@@ -168,13 +168,12 @@ fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Erro
     Ok(true)
 }
 
-/// Whether one of `tuples` can take access away under `schema`.
-fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
-    let graph = DependencyGraph::of(schema);
+/// Whether one of `tuples` can take access away under a version of the schema.
+fn may_revoke(ready: &ReadySchema, tuples: &[Tuple]) -> bool {
     if Mutant::FullDiskRefusesBans.is_on() {
         return false;
     }
-    tuples.iter().any(|tuple| graph.may_restrict(&tuple.key))
+    ready.may_restrict(tuples)
 }
 
 #[cfg(test)]
@@ -207,6 +206,7 @@ mod tests {
     #[test]
     fn may_revoke_distinguishes_restrictions_from_grants() {
         let schema = quorate_core::schema::read(Language::Spicedb, SCHEMA).expect("valid");
+        let schema = ReadySchema::new(None, SCHEMA.into(), schema);
         let revokes = |text: &str| may_revoke(&schema, &[Tuple::unqualified(key(text))]);
         for relation in ["doc:a#banned", "doc:a#org", "org:a#blocked", "gang:a#member", "doc:a#signer", "doc:a#level"] {
             assert!(revokes(&format!("{relation}@user:b")), "{relation}");

@@ -19,7 +19,7 @@ impl Backend {
         const NO_STATE: &str =
             "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
         let views = self.views()?;
-        let mut asked = requirement(consistency, |zookie| views.zookie_origin(zookie))?;
+        let mut asked = call.strengthen(requirement(consistency, |zookie| views.zookie_origin(zookie))?);
         if let Some(time) = call.past.at {
             // Boxed, or this rare future would enlarge the future of every check.
             let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);

@@ -2,12 +2,14 @@
 //! replica.
 //!
 //! A point receives a part of the relationships (`feed`), and registers and renews a lease (`session`). Clients wait
-//! until all points enforce a write, and an operator lists and removes points (`administration`).
+//! until all points enforce a write, and an operator lists and removes points (`administration`). A write that only grants
+//! need not wait (`grants`).
 
 mod ack_prediction;
 mod administration;
 mod disconnected;
 mod feed;
+mod grants;
 mod messages;
 mod relation_scope;
 mod session;

@@ -46,7 +46,7 @@ impl HistoryService {
                 }
                 quorate_consistency::require_complete(self.backend.views()?.key_values(), call.store, range.since)?;
                 // As long as this view exists, history keeps what the relationships were before.
-                let Some(before) = self.backend.earlier_read_context(call, &read_context, range.since).await? else {
+                let Some(before) = self.backend.earlier_read_context(call, range.since).await? else {
                     const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
                                            the relationships from a backup, and write them again";
                     return Err(Error::new(ErrorCode::RevisionExpired, MESSAGE));
@@ -104,9 +104,9 @@ impl HistoryService {
             return Err(Error::new(ErrorCode::Internal, "the remembered outcome is not that of an undo"));
         };
         let zookie = self.backend.receipt(call.store, at, true)?.zookie;
-        let latest = self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?;
-        let before = self.backend.earlier_read_context(call, &latest, range.since).await?;
-        let then = self.backend.earlier_read_context(call, &latest, planned_at).await?;
+        self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?;
+        let before = self.backend.earlier_read_context(call, range.since).await?;
+        let then = self.backend.earlier_read_context(call, planned_at).await?;
         let (before, mut then) = before.zip(then).ok_or_else(|| Error::new(ErrorCode::RevisionExpired, EXPIRED))?;
         then.now = then.now.min(time);
         let (answer, _) = self.plan_part(call, request, range, from, Purpose::Replay(at), [before, then]).await?;

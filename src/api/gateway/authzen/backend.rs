@@ -85,14 +85,16 @@ impl GrpcBackend {
         if self.model.is_some() { Err(DecisionError::new(Cause::Malformed, MESSAGE)) } else { Ok(()) }
     }
 
-    /// The consistency of an answer. Clients of OpenFGA see all earlier writes, unless they ask for less.
-    pub(super) fn consistency(&self, freshness: &Freshness) -> wire::Consistency {
-        let says_nothing = !self.headers.contains_key(CONSISTENCY);
-        match freshness {
-            Freshness::Fast if self.language == Language::Openfga && says_nothing => {
-                from_consistency(Freshness::Full(None).consistency())
+    /// The mode in the message of a call. Without one, the headers and the node's default decide. That default never weakens
+    /// a store with OpenFGA's models.
+    pub(super) fn consistency(&self, freshness: &Freshness) -> Option<wire::Consistency> {
+        let says_nothing = self.headers.get(CONSISTENCY).is_none_or(|mode| mode.is_empty());
+        match (freshness, self.language) {
+            (Freshness::Fast, Language::Spicedb) if says_nothing => None,
+            (Freshness::Fast, Language::Openfga) if says_nothing => {
+                Some(from_consistency(Freshness::Full(None).consistency()))
             }
-            freshness => from_consistency(freshness.consistency()),
+            (freshness, _) => Some(from_consistency(freshness.consistency())),
         }
     }
 
@@ -150,7 +152,7 @@ impl Decide for GrpcBackend {
             let decision = decision.unwrap_or_else(|| Err(DecisionError::unavailable("the query was not answered")))?;
             return Ok(Answer { decision, zookie });
         }
-        let request = self.request(CHECK, check_request(&query, Some(self.consistency(&asking.freshness))))?;
+        let request = self.request(CHECK, check_request(&query, self.consistency(&asking.freshness)))?;
         let answer =
             self.permissions().check_permission(request).await.map_err(|status| DecisionError::from_status(&status))?;
         Answer::try_from(answer.into_inner())
@@ -160,7 +162,7 @@ impl Decide for GrpcBackend {
         if let Some(model) = &self.model {
             return model.check_all(self, queries, asking).await;
         }
-        let message = bulk_check_request(&queries, Some(self.consistency(&asking.freshness)));
+        let message = bulk_check_request(&queries, self.consistency(&asking.freshness));
         let request = self.request(CHECKS, message)?;
         let answer = self
             .permissions()
@@ -178,7 +180,7 @@ impl Decide for GrpcBackend {
         asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
-        let consistency = Some(self.consistency(&asking.freshness));
+        let consistency = self.consistency(&asking.freshness);
         let call = move |message: wire::LookupResourcesRequest| {
             let request = self.admit(RESOURCES, message);
             let mut client = self.permissions();
@@ -196,7 +198,7 @@ impl Decide for GrpcBackend {
         asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
-        let consistency = Some(self.consistency(&asking.freshness));
+        let consistency = self.consistency(&asking.freshness);
         let call = move |message: wire::LookupSubjectsRequest| {
             let request = self.admit(SUBJECTS, message);
             let mut client = self.permissions();
@@ -211,7 +213,7 @@ impl Decide for GrpcBackend {
             return model.relations(self, of).await;
         }
         let message = wire::ReflectSchemaRequest {
-            consistency: Some(self.consistency(&asking.freshness)),
+            consistency: self.consistency(&asking.freshness),
             // The filter matches by prefix.
             optional_filters: vec![wire::ReflectionSchemaFilter {
                 optional_definition_name_filter: of.to_string(),

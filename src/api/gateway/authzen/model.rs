@@ -67,7 +67,7 @@ impl NamedModel {
             correlation_id: at.to_string(),
         };
         // A zookie is passed on as a header.
-        let consistency = match backend.consistency(&asking.freshness).requirement {
+        let consistency = match backend.consistency(&asking.freshness).and_then(|mode| mode.requirement) {
             Some(Requirement::FullyConsistent(_)) => ConsistencyPreference::HigherConsistency,
             Some(Requirement::MinimizeLatency(_)) => ConsistencyPreference::MinimizeLatency,
             Some(Requirement::AtLeastAsFresh(_) | Requirement::AtExactSnapshot(_)) | None => {
