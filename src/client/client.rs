@@ -12,12 +12,15 @@ use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::authzed::v1::{PartialCaveatInfo, ReadRelationshipsRequest, WriteSchemaRequest};
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status, Streaming};
 
 use crate::error::{Error, ErrorKind};
 use crate::filters::{Condition, Filter};
-use crate::internal::{Attempt, CallError, CallKind, NodeChannel, random_idempotency_key, to_metadata};
+use crate::internal::{
+    Attempt, CallError, CallKind, NodeChannel, ask_to_await_revocations, random_idempotency_key, to_metadata,
+};
 use crate::lookups::{ResourceLookup, Resources, SubjectLookup, Subjects};
 use crate::nodes::Nodes;
 use crate::query::{append_contextual, fully_consistent};
@@ -39,6 +42,16 @@ pub struct Client {
     pub(crate) metadata: MetadataMap,
     pub(crate) timeout: Duration,
     pub(crate) wait_timeout: Duration,
+    /// Whether a write waits, unless the write itself says so.
+    pub(crate) wait: Wait,
+}
+
+/// Whether a write waits until every node and edge enforces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Never,
+    IfRevoking,
+    Always,
 }
 
 /// What all attempts of a call share.
@@ -63,7 +76,7 @@ impl Client {
     ///
     /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
     /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
-    /// let decision = client.check(&Check::new(&plan, "view", &emil).fully_consistent()).await?;
+    /// let decision = client.check(&Check::new(&plan, "view", &emil)).await?;
     /// let may_view = decision == Decision::Allowed;
     /// # Ok(()) }
     /// ```
@@ -86,7 +99,7 @@ impl Client {
     ///
     /// # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
     /// let (plan, emil) = (Object::new("document", "plan"), Object::new("user", "emil"));
-    /// client.authorize(&Check::new(&plan, "edit", &emil).fully_consistent()).await?;
+    /// client.authorize(&Check::new(&plan, "edit", &emil)).await?;
     /// # Ok(()) }
     /// ```
     ///
@@ -101,7 +114,7 @@ impl Client {
     }
 
     /// Makes up to 10,000 checks in one state, and returns their results in the same order. The state is as fresh as each
-    /// check requires: if they name different zookies, it is fully consistent. All checks must have the same
+    /// check requires: it is fully consistent if one of them needs that, or if they name different zookies. All checks must have the same
     /// [contextual relationships](Check::relationships), in the same order.
     ///
     /// ```no_run
@@ -127,11 +140,13 @@ impl Client {
             );
             return Err(Error::new(ErrorKind::InvalidInput, message));
         }
+        let (request, is_full) = bulk_request(checks, !self.has_freshness());
+        let client = if is_full { &self.with_metadata(metadata::CONSISTENCY, "full")? } else { self };
         let send = |channel: NodeChannel| {
-            let request = bulk_request(checks);
+            let request = request.clone();
             async move { permissions(channel).check_bulk_permissions(request).await }
         };
-        let pairs = self.read(&first.contextual, send).await?.pairs;
+        let pairs = client.read(&first.contextual, send).await?.pairs;
         if pairs.len() != checks.len() {
             return Err(Error::new(ErrorKind::Internal, "the answer has another number of results than checks"));
         }
@@ -232,9 +247,8 @@ impl Client {
     /// # Errors
     /// If the pattern has an empty part, a node refuses the read, or none answers in time.
     pub async fn relationships(&self, pattern: &Pattern) -> Result<Vec<Relationship>, Error> {
-        let has_freshness = FRESHNESS_HEADERS.into_iter().any(|name| self.metadata.contains_key(name));
         let mut request = ReadRelationshipsRequest {
-            consistency: (!has_freshness).then(fully_consistent),
+            consistency: (!self.has_freshness()).then(fully_consistent),
             relationship_filter: Some(pattern.to_filter()?),
             optional_limit: PAGE_SIZE,
             optional_cursor: None,
@@ -260,7 +274,8 @@ impl Client {
     }
 
     /// Makes the changes, and returns the zookie of the state that has them. While their outcome is unknown, they are sent
-    /// again, to any node, until the timeout. If the future is dropped, they may or may not take effect.
+    /// again, to any node, until the timeout. If the future is dropped, they may or may not take effect. Changes that can take
+    /// access away then [wait](crate::ClientBuilder::wait_timeout) until they are enforced.
     ///
     /// ```no_run
     /// use quorate_client::{Check, Object, Write};
@@ -284,38 +299,68 @@ impl Client {
         }
         let key =
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
-        let mut call = Call { timeout: self.timeout, ..self.keyed_write(write.is_awaited) };
+        let mut call = self.keyed_write(write.wait.unwrap_or(self.wait));
         call.metadata.insert(metadata::IDEMPOTENCY_KEY, to_metadata(&key));
         let send = |channel: NodeChannel| {
             let request = write.request.clone();
             async move { permissions(channel).write_relationships(request).await }
         };
-        let answer = self.send(&call, send).await.map_err(|error| call.error(error))?;
+        let answer = self.store_and_wait(call, send).await?;
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
 
-    /// Replaces the schema of the store, and returns the zookie of the first state under it.
+    /// Replaces the schema of the store, and returns the zookie of the first state under it, once that is enforced.
     ///
     /// # Errors
     /// If a node refuses the schema, or none confirms it in time. See [`Error::effect`].
     pub async fn write_schema(&self, schema: &str) -> Result<String, Error> {
-        let call = self.keyed_write(false);
+        let call = self.keyed_write(self.wait);
         let send = |channel: NodeChannel| {
             let request = WriteSchemaRequest { schema: schema.to_owned() };
             async move { SchemaServiceClient::new(channel).write_schema(request).await }
         };
-        let answer = self.send(&call, send).await.map_err(|error| call.error(error))?;
+        let answer = self.store_and_wait(call, send).await?;
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
 
+    /// Whether the client's metadata names a consistency.
+    fn has_freshness(&self) -> bool {
+        FRESHNESS_HEADERS.into_iter().any(|name| self.metadata.contains_key(name))
+    }
+
+    /// Gives a write the ordinary time limit to be stored, and the longer one to be enforced.
+    async fn store_and_wait<T, Answer>(
+        &self,
+        mut call: Call,
+        send: impl Fn(NodeChannel) -> Answer,
+    ) -> Result<Response<T>, Error>
+    where
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let begun = Instant::now();
+        call.timeout = self.timeout;
+        let error = match self.send(&call, &send).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        if !error.is_not_enforced() || self.wait_timeout <= self.timeout {
+            return Err(call.error(error));
+        }
+        call.timeout = self.wait_timeout.saturating_sub(begun.elapsed());
+        // The first error says that the write is stored.
+        self.send(&call, &send).await.map_err(|later| call.error(if later.is_not_enforced() { later } else { error }))
+    }
+
     /// A write with the client's idempotency key, or else a new one.
-    pub(crate) fn keyed_write(&self, is_awaited: bool) -> Call {
+    pub(crate) fn keyed_write(&self, wait: Wait) -> Call {
         let mut metadata = self.metadata.clone();
         if !metadata.contains_key(metadata::IDEMPOTENCY_KEY) {
             metadata.insert(metadata::IDEMPOTENCY_KEY, to_metadata(&random_idempotency_key()));
         }
-        if is_awaited {
-            metadata.insert(metadata::AWAIT, to_metadata(&"required"));
+        match wait {
+            Wait::Always => _ = metadata.insert(metadata::AWAIT, to_metadata(&"required")),
+            Wait::IfRevoking if !metadata.contains_key(metadata::AWAIT) => ask_to_await_revocations(&mut metadata),
+            Wait::IfRevoking | Wait::Never => {}
         }
         let timeout = if metadata.contains_key(metadata::AWAIT) { self.wait_timeout } else { self.timeout };
         Call { kind: CallKind::KeyedWrite, metadata, timeout }

@@ -59,7 +59,7 @@ impl Client {
     pub async fn delete_relationships(&self, pattern: &Pattern) -> Result<Deleted, Error> {
         let request =
             DeleteRelationshipsRequest { relationship_filter: Some(pattern.to_filter()?), ..Default::default() };
-        let call = self.keyed_write(true);
+        let call = self.keyed_write(self.wait);
         let send = |channel: NodeChannel| {
             let request = request.clone();
             async move { permissions(channel).delete_relationships(request).await }
@@ -85,7 +85,7 @@ impl Client {
     /// [time limit](crate::ClientBuilder::wait_timeout). See [`Error::effect`].
     pub async fn delete_object(&self, object: &Object) -> Result<DeletedObject, Error> {
         let request = DeleteObjectRequest { object: Some(object.to_single()?), dry_run: false };
-        let call = self.keyed_write(true);
+        let call = self.keyed_write(self.wait);
         let send = |channel: NodeChannel| {
             let request = request.clone();
             async move { ObjectServiceClient::new(channel).delete_object(request).await }

@@ -32,6 +32,7 @@ mod settings;
 pub mod suspensions;
 #[cfg(test)]
 mod tests;
+mod watch_streams;
 pub mod watches;
 
 // Further names belong into the public modules: here, they could collide with other names of a program that imports `*`.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use crate::abandoned_calls::AbandonedCalls;
-use crate::internal::{Attempt, CallError, CallKind, Failover, Health, SetupError, refuse_exposed_key};
+use crate::internal::{Attempt, CallError, CallKind, Failover, ServingNode, SetupError, refuse_exposed_key};
 
 /// The longest wait of a call for name servers. A slower lookup goes on, and serves a later call.
 const MAX_LOOKUP_WAIT: Duration = Duration::from_millis(300);
@@ -72,23 +72,6 @@ impl Drop for OpenCall<'_> {
     }
 }
 
-/// The node that answered last, for a stream that stays there.
-pub(crate) struct ServingNode {
-    failover: Arc<Failover>,
-    at: usize,
-}
-
-impl ServingNode {
-    pub(crate) fn health(&self) -> BoxFuture<'_, Health> {
-        self.failover.health(self.at)
-    }
-
-    /// Lets later calls begin at another node.
-    pub(crate) fn pass_over(&self, cause: &str) {
-        self.failover.pass_over(self.at, cause);
-    }
-}
-
 /// Ends the need for a lookup even if the caller gives up first. Otherwise a silent name server would fail all impatient callers.
 struct OpenLookup<'a> {
     needs_lookup: &'a AtomicBool,
@@ -137,8 +120,7 @@ impl Nodes {
     }
 
     pub(crate) fn serving(&self) -> ServingNode {
-        let failover = Arc::clone(&self.current.lock().failover);
-        ServingNode { at: failover.preferred(), failover }
+        self.current.lock().failover.serving()
     }
 
     pub(crate) async fn call<T, F, Answer>(

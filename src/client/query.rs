@@ -65,6 +65,10 @@ pub(crate) fn fully_consistent() -> wire::Consistency {
     wire::Consistency { requirement: Some(Requirement::FullyConsistent(true)) }
 }
 
+pub(crate) fn minimize_latency() -> wire::Consistency {
+    wire::Consistency { requirement: Some(Requirement::MinimizeLatency(true)) }
+}
+
 /// The methods of a query with the field `contextual`, and whose field `request` has `consistency` and `context`.
 macro_rules! query_options {
     () => {
@@ -75,10 +79,18 @@ macro_rules! query_options {
             self
         }
 
-        /// Requires a state that includes every write which was acknowledged before the query.
+        /// Requires a state that includes every write which was acknowledged before the query. That is the default at a node,
+        /// but not at an edge.
         #[must_use]
         pub fn fully_consistent(mut self) -> Self {
             self.request.consistency = Some($crate::query::fully_consistent());
+            self
+        }
+
+        /// Accepts the node's own replica, which needs no quorum, and may lack the writes of the last 10 seconds.
+        #[must_use]
+        pub fn minimize_latency(mut self) -> Self {
+            self.request.consistency = Some($crate::query::minimize_latency());
             self
         }
 

@@ -2,16 +2,20 @@
 //! names.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use quorate_core::model::limits;
 use quorate_wire::authzed::v1 as wire;
+use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::precondition::Operation as Expectation;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 
+use crate::client::Wait;
 use crate::error::{Error, ErrorKind};
 use crate::internal::random_idempotency_key;
-use crate::query::{fully_consistent, query_options};
+use crate::query::{at_least_as_fresh, fully_consistent, query_options};
 use crate::relationships::{Pattern, Relationship};
 
 /// An object, such as `document:plan` or `user:emil`. Objects are ordered by type, and then by id.
@@ -161,8 +165,8 @@ impl From<&Object> for Subject {
     }
 }
 
-/// The query whether a subject has a permission. By default, the node answers from the state that it has, which may
-/// lack the latest writes.
+/// The query whether a subject has a permission. By default, a node's answer includes every write that was
+/// acknowledged before.
 #[derive(Debug, Clone)]
 pub struct Check {
     pub(crate) request: wire::CheckPermissionRequest,
@@ -192,20 +196,40 @@ impl Check {
     }
 }
 
-/// One request for all `checks`, with a consistency that satisfies each of them.
-pub(crate) fn bulk_request(checks: &[Check]) -> wire::CheckBulkPermissionsRequest {
-    let mut required = checks.iter().filter_map(|check| check.request.consistency.as_ref());
-    // Zookies are opaque, so the client cannot tell which of two is the later one.
-    let consistency =
-        required.next().map(|first| if required.all(|it| it == first) { first.clone() } else { fully_consistent() });
+/// One request for all `checks`, and whether it needs the header for full consistency, to satisfy each of them. `is_default_full`
+/// says whether a check that names no consistency counts as fully consistent.
+pub(crate) fn bulk_request(checks: &[Check], is_default_full: bool) -> (wire::CheckBulkPermissionsRequest, bool) {
+    let required = || checks.iter().map(|check| check.request.consistency.as_ref()?.requirement.as_ref());
+    let (consistency, is_full) = if required().zip(required().skip(1)).all(|(one, next)| one == next) {
+        (checks.first().and_then(|check| check.request.consistency.clone()), false)
+    } else {
+        let mut zookies = BTreeSet::new();
+        let mut is_full = false;
+        for requirement in required() {
+            match requirement {
+                Some(Requirement::AtLeastAsFresh(zookie)) => _ = zookies.insert(zookie.token.as_str()),
+                Some(Requirement::MinimizeLatency(_)) => {}
+                Some(Requirement::FullyConsistent(_) | Requirement::AtExactSnapshot(_)) => is_full = true,
+                None => is_full |= is_default_full,
+            }
+        }
+        // The zookies are sent also with full consistency: a restored cluster or a copy may lack their writes.
+        match zookies.len() {
+            0 => (is_full.then(fully_consistent), false),
+            count if count > limits::ZOOKIES_PER_REQUEST => (Some(fully_consistent()), false),
+            count => (Some(at_least_as_fresh(Vec::from_iter(zookies).join(","))), is_full || count > 1),
+        }
+    };
     let items = checks.iter().map(|check| {
         let wire::CheckPermissionRequest { resource, permission, subject, context, .. } = check.request.clone();
         wire::CheckBulkPermissionsRequestItem { resource, permission, subject, context }
     });
-    wire::CheckBulkPermissionsRequest { consistency, items: items.collect(), with_tracing: false }
+    (wire::CheckBulkPermissionsRequest { consistency, items: items.collect(), with_tracing: false }, is_full)
 }
 
 /// Changes to relationships that take effect together, and once.
+///
+/// A write that can take access away, such as a deletion or a ban, succeeds only once every node and edge enforces it.
 ///
 /// A write has its own idempotency key. Sending the same value again is a retry: it returns the zookie of the first
 /// success, and changes nothing more, for as long as the cluster remembers the key: at least an hour. To make the same
@@ -215,7 +239,8 @@ pub(crate) fn bulk_request(checks: &[Check]) -> wire::CheckBulkPermissionsReques
 pub struct Write {
     pub(crate) request: wire::WriteRelationshipsRequest,
     pub(crate) idempotency_key: String,
-    pub(crate) is_awaited: bool,
+    /// `None` for the client's default.
+    pub(crate) wait: Option<Wait>,
     pub(crate) has_empty_pattern_part: bool,
 }
 
@@ -226,7 +251,7 @@ impl Write {
         Self {
             request: wire::WriteRelationshipsRequest::default(),
             idempotency_key: random_idempotency_key().to_string(),
-            is_awaited: false,
+            wait: None,
             has_empty_pattern_part: false,
         }
     }
@@ -281,12 +306,17 @@ impl Write {
         Self { idempotency_key: key.into(), ..self }
     }
 
-    /// Succeeds only once no node or edge can answer without the write; otherwise fails with
-    /// [`ErrorKind::NotEnforced`]. An unresponsive node delays the write for 10.5 seconds by
-    /// default, so set a longer [timeout](crate::Client::with_timeout).
+    /// Succeeds only once no node or edge can answer without the write, even if the write only grants. After the
+    /// [time limit](crate::ClientBuilder::wait_timeout), it fails with [`ErrorKind::NotEnforced`].
     #[must_use]
     pub fn await_enforced(self) -> Self {
-        Self { is_awaited: true, ..self }
+        Self { wait: Some(Wait::Always), ..self }
+    }
+
+    /// Succeeds once the write is stored, even if it takes access away. Edges and reads from a replica may allow a moment longer.
+    #[must_use]
+    pub fn no_wait(self) -> Self {
+        Self { wait: Some(Wait::Never), ..self }
     }
 
     fn with_update(mut self, operation: Operation, Relationship(relationship): Relationship) -> Self {

@@ -11,7 +11,7 @@ use quorate_wire::metadata;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-use crate::client::Client;
+use crate::client::{Client, Wait};
 use crate::error::{Error, ErrorKind};
 use crate::internal::{DEFAULT_TIMEOUT, MAX_TIMEOUT, SetupError, TlsSource, authorization, endpoint, to_metadata};
 use crate::nodes::Nodes;
@@ -48,6 +48,7 @@ impl Client {
             store: None,
             timeout: DEFAULT_TIMEOUT,
             wait_timeout: DEFAULT_WAIT_TIMEOUT,
+            wait: Wait::IfRevoking,
             authorities: None,
             identity: None,
             files: None,
@@ -130,6 +131,7 @@ pub struct ClientBuilder {
     store: Option<String>,
     timeout: Duration,
     wait_timeout: Duration,
+    wait: Wait,
     authorities: Option<Certificate>,
     identity: Option<Identity>,
     files: Option<ClientTls>,
@@ -159,11 +161,18 @@ impl ClientBuilder {
         Self { timeout: timeout.min(MAX_TIMEOUT), ..self }
     }
 
-    /// The time limit of a deletion or a suspension, which waits for enforcement, and of a watch without a node: 60 seconds by
-    /// default. [`Client::write`] always has the [other limit](Self::timeout).
+    /// The time limit of a call that waits for enforcement, and of a watch without a node: 60 seconds by default.
+    /// [`Client::write`] and [`Client::write_schema`] must be stored within the [other limit](Self::timeout).
     #[must_use]
     pub fn wait_timeout(self, timeout: Duration) -> Self {
         Self { wait_timeout: timeout.min(MAX_TIMEOUT), ..self }
+    }
+
+    /// No call waits for enforcement, except a write with [`await_enforced`](crate::Write::await_enforced). After a revocation,
+    /// edges and reads from a replica may then allow a moment longer.
+    #[must_use]
+    pub fn no_wait(self) -> Self {
+        Self { wait: Wait::Never, ..self }
     }
 
     /// The CAs to trust for the certificates of nodes, in PEM, instead of the system's.
@@ -203,7 +212,8 @@ impl ClientBuilder {
             metadata.insert("authorization", authorization(key).map_err(Error::from_setup)?);
         }
         let nodes = Arc::new(self.nodes().map_err(Error::from_setup)?);
-        let client = Client { nodes, metadata, timeout: self.timeout, wait_timeout: self.wait_timeout };
+        let client =
+            Client { nodes, metadata, timeout: self.timeout, wait_timeout: self.wait_timeout, wait: self.wait };
         match &self.store {
             Some(store) => client.with_store(store),
             None => Ok(client),

@@ -12,7 +12,7 @@ use quorate_wire::quorate::v1::suspension_service_client::SuspensionServiceClien
 use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest};
 use tokio::time::Instant;
 
-use crate::client::{Client, unawaited_edges};
+use crate::client::{Client, Wait, unawaited_edges};
 use crate::error::Error;
 use crate::internal::{CallError, CallKind, NodeChannel};
 use crate::requests::Object;
@@ -128,7 +128,7 @@ impl Client {
     /// [time limit](crate::ClientBuilder::wait_timeout). See [`Error::effect`].
     pub async fn suspend(&self, suspension: &Suspension) -> Result<Suspended, Error> {
         let request = SuspendRequest { subjects: to_subjects(&suspension.subjects)?, ..suspension.request.clone() };
-        let call = self.keyed_write(true);
+        let call = self.keyed_write(self.wait);
         let send = |channel: NodeChannel| {
             let request = request.clone();
             async move { SuspensionServiceClient::new(channel).suspend(request).await }
@@ -162,7 +162,7 @@ impl Client {
             let request = request.clone();
             async move { SuspensionServiceClient::new(channel).resume(request).await }
         };
-        let (mut call, begun) = (self.keyed_write(false), Instant::now());
+        let (mut call, begun) = (self.keyed_write(Wait::Never), Instant::now());
         let mut response = self.send(&call, &send).await;
         // A caller who has chosen the key relies on it.
         let has_random_key = !self.metadata.contains_key(metadata::IDEMPOTENCY_KEY);

@@ -305,14 +305,20 @@ async fn a_connection_that_stays_silent_is_replaced() {
 fn a_bulk_check_is_as_fresh_as_each_of_its_checks_requires() {
     let after = |zookie: &str| check().at_least_as_fresh(zookie);
     let full = || check().fully_consistent();
-    for (checks, expected) in [
-        (vec![check(), check()], check()),
-        (vec![check(), after("a"), after("a")], after("a")),
-        (vec![after("a"), check(), after("b")], full()),
-        (vec![after("a"), full()], full()),
-        (vec![check(), full()], full()),
+    let fast = || check().minimize_latency();
+    // The mode in the message, and whether a header adds full consistency.
+    for (checks, expected, is_full) in [
+        (vec![check(), check()], check(), false),
+        (vec![fast(), fast()], fast(), false),
+        (vec![fast(), check()], full(), false),
+        (vec![fast(), after("a"), after("a")], after("a"), false),
+        (vec![check(), after("a"), after("a")], after("a"), true),
+        (vec![after("a"), fast(), after("b")], after("a,b"), true),
+        (vec![after("a"), full()], after("a"), true),
+        (vec![check(), full()], full(), false),
     ] {
-        assert_eq!(requests::bulk_request(&checks).consistency, expected.request.consistency, "{checks:?}");
+        let (request, has_header) = requests::bulk_request(&checks, true);
+        assert_eq!((request.consistency, has_header), (expected.request.consistency, is_full), "{checks:?}");
     }
 }
 

@@ -59,7 +59,7 @@ impl RequestMetadata {
 
     /// The same for writes that wait until every enforcement point decides by them.
     pub(super) fn awaiting(mut self) -> Self {
-        self.0.insert(metadata::AWAIT, MetadataValue::from_static("enforced"));
+        self.0.insert(metadata::AWAIT, MetadataValue::from_static("required"));
         self
     }
 

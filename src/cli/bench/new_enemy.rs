@@ -120,7 +120,7 @@ struct Search {
 impl Search {
     fn new(args: &BenchArgs, store: &str) -> Result<Self, Failure> {
         let flags = &args.connection;
-        let awaiting = flags.with_metadata(metadata::AWAIT, "enforced");
+        let awaiting = flags.with_metadata(metadata::AWAIT, "required");
         let nodes = flags.endpoint_names().iter().map(|name| (name, false));
         let server = |(name, is_edge): (&String, bool)| -> Result<Server, Failure> {
             let open = |flags: &ConnectionArgs, timeout| -> Result<StoreClient, Failure> {

@@ -17,8 +17,8 @@ use quorate_wire::openfga::v1::{
     WriteRequestDeletes,
 };
 use quorate_wire::quorate::v1::ContentChangeCheckRequest;
-use tonic::Request;
 use tonic::metadata::MetadataMap;
+use tonic::{Request, Response};
 
 use super::dataset::Query;
 
@@ -107,14 +107,15 @@ impl StoreClient {
 
     /// A repetition is harmless, so this is sent like a read, which keeps the metadata of the answer.
     pub(super) async fn revoke(&self, protocol: Protocol, document: &str) -> Result<Revocation, CallError> {
-        let (zookie, metadata) = match protocol {
+        let answer = match protocol {
             Protocol::Authzed => {
                 let request = write_request(Operation::Delete, document);
                 let call = self
                     .connection
                     .read_response(async |node| node.permissions().write_relationships(request.clone()).await);
-                let (metadata, answer, _) = call.await?.into_parts();
-                (answer.written_at.unwrap_or_default().token, metadata)
+                call.await
+                    .map(Response::into_parts)
+                    .map(|(metadata, answer, _)| (answer.written_at.unwrap_or_default().token, metadata))
             }
             Protocol::Openfga => {
                 let key = TupleKeyWithoutCondition {
@@ -127,9 +128,17 @@ impl StoreClient {
                 let call = self
                     .connection
                     .read_response(async |node| node.openfga().write(request.clone()).await.map_err(with_grpc_code));
-                let (metadata, ..) = call.await?.into_parts();
+                call.await.map(Response::into_parts).map(|(metadata, ..)| (text(&metadata, metadata::ZOOKIE), metadata))
+            }
+        };
+        let (zookie, metadata) = match answer {
+            Ok(answer) => answer,
+            // The revocation is stored, and the error has the metadata of an answer.
+            Err(error) if error.is_not_enforced() => {
+                let metadata = error.into_status().metadata().clone();
                 (text(&metadata, metadata::ZOOKIE), metadata)
             }
+            Err(error) => return Err(error),
         };
         Ok(Revocation {
             zookie,

@@ -1,6 +1,6 @@
-//! `quorate edge wait`, and the flag `--await-enforced` of commands that write: wait until every node and every
-//! enforcement point (a "point": a process, such as an edge, that answers checks next to an application) applies a
-//! write.
+//! `quorate edge wait`, and how commands that write wait until every node and every enforcement point (a "point": a
+//! process, such as an edge, that answers checks next to an application) applies a write. By default, a command waits for a
+//! write that can take access away, and says so only if the wait fails.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use quorate_wire::quorate::v1::{WaitEnforcedRequest, WaitEnforcedResponse};
 use serde_json::{Value, json};
 use tonic::metadata::MetadataMap;
 
-use crate::connection::{AWAIT_TIMEOUT, ConnectionArgs};
+use crate::connection::{AWAIT_TIMEOUT, ConnectionArgs, WaitFor};
 use crate::consistency::parse_zookie;
 use crate::failure::{Exit, Failure};
 use crate::output::{note, print_line};
@@ -64,22 +64,42 @@ fn enforced(found: &WaitEnforcedResponse) -> String {
     }
 }
 
-/// The flag of commands that write.
+/// The flag of commands whose writes wait if they can take access away.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct NoWaitArgs {
+    /// Do not wait until every edge and node uses a change that can take access away
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl NoWaitArgs {
+    /// Prepares the connection of a command that writes.
+    pub fn ask(self, connection: &ConnectionArgs) -> ConnectionArgs {
+        if self.no_wait { connection.clone() } else { connection.awaiting(WaitFor::Revocations) }
+    }
+}
+
+/// The flags of commands that can also wait for a grant.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct AwaitArgs {
-    /// Wait until every edge and node uses the change
-    #[arg(long)]
+    /// Wait until every edge and node uses the change, even if it only grants, and say so
+    #[arg(long, conflicts_with = "no_wait")]
     await_enforced: bool,
+    #[command(flatten)]
+    revocations: NoWaitArgs,
 }
 
 impl AwaitArgs {
-    /// Prepares the connection of a command that writes: with the flag, the write is awaited.
+    /// For a write that takes no access away.
+    pub const NO_WAIT: Self = Self { await_enforced: false, revocations: NoWaitArgs { no_wait: true } };
+
+    /// Prepares the connection of a command that writes.
     pub fn ask(self, connection: &ConnectionArgs) -> ConnectionArgs {
-        if self.await_enforced { connection.awaiting() } else { connection.clone() }
+        if self.await_enforced { connection.awaiting(WaitFor::AllWrites) } else { self.revocations.ask(connection) }
     }
 
-    /// Prints the result of a write, as `text` or as `document`, and, with the flag, the result of waiting for the
-    /// enforcement points. If the server did not wait, asks it to wait now.
+    /// Prints the result of a write, as `text` or as `document`, and the result of waiting for the enforcement
+    /// points. If no write has waited, asks the server to wait now.
     ///
     /// A command that found nothing to change ends here too, with the zookie of the state that it found: an earlier run may have
     /// made the change without seeing it arrive.
@@ -121,6 +141,12 @@ impl AwaitArgs {
                 break;
             }
         }
+        if !self.await_enforced
+            && let Some(found) = result.take_if(|found| found.enforced)
+            && found.unawaited_count > 0
+        {
+            note(format_args!("note: {}", enforced(&found)));
+        }
         if connection.json {
             if let (Some(found), Value::Object(fields)) = (&result, &mut document)
                 && let Value::Object(more) = to_json(found)
@@ -134,21 +160,31 @@ impl AwaitArgs {
         exit
     }
 
-    /// Ends a command whose user has answered no. With the flag, success would claim that the change is enforced.
+    /// Ends a command whose user has answered no. With `--await-enforced`, success would claim that the change is enforced.
     pub fn declined(self, text: &str) -> Result<Exit, Failure> {
         print_line(text)?;
         Ok(if self.await_enforced { Exit::Failed } else { Exit::Done })
     }
 
-    /// `None` without the flag.
+    /// `None` if nothing needs a wait.
     async fn result_of_wait(self, connection: &ConnectionArgs, zookie: &str) -> Option<WaitEnforcedResponse> {
-        match connection.write_answer_metadata().as_ref().and_then(found) {
-            None if self.await_enforced => Some(wait(connection, zookie).await.unwrap_or_else(|failure| {
+        if self.revocations.no_wait {
+            return None;
+        }
+        match connection.write_answer_metadata().as_ref().map(found) {
+            Some(Some(found)) => return Some(found),
+            // The write only grants, or the server is a SpiceDB.
+            Some(None) if !self.await_enforced => return None,
+            Some(None) | None => {}
+        }
+        match wait(connection, zookie).await {
+            Ok(found) => Some(found),
+            Err(failure) if failure.reason() == Some("UNIMPLEMENTED") && !self.await_enforced => None,
+            Err(failure) => {
                 // The write took effect, so this is no failure of the whole command.
                 note(format_args!("the wait failed: {}", failure.message()));
-                WaitEnforcedResponse::default()
-            })),
-            answer => answer,
+                Some(WaitEnforcedResponse::default())
+            }
         }
     }
 }

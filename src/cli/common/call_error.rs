@@ -110,7 +110,7 @@ fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
         (_, Some("UNKNOWN_SOURCE")) => Some("`quorate connect sources register MAPPING` creates a source"),
         (_, Some("UNKNOWN_SCHEMA_VERSION")) => Some("`quorate schema versions` shows the existing versions"),
         // The message itself says what to do.
-        (_, Some("UNKNOWN_NODE")) => None,
+        (_, Some("UNKNOWN_NODE" | "NOT_ENFORCED")) => None,
         (Code::NotFound, _) => Some("is there a schema? `quorate schema write FILE` writes one"),
         (Code::Unavailable, _) => {
             Some("`quorate cluster status` shows whether there is a leader; try again, or another --endpoint")

@@ -16,7 +16,7 @@ use crate::past::PastArgs;
 /// The consistency of a read.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConsistencyArgs {
-    /// How fresh the answer must be [default: minimize, or fresh when a zookie is given]
+    /// How fresh the answer must be [default: full, or fresh when a zookie is given; at an edge, its own copy]
     #[arg(long, value_enum, value_name = "MODE", help_heading = "Consistency")]
     #[arg(requires_if("fresh", "zookie"), requires_if("exact", "zookie"), conflicts_with = "at")]
     consistency: Option<ConsistencyMode>,
@@ -69,11 +69,11 @@ impl ConsistencyArgs {
 
     /// The flags in the wire format; without any, full consistency.
     pub fn to_wire_or_full(&self) -> Result<Consistency, Failure> {
-        if self.consistency.is_none() && self.zookie.is_none() { Ok(fully_consistent()) } else { self.to_wire() }
+        Ok(self.to_wire()?.unwrap_or_else(fully_consistent))
     }
 
-    /// Converts the flags to the wire format.
-    pub fn to_wire(&self) -> Result<Consistency, Failure> {
+    /// Converts the flags to the wire format; without any, the server's default applies.
+    pub fn to_wire(&self) -> Result<Option<Consistency>, Failure> {
         let token = || self.zookie.clone().map(|token| ZedToken { token });
         let missing = || Failure::usage("--consistency fresh and exact need --zookie");
         let requirement = match self.consistency {
@@ -90,9 +90,9 @@ impl ConsistencyArgs {
             Some(ConsistencyMode::Minimize) => Requirement::MinimizeLatency(true),
             Some(ConsistencyMode::Fresh) => Requirement::AtLeastAsFresh(token().ok_or_else(missing)?),
             Some(ConsistencyMode::Exact) => Requirement::AtExactSnapshot(token().ok_or_else(missing)?),
-            None => token().map_or(Requirement::MinimizeLatency(true), Requirement::AtLeastAsFresh),
+            None => return Ok(self.zookie.as_deref().map(at_least)),
         };
-        Ok(Consistency { requirement: Some(requirement) })
+        Ok(Some(Consistency { requirement: Some(requirement) }))
     }
 }
 
@@ -109,26 +109,27 @@ pub fn exported_at(metadata: &MetadataMap) -> Option<String> {
 /// The consistency of a command that asks in several requests: all have the state of the first, unless a floor forbids that.
 #[derive(Debug)]
 pub struct BatchConsistency {
-    asked: Consistency,
-    current: Consistency,
+    asked: Option<Consistency>,
+    current: Option<Consistency>,
     is_under_floor: bool,
 }
 
 impl BatchConsistency {
     /// Begins with the consistency that the user asked for.
-    pub fn new(asked: Consistency) -> Self {
+    pub fn new(asked: Option<Consistency>) -> Self {
         Self { current: asked.clone(), asked, is_under_floor: false }
     }
 
     /// That of the next request.
-    pub fn to_wire(&self) -> Consistency {
+    pub fn to_wire(&self) -> Option<Consistency> {
         self.current.clone()
     }
 
     /// The next request. With local reads, a fully consistent check is answered before its state is stable, if it has read
     /// nothing that is new. So further checks of that state ask for full consistency too, and wait until it is.
     pub fn request<T>(&self, mut request: Request<T>) -> Request<T> {
-        let is_full = self.asked == fully_consistent() && self.current != self.asked;
+        let is_full =
+            self.asked.as_ref().is_none_or(|asked| *asked == fully_consistent()) && self.current != self.asked;
         RequiredFreshness { is_full, ..RequiredFreshness::default() }.add_to(request.metadata_mut());
         request
     }
@@ -136,7 +137,7 @@ impl BatchConsistency {
     /// Keeps further requests at the state of this answer.
     pub fn pin(&mut self, token: &str) {
         if !self.is_under_floor {
-            self.current = exactly(token);
+            self.current = Some(exactly(token));
         }
     }
 
@@ -167,24 +168,24 @@ mod tests {
     use super::*;
     use crate::failure::Exit;
 
-    fn requirement(consistency: Option<ConsistencyMode>, zookie: Option<&str>) -> Result<Requirement, Exit> {
+    fn requirement(consistency: Option<ConsistencyMode>, zookie: Option<&str>) -> Result<Option<Requirement>, Exit> {
         let args = ConsistencyArgs { consistency, zookie: zookie.map(str::to_owned), ..ConsistencyArgs::default() };
-        args.to_wire().map(|c| c.requirement.expect("always set")).map_err(|failure| failure.exit())
+        args.to_wire().map(|named| named?.requirement).map_err(|failure| failure.exit())
     }
 
     #[test]
     fn flags_become_the_requirement() {
         let token = || ZedToken { token: "z".to_owned() };
         for (mode, zookie, expected) in [
-            (None, None, Requirement::MinimizeLatency(true)),
             (None, Some("z"), Requirement::AtLeastAsFresh(token())),
             (Some(ConsistencyMode::Full), None, Requirement::FullyConsistent(true)),
             (Some(ConsistencyMode::Minimize), None, Requirement::MinimizeLatency(true)),
             (Some(ConsistencyMode::Fresh), Some("z"), Requirement::AtLeastAsFresh(token())),
             (Some(ConsistencyMode::Exact), Some("z"), Requirement::AtExactSnapshot(token())),
         ] {
-            assert_eq!(requirement(mode, zookie), Ok(expected));
+            assert_eq!(requirement(mode, zookie), Ok(Some(expected)));
         }
+        assert_eq!(requirement(None, None), Ok(None), "the server's default");
     }
 
     #[test]

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
+use quorate_cli_common::connection::{
+    Connection, ConnectionArgs, DEFAULT_TIMEOUT, WatchEvent, WatchEvents, WatchOptions, begun,
+};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_line};
 use quorate_cli_common::text_file;
@@ -26,7 +28,6 @@ use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
-use quorate_wire::metadata;
 use quorate_wire::quorate::v1::follow_request::Message as RequestMessage;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
@@ -34,10 +35,11 @@ use quorate_wire::quorate::v1::{
 };
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::explain;
 use crate::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
@@ -268,17 +270,20 @@ const SCOPE_BYTES: usize = 64 << 20;
 /// The server's reasons if a stream cannot continue from the given state.
 const RESTART_REASONS: [&str; 4] = ["REVISION_EXPIRED", "FOREIGN_ZOOKIE", "INVALID_ZOOKIE", "ZOOKIE_FROM_FUTURE"];
 
+/// If no node serves a watch for this long, the output reports trouble, and begins again from the target's position.
+const WATCH_PATIENCE: Duration = Duration::from_secs(10);
+
 /// A client for one store of the cluster.
 pub(super) struct OutputClient {
     single: Connection,
     streams: Connection,
 }
 
-/// A stream from a node.
-pub(super) struct Stream<M> {
-    messages: Streaming<M>,
+/// The relationships that some queries depend on, from one node.
+pub(super) struct Scope {
+    messages: Streaming<FollowResponse>,
     /// The sender for requests to the node. Dropping it would end the stream.
-    _requests: Option<mpsc::Sender<FollowRequest>>,
+    _requests: mpsc::Sender<FollowRequest>,
 }
 
 impl OutputClient {
@@ -296,37 +301,48 @@ fn ended(error: CallError) -> ChangeStreamError {
     }
 }
 
-impl<M: Send> Stream<M> {
-    async fn message(&mut self) -> Result<M, ChangeStreamError> {
-        let message = match self.messages.message().await {
-            Ok(Some(message)) => return Ok(message),
-            Ok(None) => Status::unavailable("the node ended the stream"),
-            Err(status) => status,
-        };
-        Err(ended(CallError::in_stream(message)))
+/// The changes of a store, from whichever node serves them.
+pub(super) struct Changes(WatchEvents);
+
+impl Changes {
+    async fn event(&mut self) -> WatchEvent {
+        self.0.next().await.expect("the events of a watch have no end")
     }
 }
 
-impl MessageStream<WatchResponse> for Stream<WatchResponse> {
+impl MessageStream<WatchResponse> for Changes {
     async fn next(&mut self) -> Result<WatchResponse, ChangeStreamError> {
-        self.message().await
-    }
-}
-
-impl MessageStream<Message> for Stream<FollowResponse> {
-    async fn next(&mut self) -> Result<Message, ChangeStreamError> {
         loop {
-            // Skip messages that only a newer version knows.
-            if let Some(message) = self.message().await?.message {
-                return Ok(message);
+            match self.event().await {
+                WatchEvent::Message(message) => return Ok(message),
+                WatchEvent::Opened => {}
+                WatchEvent::Interrupted(error) => {
+                    note(format_args!("the watch was interrupted and continues: {error}"))
+                }
+                WatchEvent::Failed(error) => return Err(ended(error.into())),
             }
         }
     }
 }
 
+impl MessageStream<Message> for Scope {
+    async fn next(&mut self) -> Result<Message, ChangeStreamError> {
+        let status = loop {
+            match self.messages.message().await {
+                Ok(Some(FollowResponse { message: Some(message), .. })) => return Ok(message),
+                // Only a newer version knows this message.
+                Ok(Some(_)) => {}
+                Ok(None) => break Status::unavailable("the node ended the stream"),
+                Err(status) => break status,
+            }
+        };
+        Err(ended(CallError::in_stream(status)))
+    }
+}
+
 impl StoreApi for OutputClient {
-    type Changes = Stream<WatchResponse>;
-    type Scope = Stream<FollowResponse>;
+    type Changes = Changes;
+    type Scope = Scope;
 
     async fn newest(&self) -> ClusterResult<String> {
         let floors = self.single.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await);
@@ -341,15 +357,12 @@ impl StoreApi for OutputClient {
     async fn watch(&self, request: WatchRequest, history_hash: &str) -> Result<Self::Changes, ChangeStreamError> {
         let damaged = |_| ChangeStreamError::Lost("the position is damaged".to_owned());
         let history_hash = MetadataValue::try_from(history_hash).map_err(damaged)?;
-        let stream = self.streams.read(async |node| {
-            let mut request = Request::new(request.clone());
-            request.metadata_mut().insert(metadata::WATCH_HISTORY_HASH, history_hash.clone());
-            if request.get_ref().optional_start_cursor.is_none() {
-                request.metadata_mut().insert(metadata::WATCH_SNAPSHOT, MetadataValue::from_static("true"));
-            }
-            begun(node.watches().watch(request)).await
-        });
-        Ok(Stream { messages: stream.await.map_err(ended)?, _requests: None })
+        let mut changes = Changes(self.streams.watch(WatchOptions { request, history_hash, patience: WATCH_PATIENCE }));
+        match changes.event().await {
+            WatchEvent::Opened | WatchEvent::Message(_) => Ok(changes),
+            WatchEvent::Interrupted(error) => Err(ended(error)),
+            WatchEvent::Failed(error) => Err(ended(error.into())),
+        }
     }
 
     async fn follow(&self, scope: FollowScope) -> Result<Self::Scope, ChangeStreamError> {
@@ -360,7 +373,7 @@ impl StoreApi for OutputClient {
             let mut node = node.edges().max_decoding_message_size(SCOPE_BYTES);
             async move {
                 let stream = begun(node.follow(ReceiverStream::new(receiver))).await?;
-                Ok(stream.map(|messages| Stream { messages, _requests: Some(requests) }))
+                Ok(stream.map(|messages| Scope { messages, _requests: requests }))
             }
         });
         stream.await.map_err(ended)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
+use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
@@ -150,6 +151,8 @@ pub(super) struct RemoveArgs {
     /// Keep the relationships; any key with the scope write can then change them
     #[arg(long)]
     keep_relationships: bool,
+    #[command(flatten)]
+    awaits: AwaitArgs,
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, command: SourcesCommand) -> Result<Exit, Failure> {
@@ -161,7 +164,7 @@ pub(super) async fn run(connection: &ConnectionArgs, command: SourcesCommand) ->
         SourcesCommand::Confirm(args) => confirm(&cluster, connection.json, args).await,
         SourcesCommand::Limit(args) => limit(&cluster, connection.json, args).await,
         SourcesCommand::Retry(args) => retry(&cluster, connection.json, args).await,
-        SourcesCommand::Remove(args) => remove(&cluster, connection.json, args).await,
+        SourcesCommand::Remove(args) => remove(connection, &cluster, args).await,
     }
 }
 
@@ -397,8 +400,8 @@ async fn retry(cluster: &Connection, json: bool, args: RetryArgs) -> Result<Exit
     Ok(Exit::Done)
 }
 
-async fn remove(cluster: &Connection, json: bool, args: RemoveArgs) -> Result<Exit, Failure> {
-    let RemoveArgs { source, keep_relationships } = args;
+async fn remove(connection: &ConnectionArgs, cluster: &Connection, args: RemoveArgs) -> Result<Exit, Failure> {
+    let RemoveArgs { source, keep_relationships, awaits } = args;
     let mut removed = 0;
     let mut zookie = String::new();
     loop {
@@ -410,10 +413,7 @@ async fn remove(cluster: &Connection, json: bool, args: RemoveArgs) -> Result<Ex
             break;
         }
     }
-    if json {
-        print_line(json!({ "removed": source.name, "rows": removed, "zookie": zookie }))?;
-    } else {
-        print_line(format_args!("source {} removed, with {removed} rows", source.name))?;
-    }
-    Ok(Exit::Done)
+    let document = json!({ "removed": source.name, "rows": removed, "zookie": zookie });
+    let awaits = if zookie.is_empty() { AwaitArgs::NO_WAIT } else { awaits };
+    awaits.done(connection, &zookie, document, format!("source {} removed, with {removed} rows", source.name)).await
 }

@@ -12,9 +12,11 @@
 
 use std::time::{Duration, Instant};
 
+use futures::StreamExt as _;
 use indicatif::ProgressBar;
 use prost::Message as _;
 use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::WatchEvent;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_cli_common::interrupt::Interrupt;
@@ -22,7 +24,7 @@ use quorate_cli_common::output::{note, progress};
 use quorate_wire::authzed::v1::WatchResponse;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::destination::{Destination, types_of};
 use super::order::{covers, lag};
@@ -141,8 +143,9 @@ impl SourceReplication<'_> {
             tokio::select! {
                 biased;
                 () = self.interrupt.asked() => return Ok(()),
-                message = tail.next() => match message {
-                    Ok(message) => {
+                event = tail.next() => match event {
+                    WatchEvent::Opened => {}
+                    WatchEvent::Message(message) => {
                         budget.reset();
                         heard = Instant::now();
                         let message = if self.goal.is_some() { tail.batch(message).await } else { message };
@@ -153,12 +156,12 @@ impl SourceReplication<'_> {
                             Err(ReplicationStop::Refused(error)) => return Err(self.explain_refusal(error).await),
                         }
                     }
-                    Err(error) => {
-                        budget.wait(error).await.map_err(|error| problem(&self.saved.source, error))?;
+                    WatchEvent::Interrupted(error) => {
+                        budget.count(error).map_err(|error| problem(&self.saved.source, error))?;
                         followed.retries += 1;
-                        tail = ChangeStream::start(self.source, self.through(), &probed);
                         heard = Instant::now();
                     }
+                    WatchEvent::Failed(error) => return Err(problem(&self.saved.source, error.into())),
                 },
                 fresh = heads.recv() => {
                     // The polling task ends only after it has sent an error, and that error ends this loop.
@@ -311,41 +314,43 @@ const HEAD_EVERY: Duration = Duration::from_secs(1);
 
 /// The changes after a token. Dropping it ends the watch.
 pub(super) struct ChangeStream {
-    messages: mpsc::Receiver<Result<WatchResponse, CallError>>,
+    events: mpsc::Receiver<WatchEvent>,
+    /// The event that has ended a batch.
+    pending: Option<WatchEvent>,
     _ends: DropGuard,
 }
 
 impl ChangeStream {
     /// Starts watching after `token`. `object_type` is a type that the schema of that state has.
     pub(super) fn start(source: &Source, token: &str, object_type: &str) -> Self {
-        let (sender, messages) = mpsc::channel(MESSAGES_AHEAD);
+        let (sender, events) = mpsc::channel(MESSAGES_AHEAD);
         let ended = CancellationToken::new();
         let guard = ended.clone().drop_guard();
-        let source = source.clone();
-        let token = token.to_owned();
-        let object_type = object_type.to_owned();
-        tokio::spawn(async move {
-            let reporting = async {
-                if let Err(error) = forward_changes(&source, &token, &object_type, &sender).await {
-                    let _ = sender.send(Err(error)).await; // Nobody listens any more.
-                }
-            };
-            ended.run_until_cancelled(reporting).await;
-        });
-        Self { messages, _ends: guard }
+        let mut watch = source.watch(token, object_type);
+        tokio::spawn(ended.run_until_cancelled_owned(async move {
+            while let Some(event) = watch.next().await
+                && sender.send(event).await.is_ok()
+            {}
+        }));
+        Self { events, pending: None, _ends: guard }
     }
 
-    /// Returns the next message. After an error, the caller must start a new `ChangeStream`.
-    pub(super) async fn next(&mut self) -> Result<WatchResponse, CallError> {
-        let ended = || Err(CallError::in_stream(Status::unavailable("the watch ended")));
-        self.messages.recv().await.unwrap_or_else(ended)
+    pub(super) async fn next(&mut self) -> WatchEvent {
+        match self.pending.take() {
+            Some(event) => event,
+            None => self.events.recv().await.expect("the events of a watch have no end"),
+        }
     }
 
-    /// Appends the messages that have arrived to `batch`. After an error, [`Self::next`] reports that the watch has ended.
+    /// Appends the messages that have arrived to `batch`.
     async fn batch(&mut self, mut batch: WatchResponse) -> WatchResponse {
         while batch.updates.len() < quorate_core::model::limits::UPDATES_PER_WRITE
-            && let Ok(Ok(next)) = tokio::time::timeout(Duration::from_millis(1), self.next()).await
+            && let Ok(event) = tokio::time::timeout(Duration::from_millis(1), self.next()).await
         {
+            let WatchEvent::Message(next) = event else {
+                self.pending = Some(event);
+                break;
+            };
             batch.updates.extend(next.updates);
             batch.schema_updated |= next.schema_updated;
             batch.changes_through = next.changes_through;
@@ -380,29 +385,5 @@ impl ChangeStream {
             }
         });
         receiver
-    }
-}
-
-async fn forward_changes(
-    source: &Source,
-    token: &str,
-    object_type: &str,
-    to: &mpsc::Sender<Result<WatchResponse, CallError>>,
-) -> Result<(), CallError> {
-    match source.probe(token, object_type).await {
-        // The watch itself reports any other error that affects it.
-        Err(error) if error.code() == Code::OutOfRange || error.is_transient() => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let mut stream = source.watch(token).await?;
-    loop {
-        match stream.message().await.map_err(CallError::in_stream)? {
-            Some(message) => {
-                if to.send(Ok(message)).await.is_err() {
-                    return Ok(()); // Nobody listens any more.
-                }
-            }
-            None => return Err(CallError::in_stream(Status::unavailable("the watch ended"))),
-        }
     }
 }

@@ -36,13 +36,19 @@ impl RetryBudget {
 
     /// Waits before the next attempt, or returns the error if it is permanent or the time limit would pass.
     pub(super) async fn wait(&mut self, error: CallError) -> Result<(), CallError> {
+        self.count(error)?;
+        tokio::time::sleep(self.backoff.next_pause()).await;
+        Ok(())
+    }
+
+    /// The same without the wait, for a caller that pauses by itself.
+    pub(super) fn count(&mut self, error: CallError) -> Result<(), CallError> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         if !error.is_transient() || since.elapsed() + self.backoff.peek() > self.limit {
             return Err(error);
         }
         self.notes.note(error.to_string());
         self.retries += 1;
-        tokio::time::sleep(self.backoff.next_pause()).await;
         Ok(())
     }
 }

@@ -107,7 +107,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RolloutArgs) -> Resul
         RolloutCommand::Start(start) => start.awaits,
         RolloutCommand::Step(step) => step.awaits,
         RolloutCommand::Finish(awaits) | RolloutCommand::Back(awaits) => *awaits,
-        RolloutCommand::Status => AwaitArgs::default(),
+        RolloutCommand::Status => AwaitArgs::NO_WAIT,
     };
     let connection = &awaits.ask(connection);
     let cluster = connection.open(DEFAULT_TIMEOUT)?;

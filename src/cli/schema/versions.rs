@@ -164,7 +164,7 @@ pub(super) async fn release(connection: &ConnectionArgs, args: ReleaseArgs) -> R
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = ReleaseSchemaRequest { version: args.id.to_string() };
     let released = cluster.write(async |node| node.schema_versions().release_schema(request.clone()).await);
-    print_version_state(connection, AwaitArgs::default(), args.id, "released", &released.await?.zookie).await
+    print_version_state(connection, AwaitArgs::NO_WAIT, args.id, "released", &released.await?.zookie).await
 }
 
 const RETIRE_EXAMPLES: &str = "\
@@ -179,11 +179,14 @@ pub(super) struct RetireArgs {
     /// Version to retire, as `schema versions` lists it
     #[arg(value_name = "VERSION")]
     id: SchemaVersionId,
+    #[command(flatten)]
+    awaits: AwaitArgs,
 }
 
 pub(super) async fn retire(connection: &ConnectionArgs, args: RetireArgs) -> Result<Exit, Failure> {
+    let connection = &args.awaits.ask(connection);
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let request = RetireSchemaRequest { version: args.id.to_string() };
     let retired = cluster.write(async |node| node.schema_versions().retire_schema(request.clone()).await);
-    print_version_state(connection, AwaitArgs::default(), args.id, "retired", &retired.await?.zookie).await
+    print_version_state(connection, args.awaits, args.id, "retired", &retired.await?.zookie).await
 }

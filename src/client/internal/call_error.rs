@@ -313,7 +313,9 @@ impl CallError {
 
     /// Whether the write is stored, but was not enforced everywhere before the deadline.
     pub fn is_not_enforced(&self) -> bool {
+        // OpenFGA's errors have no reason.
         self.reason().as_deref() == Some("NOT_ENFORCED")
+            || self.status.metadata().get(metadata::ENFORCED).is_some_and(|enforced| enforced == "false")
     }
 
     /// Whether the cluster does not take an idempotency key with this call, for example below some feature level.
@@ -414,6 +416,7 @@ impl CallError {
     pub fn is_refusal(&self) -> bool {
         self.delivery == Delivery::Answered
             && !self.outcome_unknown()
+            && !self.is_not_enforced()
             && self.wrong_server().is_none()
             && matches!(
                 self.status.code(),
@@ -443,6 +446,8 @@ impl CallError {
         self.outcome() == Outcome::Unknown
     }
 }
+
+impl std::error::Error for CallError {}
 
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

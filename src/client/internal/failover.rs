@@ -102,6 +102,24 @@ pub struct Failover {
     has_events: bool,
 }
 
+/// The node that answered last, for a stream that stays there.
+#[derive(Clone)]
+pub struct ServingNode {
+    failover: Arc<Failover>,
+    at: usize,
+}
+
+impl ServingNode {
+    pub(crate) fn health(&self) -> BoxFuture<'_, Health> {
+        self.failover.health(self.at)
+    }
+
+    /// Lets later calls begin at another node.
+    pub(crate) fn pass_over(&self, cause: &str) {
+        self.failover.pass_over(self.at, cause);
+    }
+}
+
 #[derive(Debug)]
 struct Node {
     endpoint: String,
@@ -286,6 +304,11 @@ impl Failover {
     /// The position of the node that answered last.
     pub(crate) fn preferred(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
+    }
+
+    /// The node that answered last.
+    pub fn serving(self: &Arc<Self>) -> ServingNode {
+        ServingNode { failover: Arc::clone(self), at: self.preferred() }
     }
 
     /// Lets later calls begin after the node at position `at`, unless another node is preferred by now. The connection is replaced

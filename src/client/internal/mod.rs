@@ -7,10 +7,14 @@ mod endpoint;
 mod failover;
 mod proxy_errors;
 mod request_headers;
+mod watch_loop;
 
 pub use call_error::{CallError, CallKind, Fault};
 pub(crate) use connection::MAX_SILENCE;
 pub(crate) use endpoint::refuse_exposed_key;
 pub use endpoint::{HTTP, HTTPS, SetupError, TlsSource, authorization, endpoint};
-pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, Timeout};
-pub use request_headers::{Attempt, NodeChannel, RequestHeaders, random_idempotency_key, to_metadata};
+pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, ServingNode, Timeout};
+pub use request_headers::{
+    Attempt, NodeChannel, RequestHeaders, ask_to_await_revocations, random_idempotency_key, to_metadata,
+};
+pub use watch_loop::{OpenWatch, WatchAttempt, WatchError, WatchEvent, WatchEvents, WatchOptions, resuming_watch};

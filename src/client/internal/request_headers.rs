@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use quorate_core::model::IdempotencyKey;
+use quorate_wire::metadata;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -47,6 +48,12 @@ impl Interceptor for RequestHeaders {
         request.set_timeout(self.timeout);
         Ok(request)
     }
+}
+
+/// Makes a write wait until every node and edge enforces it, unless the write only grants.
+pub fn ask_to_await_revocations(headers: &mut MetadataMap) {
+    headers.insert(metadata::AWAIT, MetadataValue::from_static("required"));
+    headers.insert(metadata::AWAIT_IF, MetadataValue::from_static(metadata::REVOKING));
 }
 
 /// A key that no other write has. It is a UUID of version 4, the form in which nodes remember the key of a suspension or an undo.

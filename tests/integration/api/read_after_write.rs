@@ -53,7 +53,7 @@ async fn every_consistency_mode_answers_on_leader_and_followers() {
         // This node has applied all of it by now, so its own state says the same.
         let local = client.check(check, minimize()).await.unwrap();
         assert!(!local.allowed, "node {node}");
-        assert_eq!(client.check(check, None).await.unwrap().allowed, local.allowed, "no requirement is the least one");
+        assert!(!client.check(check, None).await.unwrap().allowed, "node {node}");
         // The zookie of an answer asks for the same answer again.
         assert_eq!(client.check(check, exactly(&full.at)).await.unwrap(), full);
 

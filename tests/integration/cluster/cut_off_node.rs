@@ -1,5 +1,5 @@
-//! Tests that a node without its cluster ages out the connections of its clients, and that a starting node does not. Watches,
-//! edges and connectors continue.
+//! Tests that a node without its cluster ages out the connections of its clients, and that a starting node does not. Edges
+//! and connectors continue, and a watch ends and can be resumed.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -122,7 +122,11 @@ async fn a_watch_an_edge_and_a_connector_lose_nothing_when_their_connections_age
     let address = &cluster.nodes[deaf].client_address;
 
     let edge = Edge::follow(address, KEY, &["--client-key", "asks", "--max-staleness", "1h"]).await;
-    let mut watch = cluster.client(deaf).watches.watch(WatchRequest::default()).await.expect("it begins").into_inner();
+    let watch_after = async |optional_start_cursor| {
+        let request = WatchRequest { optional_start_cursor, ..WatchRequest::default() };
+        cluster.client(deaf).watches.watch(request).await.expect("it begins").into_inner()
+    };
+    let mut watch = watch_after(None).await;
     let [mapping, source, log] = ["hr.toml", "changes.jsonl", "connector.log"].map(|name| edge.home.path().join(name));
     fs::write(&mapping, "source = \"hr\"\nrelations = [\"document#viewer\"]").expect("writable");
     let mut lines = File::create(&source).expect("writable");
@@ -149,6 +153,7 @@ async fn a_watch_an_edge_and_a_connector_lose_nothing_when_their_connections_age
     };
     grant("before");
     await_allowed("before").await;
+    let first = within("a change", SETTLE_LIMIT, watch.message()).await.expect("no error").expect("a message");
 
     cable.cut();
     cluster.client(0).write([touch("group:eng#member@user:tom")]).await.expect("the node lacks this entry");
@@ -156,6 +161,8 @@ async fn a_watch_an_edge_and_a_connector_lose_nothing_when_their_connections_age
     let is_cut_off = async || if run_at(&cluster, deaf, &["health"]).await.code == Some(1) { Ok(()) } else { Err(()) };
     eventually("the node is not ready", SETTLE_LIMIT, is_cut_off).await;
     tokio::join!(time_of(await_go_away(address)), await_long_stream(&edge));
+    let ended = within("the end of the watch", SETTLE_LIMIT, watch.message()).await.expect_err("the node is stale");
+    assert_eq!(ended.code(), tonic::Code::Unavailable);
     cable.mend();
     grant("after");
 
@@ -163,7 +170,9 @@ async fn a_watch_an_edge_and_a_connector_lose_nothing_when_their_connections_age
     for user in users {
         await_allowed(user).await;
     }
-    let mut watched = Vec::new();
+    let mut watched: Vec<_> =
+        first.updates.iter().flat_map(|update| &update.relationship).map(relationship_text).collect();
+    let mut watch = watch_after(first.changes_through).await;
     while watched.len() < users.len() {
         let event =
             within("a change", SETTLE_LIMIT, watch.message()).await.expect("no error").expect("the watch continues");

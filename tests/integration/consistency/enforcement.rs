@@ -8,11 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
 
-use crate::harness::wire::authzed::{
-    RelationshipUpdate, WriteRelationshipsRequest, WriteRelationshipsResponse, WriteSchemaRequest,
-};
+use crate::harness::wire::authzed::{RelationshipUpdate, WriteRelationshipsRequest, WriteSchemaRequest};
 use crate::harness::wire::cluster::follow_request::Message as Word;
 use crate::harness::wire::cluster::follow_response::Message as Told;
 use crate::harness::wire::cluster::{
@@ -156,16 +155,19 @@ async fn say(words: &mpsc::Sender<FollowRequest>, word: Word) {
     let _ = words.send(FollowRequest { message: Some(word) }).await;
 }
 
-/// A write that waits for the points, at most for this long.
-async fn write(client: &Client, update: RelationshipUpdate, limit: Duration) -> Response<WriteRelationshipsResponse> {
+/// A write that waits for the points, at most for this long. Returns the metadata of the answer, or of the error at the deadline.
+async fn write(client: &Client, update: RelationshipUpdate, limit: Duration) -> MetadataMap {
     let mut request = Request::new(WriteRelationshipsRequest { updates: vec![update], ..Default::default() });
     request.metadata_mut().insert("quorate-await", "enforced".parse().expect("plain text"));
     request.set_timeout(limit);
-    client.permissions.clone().write_relationships(request).await.expect("it is written, whoever is missing")
+    let answer = client.permissions.clone().write_relationships(request).await;
+    let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata).clone();
+    assert_eq!(said(&metadata, "quorate-enforced"), Some(if answer.is_ok() { "true" } else { "false" }), "{answer:?}");
+    metadata
 }
 
-fn said<'a, T>(response: &'a Response<T>, name: &str) -> Option<&'a str> {
-    response.metadata().get(name).map(|value| value.to_str().expect("plain text"))
+fn said<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {
+    metadata.get(name).map(|value| value.to_str().expect("plain text"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,8 +206,8 @@ async fn an_awaited_write_waits_for_live_enforcement_points_and_fences_silent_on
     let written = write(&far, touch(TUPLE), Duration::from_millis(800)).await;
     assert_eq!(said(&written, "quorate-enforced"), Some("false"));
     assert_eq!(said(&written, "quorate-missing-points"), Some("1: gateway"));
-    let zookie = written.into_inner().written_at.expect("the write took effect").token;
-    let waited = run_at(&cluster, leader, &["edge", "wait", &zookie]).await;
+    let zookie = said(&written, "quorate-zookie").expect("the write took effect");
+    let waited = run_at(&cluster, leader, &["edge", "wait", zookie]).await;
     assert_eq!(waited.code, Some(0), "{waited:?}");
     let status = run_at(&cluster, leader, &["edge", "status", "--json"]).await.json();
     assert_eq!(status["state"], "fenced", "{status}");
@@ -245,7 +247,7 @@ async fn an_awaited_write_waits_only_for_the_enforcement_points_that_it_affects(
     let mut request = Request::new(WriteSchemaRequest { schema });
     request.metadata_mut().insert("quorate-await", "enforced".parse().expect("plain text"));
     let written = near.schemas.clone().write_schema(request).await.expect("valid");
-    assert_eq!(said(&written, "quorate-enforced"), Some("true"));
+    assert_eq!(said(written.metadata(), "quorate-enforced"), Some("true"));
     let written = write(&far, touch(MEMBER), Duration::from_secs(2)).await;
     assert_eq!(said(&written, "quorate-missing-points"), Some("1: gateway"));
     point.0.lock().holds_on = false;

@@ -1,6 +1,7 @@
 //! The consistency levels, awaited writes, and watches.
 
 mod atomic_reads;
+mod defaults;
 mod enforcement;
 mod floors;
 mod freshness;

@@ -10,7 +10,8 @@ use quorate_core::model::{SchemaVersionId, StoreRef};
 use quorate_wire::metadata;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
-use super::calls::{AnswerMetadata, Connection};
+use super::awaited_writes::{AwaitedWrites, WaitFor};
+use super::calls::Connection;
 use super::past_query::PastQuery;
 use crate::duration::parse_timeout;
 use crate::failure::Failure;
@@ -61,9 +62,9 @@ pub struct ConnectionArgs {
     /// The released version of the schema that all calls name.
     #[arg(skip)]
     schema_version: Option<SchemaVersionId>,
-    /// The metadata of the last answer to a write, if writes wait for the enforcement points.
+    /// `None` if no write waits for the nodes and edges.
     #[arg(skip)]
-    awaited: Option<AnswerMetadata>,
+    awaited: Option<AwaitedWrites>,
     /// The request metadata that selects a past state, for all calls.
     #[arg(skip)]
     past: Option<Arc<PastQuery>>,
@@ -129,8 +130,11 @@ impl ConnectionArgs {
     /// Creates a connection to the cluster, without connecting yet. `default_timeout` applies if the user set no time
     /// limit.
     pub fn open(&self, default_timeout: Duration) -> Result<Connection, Failure> {
-        let default_timeout = if self.awaited.is_some() { default_timeout.max(AWAIT_TIMEOUT) } else { default_timeout };
-        self.connect(&self.endpoint, self.timeout.unwrap_or(default_timeout))
+        let mut connection = self.connect(&self.endpoint, self.timeout.unwrap_or(default_timeout))?;
+        if let Some(awaited) = connection.awaited.as_mut().filter(|_| self.timeout.is_none()) {
+            awaited.timeout = Some(default_timeout.max(AWAIT_TIMEOUT));
+        }
+        Ok(connection)
     }
 
     /// Creates a connection for one part of a command, with this time limit whatever the user set.
@@ -184,15 +188,14 @@ impl ConnectionArgs {
         connection
     }
 
-    /// Returns the same flags, for writes that are awaited: by the write itself, if the key may not wait for it
-    /// afterwards.
-    pub fn awaiting(&self) -> Self {
-        Self { awaited: Some(AnswerMetadata::default()), ..self.clone() }
+    /// Returns the same flags, for writes that are awaited.
+    pub(crate) fn awaiting(&self, wait_for: WaitFor) -> Self {
+        Self { awaited: Some(AwaitedWrites { wait_for, timeout: None, answer: Arc::default() }), ..self.clone() }
     }
 
     /// The metadata of the last answer to a write that waits for enforcement points.
     pub fn write_answer_metadata(&self) -> Option<MetadataMap> {
-        self.awaited.as_ref()?.lock().clone()
+        self.awaited.as_ref()?.answer.lock().clone()
     }
 
     /// The store that the user named.

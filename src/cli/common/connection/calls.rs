@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use quorate_client::internal::{Attempt, Failover, Timeout, authorization};
 use quorate_io::GrpcEndpoint;
 use quorate_wire::metadata;
-use quorate_wire::quorate::v1::WaitEnforcedRequest;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
+use super::awaited_writes::AwaitedWrites;
 use super::node_client::NodeClient;
 use super::past_query::PastQuery;
 use crate::call_error::{CallError, CallKind};
@@ -19,19 +17,16 @@ use crate::failure::Failure;
 use crate::idempotency_key::{KeyUse, WriteKey};
 use crate::tls::TlsArgs;
 
-/// The metadata of an answer, shared with the code that reads it later.
-pub(super) type AnswerMetadata = Arc<Mutex<Option<MetadataMap>>>;
-
 /// The endpoints of one cluster. Cheap to share: connections are made once and kept.
 #[derive(Clone)]
 pub struct Connection {
-    failover: Arc<Failover>,
+    pub(super) failover: Arc<Failover>,
     /// What every request carries, such as the key and the store.
     pub(super) metadata: MetadataMap,
     /// What all calls say about the past.
     pub(super) past: Option<Arc<PastQuery>>,
-    /// The metadata of the last answer to a write, if writes wait for the enforcement points.
-    pub(super) awaited: Option<AnswerMetadata>,
+    /// `None` if no write waits for the nodes and edges.
+    pub(super) awaited: Option<AwaitedWrites>,
 }
 
 impl Connection {
@@ -152,39 +147,19 @@ impl Connection {
         F: Fn(NodeClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut awaited = self.awaited.as_ref().filter(|_| kind != CallKind::Read);
-        if awaited.is_some() && self.may_wait_afterwards().await? {
-            awaited = None;
-        }
         let mut metadata = self.metadata.clone();
         if let Some(key) = key {
             metadata.insert(metadata::IDEMPOTENCY_KEY, key.to_metadata());
         }
-        if awaited.is_some() {
-            metadata.insert(metadata::AWAIT, MetadataValue::from_static("enforced"));
-        }
-        let response = self.failover.call(kind, |attempt| self.attempt(attempt, &metadata, &call)).await?;
-        if let Some(awaited) = awaited {
-            *awaited.lock() = Some(response.metadata().clone());
-        }
-        Ok(response.into_inner())
-    }
-
-    /// Whether the key may wait for a write in a call of its own, which earlier nodes grant only to the scope `read`. Then the
-    /// command can say at once that the write is done. A request without a zookie is invalid only for such a key.
-    fn may_wait_afterwards(&self) -> BoxFuture<'_, Result<bool, CallError>> {
-        Box::pin(async move {
-            let call =
-                |node: NodeClient| async move { node.edges().wait_enforced(WaitEnforcedRequest::default()).await };
-            match self.failover.call(CallKind::Read, |attempt| self.attempt(attempt, &self.metadata, &call)).await {
-                Err(error) if error.reached_no_server() => Err(error),
-                answer => Ok(answer.is_err_and(|error| error.code() == Code::InvalidArgument)),
-            }
-        })
+        let response = match self.awaited.as_ref().filter(|_| kind != CallKind::Read) {
+            Some(awaited) => self.send_awaited(awaited, kind, metadata, &call).await,
+            None => self.failover.call(kind, |attempt| self.attempt(attempt, &metadata, &call)).await,
+        };
+        Ok(response?.into_inner())
     }
 
     /// Makes a call on one node. An answer to a query about the past counts only if it is about the past too.
-    async fn attempt<T, F, Answer>(
+    pub(super) async fn attempt<T, F, Answer>(
         &self,
         attempt: Attempt,
         metadata: &MetadataMap,

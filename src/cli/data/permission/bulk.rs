@@ -87,7 +87,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
             let Some(batch) = batches.next().await else { return Ok(None) };
             let batch = batch.map_err(|error| Failure::usage(error.to_string()))?;
             let answer = loop {
-                let request = request(&batch, &consistency.to_wire(), args.context.to_wire().as_ref());
+                let request = request(&batch, consistency.to_wire(), args.context.to_wire().as_ref());
                 match ask(&cluster, &consistency, request).await {
                     Err(failure) if consistency.unpin(&failure) => {}
                     answer => break answer,
@@ -136,7 +136,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: BulkArgs) -> Result<E
 
 fn request(
     batch: &Batch<TupleKey>,
-    consistency: &Consistency,
+    consistency: Option<Consistency>,
     context: Option<&Struct>,
 ) -> CheckBulkPermissionsRequest {
     let item = |key: &TupleKey| CheckBulkPermissionsRequestItem {
@@ -145,11 +145,7 @@ fn request(
         subject: Some(subject_to_wire(&key.subject)),
         context: context.cloned(),
     };
-    CheckBulkPermissionsRequest {
-        consistency: Some(consistency.clone()),
-        items: batch.items.iter().map(item).collect(),
-        with_tracing: false,
-    }
+    CheckBulkPermissionsRequest { consistency, items: batch.items.iter().map(item).collect(), with_tracing: false }
 }
 
 pub(super) async fn ask(

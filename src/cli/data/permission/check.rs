@@ -75,7 +75,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: CheckArgs) -> Res
         return content_change(connection, args).await;
     }
     let request = CheckPermissionRequest {
-        consistency: Some(args.consistency.to_wire()?),
+        consistency: args.consistency.to_wire()?,
         resource: Some(object_to_wire(&args.resource)),
         permission: args.permission.as_str().to_owned(),
         subject: Some(subject_to_wire(&args.subject)),
@@ -93,7 +93,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: CheckArgs) -> Res
     let proof = answer.debug_trace.as_ref().and_then(explain::proof_in);
     let exit = print(connection, &decided, &zookie, proof.as_ref())?;
     if let Some(debug) = answer.debug_trace.as_ref().filter(|_| !connection.json) {
-        let consistency = args.consistency.to_wire()?;
+        let consistency = args.consistency.to_wire_or_full()?;
         proof_writes::lines(&cluster, &consistency, debug).await.into_iter().try_for_each(print_line)?;
     }
     Ok(exit)

@@ -38,7 +38,7 @@ pub(super) struct ExpandArgs {
 pub(super) async fn run(connection: &ConnectionArgs, args: ExpandArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
     let request = ExpandPermissionTreeRequest {
-        consistency: Some(args.consistency.to_wire()?),
+        consistency: args.consistency.to_wire()?,
         resource: Some(object_to_wire(&args.resource)),
         permission: args.permission.to_string(),
     };

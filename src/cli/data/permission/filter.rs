@@ -123,7 +123,7 @@ fn to_request(args: &FilterArgs) -> Result<FilterResourcesRequest, Failure> {
     let renamed = columns.values().filter_map(|it| Some((it.relation.to_string(), it.name.clone()?)));
     let described = columns.values().filter_map(|it| Some((it.relation.to_string(), it.description.clone()?)));
     Ok(FilterResourcesRequest {
-        consistency: Some(args.consistency.to_wire()?),
+        consistency: args.consistency.to_wire()?,
         resource_object_type: args.resource_type.to_string(),
         permission: args.permission.to_string(),
         subject: Some(subject_to_wire(&args.subject)),

@@ -120,7 +120,7 @@ pub(super) async fn run(
     if rows.is_empty() && misfits.is_empty() {
         return Err(Failure::new("the table has no rows, so nothing was verified"));
     }
-    let mut consistency = BatchConsistency::new(request.consistency.clone().unwrap_or_default());
+    let mut consistency = BatchConsistency::new(request.consistency.clone());
     consistency.pin(&filtered_at.unwrap_or_default().token);
     let compared = if misfits.is_empty() { &rows[..] } else { &[] };
     let checks = check(&cluster, consistency, &request, language, &columns[0], compared).await?;
@@ -191,8 +191,7 @@ async fn check<'r>(
     for ids in ids.chunks(CHECKS_PER_REQUEST) {
         let answer = loop {
             let items = ids.iter().map(item).collect();
-            let asked =
-                CheckBulkPermissionsRequest { consistency: Some(consistency.to_wire()), items, with_tracing: false };
+            let asked = CheckBulkPermissionsRequest { consistency: consistency.to_wire(), items, with_tracing: false };
             match bulk::ask(cluster, &consistency, asked).await {
                 Err(failure) if consistency.unpin(&failure) => {}
                 answer => break answer?,

@@ -64,7 +64,7 @@ pub(super) struct LookupResourcesArgs {
 pub(super) async fn run(connection: &ConnectionArgs, args: LookupResourcesArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
     let request = LookupResourcesRequest {
-        consistency: Some(args.consistency.to_wire()?),
+        consistency: args.consistency.to_wire()?,
         resource_object_type: args.resource_type.to_string(),
         permission: args.permission.to_string(),
         subject: Some(subject_to_wire(&args.subject)),
@@ -224,7 +224,7 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
     let connection = &args.consistency.ask(connection).await?;
     let (subject_type, relation) = &args.subjects;
     let request = LookupSubjectsRequest {
-        consistency: Some(args.consistency.to_wire()?),
+        consistency: args.consistency.to_wire()?,
         resource: Some(object_to_wire(&args.resource)),
         permission: args.permission.to_string(),
         subject_object_type: subject_type.to_string(),

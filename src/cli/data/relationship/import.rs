@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_cli_common::await_enforced::NoWaitArgs;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::id_spelling;
@@ -94,6 +95,8 @@ pub(super) struct ImportArgs {
     dry_run: bool,
     #[command(flatten)]
     reason: ReasonArgs,
+    #[command(flatten)]
+    waits: NoWaitArgs,
 }
 
 impl ImportArgs {
@@ -116,7 +119,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         return super::import_check::run(connection, args.open(values)?).await;
     }
     let written = &WrittenRange::new(&WriteKey::random());
-    let cluster = written.tag(&args.reason.add_to(connection)).open(TIMEOUT)?;
+    let cluster = args.waits.ask(&written.tag(&args.reason.add_to(connection))).open(TIMEOUT)?;
     let RelationshipFile { records, size, unit } = args.open(values)?;
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.

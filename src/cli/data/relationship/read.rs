@@ -62,7 +62,7 @@ impl ReadArgs {
         let limit =
             self.limit.and_then(|limit| u32::try_from(limit).ok()).filter(|l| *l as usize <= limits::READ_LIMIT);
         Ok(ReadRelationshipsRequest {
-            consistency: Some(self.consistency.to_wire()?),
+            consistency: self.consistency.to_wire()?,
             relationship_filter,
             optional_limit: limit.unwrap_or(0),
             optional_cursor: None,

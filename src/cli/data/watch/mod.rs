@@ -5,22 +5,19 @@
 
 mod print;
 
-use std::time::Duration;
-
+use futures::StreamExt as _;
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, WatchEvent, WatchOptions};
 use quorate_cli_common::consistency::parse_zookie;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::note;
 use quorate_cli_common::past::{PastArgs, parse_past_time};
 use quorate_cli_common::wait_notes::WaitNotes;
-use quorate_core::model::{Backoff, TimestampMs};
+use quorate_core::model::TimestampMs;
 use quorate_wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::GetFloorsRequest;
-use tonic::metadata::MetadataValue;
-use tonic::{Request, Status};
 
 use self::print::Printer;
 use crate::relationship::FilterArgs;
@@ -37,9 +34,6 @@ continue. Without --zookie, the watch begins now. If a node fails, the watch con
 changes. Ctrl-C stops it and prints the zookie from which to continue.
 
 Written relationships are shown as touches, whether or not they existed.";
-
-/// The pauses between attempts to continue.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// The arguments of `quorate watch`.
 #[derive(Debug, clap::Args)]
@@ -79,7 +73,7 @@ pub(super) async fn run(mut args: WatchArgs) -> Result<Exit, Failure> {
             (None, None) => newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await?,
         },
         printer: Printer::new(args.connection.json, args.checkpoints, args.records || args.at.is_some()),
-        cluster: args.connection.open_streams()?,
+        cluster: args.connection.with_metadata(metadata::WATCH_RECORDS, "true").open_streams()?,
         args,
     };
     let began = watch.after.clone();
@@ -117,72 +111,42 @@ struct Watch {
     printer: Printer,
 }
 
-enum StreamEnd {
-    OutputClosed,
-    Failed(CallError),
-}
-
 impl Watch {
     /// Watches until nobody reads the output any more, or a permanent error occurs.
     async fn follow(&mut self) -> Result<(), Failure> {
-        let mut backoff = BACKOFF;
-        let mut was_there = false;
-        let mut notes = WaitNotes::default();
-        loop {
-            let before = self.after.clone();
-            let StreamEnd::Failed(error) = self.listen(&mut was_there).await? else { return Ok(()) };
-            // An error in the first attempt is probably caused by the command line.
-            if !was_there || !(error.is_transient() || error.is_unexplained()) {
-                return Err(error.into());
-            }
-            if self.after != before {
-                backoff.reset();
-            }
-            if backoff.is_reset() {
-                note(format_args!("the watch was interrupted and continues: {}", Failure::from(error).message()));
-                notes = WaitNotes::default();
-            } else {
-                notes.note(error.to_string());
-            }
-            tokio::time::sleep(backoff.next_pause()).await;
-        }
-    }
-
-    /// Prints the messages of one stream.
-    async fn listen(&mut self, was_there: &mut bool) -> Result<StreamEnd, Failure> {
-        let request = self.request();
-        let wants_existing = self.after.is_empty();
-        let stream = self.cluster.read(async |node| {
-            let mut request = Request::new(request.clone());
-            request.metadata_mut().insert(metadata::WATCH_RECORDS, MetadataValue::from_static("true"));
-            if wants_existing {
-                request.metadata_mut().insert(metadata::WATCH_SNAPSHOT, MetadataValue::from_static("true"));
-            }
-            begun(node.watches().watch(request)).await
-        });
-        let mut stream = match stream.await {
-            Ok(stream) => stream,
-            Err(error) => return Ok(StreamEnd::Failed(error)),
-        };
-        *was_there = true;
-        loop {
-            let message = match stream.message().await {
-                Ok(Some(message)) => message,
-                Ok(None) => {
-                    return Ok(StreamEnd::Failed(CallError::in_stream(Status::unavailable(
-                        "the node ended the watch",
-                    ))));
+        let mut events = self.cluster.watch(WatchOptions::new(self.request()));
+        let mut was_opened = false;
+        // `None` unless the watch was interrupted after its last message.
+        let mut notes = None::<WaitNotes>;
+        while let Some(event) = events.next().await {
+            match event {
+                WatchEvent::Opened => was_opened = true,
+                WatchEvent::Message(message) => {
+                    notes = None;
+                    let through = message.changes_through.clone().unwrap_or_default().token;
+                    if self.printer.show(message)?.is_abandoned() {
+                        break;
+                    }
+                    if !through.is_empty() {
+                        self.after = through;
+                    }
                 }
-                Err(status) => return Ok(StreamEnd::Failed(CallError::in_stream(status))),
-            };
-            let through = message.changes_through.clone().unwrap_or_default().token;
-            if self.printer.show(message)?.is_abandoned() {
-                return Ok(StreamEnd::OutputClosed);
-            }
-            if !through.is_empty() {
-                self.after = through;
+                // An error in the first attempt is probably caused by the command line.
+                WatchEvent::Interrupted(error) if !was_opened => return Err(error.into()),
+                WatchEvent::Interrupted(error) => match &mut notes {
+                    Some(notes) => notes.note(error.to_string()),
+                    None => {
+                        note(format_args!(
+                            "the watch was interrupted and continues: {}",
+                            Failure::from(error).message()
+                        ));
+                        notes = Some(WaitNotes::default());
+                    }
+                },
+                WatchEvent::Failed(error) => return Err(CallError::from(error).into()),
             }
         }
+        Ok(())
     }
 
     fn request(&self) -> WatchRequest {

@@ -10,17 +10,16 @@ use std::time::{Duration, Instant};
 
 pub(super) use export::{ExportPosition, Page, Pages};
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, parse_endpoint};
+use quorate_cli_common::connection::{Connection, WatchEvents, WatchOptions, parse_endpoint, resuming_watch};
 use quorate_cli_common::consistency::{exactly, fully_consistent};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::tls::TlsArgs;
 use quorate_core::model::StoreRef;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem, CheckBulkPermissionsResponse,
-    ReadRelationshipsRequest, ReadSchemaRequest, Relationship, RelationshipFilter, WatchKind, WatchRequest,
-    WatchResponse, ZedToken,
+    ReadRelationshipsRequest, ReadSchemaRequest, Relationship, RelationshipFilter, WatchKind, WatchRequest, ZedToken,
 };
-use tonic::{Code, Streaming};
+use tonic::Code;
 
 mod export;
 
@@ -77,8 +76,8 @@ impl Source {
         Pages::new(Arc::clone(&self.streams), token, types, position)
     }
 
-    /// Watches the changes after `token`, transaction by transaction. This may return only after the first change.
-    pub(super) async fn watch(&self, token: &str) -> Result<Streaming<WatchResponse>, CallError> {
+    /// Watches the changes after `token`, transaction by transaction. `object_type` is a type that the schema of that state has.
+    pub(super) fn watch(&self, token: &str, object_type: &str) -> WatchEvents {
         let kinds =
             [WatchKind::IncludeRelationshipUpdates, WatchKind::IncludeSchemaUpdates, WatchKind::IncludeCheckpoints];
         let request = WatchRequest {
@@ -86,7 +85,18 @@ impl Source {
             optional_update_kinds: kinds.map(i32::from).to_vec(),
             ..WatchRequest::default()
         };
-        self.streams.read(async |node| node.watches().watch(request.clone()).await).await
+        let (source, object_type) = (self.clone(), object_type.to_owned());
+        resuming_watch(WatchOptions::new(request), move |attempt| {
+            let (source, object_type) = (source.clone(), object_type.clone());
+            Box::pin(async move {
+                let start = attempt.request.optional_start_cursor.clone().unwrap_or_default();
+                match source.probe(&start.token, &object_type).await {
+                    // The watch itself reports any other error that affects it.
+                    Err(error) if error.code() == Code::OutOfRange || error.is_transient() => Err(error),
+                    Ok(()) | Err(_) => source.streams.open_watch(attempt).await,
+                }
+            })
+        })
     }
 
     /// Fails with OUT_OF_RANGE if the source no longer has the state of `token`. With some databases, SpiceDB would

@@ -70,7 +70,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<
         let answer = loop {
             let request = CheckUnderSchemaRequest {
                 schema: Some(schema.clone()),
-                consistency: Some(consistency.to_wire()),
+                consistency: consistency.to_wire(),
                 items: part.iter().map(|(_, item)| item.clone()).collect(),
             };
             let request = || consistency.request(ProofForm::Typed.request(request.clone()));
