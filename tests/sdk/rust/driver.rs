@@ -20,8 +20,6 @@ use serde_json::{Value, json};
 use crate::arguments::{Spelling, context, list, seconds, text, time};
 use crate::results::fields;
 
-/// What the manual asks for awaited writes.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE_SIZE: u32 = 1_000;
 
 /// The result of a call, or the fields of its error.
@@ -30,8 +28,7 @@ type Answer = Result<Value, Value>;
 #[derive(Clone)]
 struct Connection {
     client: Client,
-    wait_timeout: Duration,
-    is_fully_consistent: bool,
+    is_fast: bool,
     spelling: Spelling,
 }
 
@@ -43,7 +40,7 @@ macro_rules! query {
         let query = $query.context(&context(&$options["context"])).relationships(&contextual);
         match $options["at_least"].as_str() {
             Some(zookie) => query.at_least_as_fresh(zookie),
-            None if $connection.is_fully_consistent => query.fully_consistent(),
+            None if $connection.is_fast => query.minimize_latency(),
             None => query,
         }
     }};
@@ -105,24 +102,25 @@ impl Connection {
 
     async fn write(&self, call: &str, args: &Value, options: &Value) -> Result<String, Error> {
         let spelling = self.spelling;
-        let (client, mut write) = match call {
+        let write = match call {
             "grant" => {
                 let relationship = spelling.relationship(&json!({ "$": "touch", "args": args, "options": options }));
-                (self.client.clone(), Write::new().touch_relationship(relationship))
+                Write::new().touch_relationship(relationship)
             }
-            "revoke" => {
-                let write = Write::new().delete(&spelling.object(&args[0]), text(&args[1]), spelling.subject(&args[2]));
-                (self.client.with_timeout(self.wait_timeout), write.await_enforced())
-            }
+            "revoke" => Write::new().delete(&spelling.object(&args[0]), text(&args[1]), spelling.subject(&args[2])),
             _ => {
-                let relationships = list(&args[0]).iter().map(|it| spelling.relationship(it));
-                (self.client.clone(), relationships.fold(Write::new(), Write::touch_relationship))
+                list(&args[0]).iter().map(|it| spelling.relationship(it)).fold(Write::new(), Write::touch_relationship)
             }
+        };
+        let mut write = match options["wait"].as_bool() {
+            Some(true) => write.await_enforced(),
+            Some(false) => write.no_wait(),
+            None => write,
         };
         if let Some(key) = options["idempotency_key"].as_str() {
             write = write.idempotency_key(key);
         }
-        client.write(&write).await
+        self.client.write(&write).await
     }
 
     /// The writes that take no `Write`.
@@ -277,14 +275,15 @@ impl Driver {
         if let Some(timeout) = seconds(&options["timeout"]) {
             builder = builder.timeout(timeout);
         }
-        let wait_timeout = seconds(&options["wait_timeout"]);
-        if let Some(timeout) = wait_timeout {
+        if let Some(timeout) = seconds(&options["wait_timeout"]) {
             builder = builder.wait_timeout(timeout);
+        }
+        if options["wait"] == false {
+            builder = builder.no_wait();
         }
         Ok(Connection {
             client: builder.build()?,
-            wait_timeout: wait_timeout.unwrap_or(WAIT_TIMEOUT),
-            is_fully_consistent: options["consistency"] != "fast",
+            is_fast: options["consistency"] == "fast",
             spelling: Spelling { escapes: options["escape_ids"] == true },
         })
     }
