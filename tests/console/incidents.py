@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from browser import Browser, wait
 from harness import call
-from pages import BINARY, ENTER, HOME, KEY, MARKUP, TAB, ask, go, index_of, picture, quorate, texts
+from pages import BINARY, ENTER, HOME, KEY, MARKUP, TAB, ask, go, index_of, pictures, quorate, texts
 from workbench import address, touch
 
 SCHEMA = """definition user {}
@@ -50,13 +50,6 @@ def changes_later(browser: Browser, then: float, minutes: int) -> None:
     """Opens Changes as if the time `then` were so many minutes ago."""
     browser.run("const now = arguments[0]; Date.now = () => now", int(then * 1000) + minutes * 60_000)
     go(browser, "changes")
-
-
-def pictures(browser: Browser, name: str) -> None:
-    for width in (390, 1280):
-        browser.size(width, 900)
-        assert browser.run("return document.documentElement.scrollWidth") <= width
-        picture(browser, f"{name}-{width}-light")
 
 
 def changes_open_with_the_last_hour_and_can_be_undone(browser: Browser) -> None:

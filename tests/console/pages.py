@@ -72,3 +72,11 @@ def texts(browser: Browser, selector: str) -> list[str]:
 def picture(browser: Browser, name: str) -> None:
     os.makedirs(PICTURES, exist_ok=True)
     browser.picture(f"{PICTURES}/{name}.png")
+
+
+def pictures(browser: Browser, name: str) -> None:
+    """On a telephone, where nothing may be wider than the screen, and on a desktop."""
+    for width in (390, 1280):
+        browser.size(width, 900)
+        assert browser.run("return document.documentElement.scrollWidth") <= width
+        picture(browser, f"{name}-{width}-light")

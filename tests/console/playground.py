@@ -242,7 +242,7 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     wait("a newer link", lambda: browser.run("return location.hash") != older)
     # A reload waits for no pause in typing, and opens the address that it began with.
     enter(browser, "check", "document:plan#view@user:eva")
-    browser.run("history.replaceState(null, '', arguments[0])", older)
+    browser.run("history.replaceState(history.state, '', arguments[0])", older)
     browser.reload()
     kept = [value(browser, "schema"), value(browser, "check")]
     assert kept == [example, "document:plan#view@user:eva"], kept

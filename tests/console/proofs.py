@@ -37,26 +37,6 @@ definition node {
 }"""
 INVARIANTS = "#play-invariants-findings"
 
-# Lets a function of the test stand between the page and the node's call for validation, until the next reload.
-INTERCEPT = """const ask = window.fetch;
-window.fetch = async (path, options) => {
-    if (path !== '/quorate/v1/validate') return ask(path, options);
-    const node = async (body) => {
-        const response = await ask(path, { ...options, body: JSON.stringify(body) });
-        if (!response.ok) throw response;
-        return response.json();
-    };
-    return between(JSON.parse(options.body), node).then((answer) => Response.json(answer), (response) => response);
-};"""
-
-# What a node without proofs does: it refuses unknown members of a request and of a file.
-EARLIER_NODE = """async function between(body, node) {
-    if (body.check || body.compareWith) throw Response.json({ message: 'unrecognized field name' }, { status: 400 });
-    body.files[0].text = body.files[0].text.replace(/^invariants:/m, 'unknown:');
-    const { invariants, assumptions, ...answer } = await node(body);
-    return { ...answer, problems: answer.problems.map(({ relationships, check, ...problem }) => problem) };
-}"""
-
 
 def checked(browser: Browser, expected: str) -> None:
     """Waits for this answer to the newest check."""
@@ -193,28 +173,9 @@ def the_difference_to_the_live_schema_has_examples(browser: Browser) -> None:
     assert "// only in the live schema: " in value(browser, "relationships")
 
 
-def a_node_without_proofs_still_validates(browser: Browser) -> None:
-    begin(browser)
-    browser.run(EARLIER_NODE + INTERCEPT)
-    try:
-        enter(browser, "invariants", "- 'document: owner => view'")
-        validated(browser, "All 3 assertions hold; invariants are not judged")
-        enter(browser, "check", "document:plan#view@user:ada")
-        enter(browser, "relationships", "document:plan#owner@user:ada")
-        validated(browser, "1 problem; invariants are not judged")
-        browser.sees("earlier version", INVARIANTS)
-        browser.sees("earlier version", "#play-checked")
-        activate(browser, "#play-compare")
-        compared(browser, "Not compared")
-    finally:
-        browser.reload()
-        browser.find("#play-schema")
-
-
 STEPS = (
     a_failed_assertion_and_a_check_say_why,
     invariants_get_four_answers_and_an_example_loads,
     an_example_for_a_model_loads_with_its_values,
     the_difference_to_the_live_schema_has_examples,
-    a_node_without_proofs_still_validates,
 )

@@ -7,7 +7,10 @@ import sys
 import traceback
 
 import accessibility
+import drafts
 import incidents
+import long_lists
+import outages
 import playground
 import proofs
 import workbench
@@ -189,14 +192,17 @@ def a_condition_says_what_it_needs(browser):
 
 
 def invalid_checks_show_their_errors(browser):
-    ask(browser, f"document:{MARKUP}", "view", "user:eve")
+    ask(browser, f"{MARKUP}:safe", "view", "user:eve")
     wait("an error", lambda: browser.has(".outcome .notice.bad"))
+    ask(browser, f"document:{MARKUP}", "view", "user:eve")
+    browser.sees("Denied", ".answer")
+    assert not browser.has("main img")
     ask(browser, "document:safe", "view", "user:eve", "{")
     browser.sees("The context is not valid JSON", ".outcome")
     ask(browser, "document:safe", "absent", "user:eve")
     browser.sees("UNKNOWN_RELATION_OR_PERMISSION", ".outcome")
     browser.size(390, 900)
-    ask(browser, f"document:{'a-long-name' * 20}!", "view", "user:eve")
+    ask(browser, f"{'a-long-name' * 20}!:safe", "view", "user:eve")
     box = browser.run("const box = document.querySelector('.outcome .notice.bad'); return [box.scrollWidth, box.clientWidth]")
     browser.picture(f"{PICTURES}/mistake-390-light.png")
     browser.size(1280, 900)
@@ -437,7 +443,7 @@ STEPS = (
     changes_appear_as_they_happen,
     enforcement_points_show_their_state_and_mode,
     workbench.the_access_page_lists_subjects_with_their_paths,
-    workbench.the_first_thousand_subjects_are_shown,
+    workbench.a_query_names_no_consistency_unless_one_is_chosen,
     workbench.objects_come_in_pages_of_one_state,
     workbench.relationships_lead_from_link_to_link,
     workbench.the_past_is_read_at_a_zookie,
@@ -452,7 +458,9 @@ STEPS = (
     workbench.nothing_jumps_on_a_telephone,
     workbench.each_node_has_its_last_hour,
     *incidents.STEPS,
+    *long_lists.STEPS,
     *playground.STEPS,
+    *drafts.STEPS,
     *proofs.STEPS,
     names_never_become_markup,
     pictures_are_taken,
@@ -465,6 +473,7 @@ STEPS = (
     another_store_can_be_looked_at,
     an_openfga_model_is_a_graph_too,
     workbench.a_key_of_one_store_sees_all_but_the_cluster,
+    *outages.STEPS,
     accessibility.contrast_labels_and_headings_are_accessible,
 )
 

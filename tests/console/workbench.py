@@ -78,16 +78,6 @@ def the_access_page_lists_subjects_with_their_paths(browser: Browser) -> None:
     browser.sees("No user has view on document:none", ".outcome")
 
 
-def the_first_thousand_subjects_are_shown(browser: Browser) -> None:
-    touch([f"document:popular#viewer@user:u{number}" for number in range(1000)])
-    go(browser, "access?resource=document:popular&permission=view&type=user")
-    browser.sees("1,000 total", ".list header")
-    touch(["document:popular#viewer@user:one-more"])
-    submit(browser)
-    browser.sees("The first 1,000", ".list header")
-    assert len(set(texts(browser, ROWS))) == 1000
-
-
 def objects_come_in_pages_of_one_state(browser: Browser) -> None:
     reports = [f"document:report-{number:03}" for number in range(119)]
     touch([f"{report}#viewer@user:pia" for report in reports])
@@ -108,10 +98,20 @@ def objects_come_in_pages_of_one_state(browser: Browser) -> None:
     browser.sees(f"{seen[60]}#viewer@user:pia", ".entry[open] .way")
 
 
+def a_query_names_no_consistency_unless_one_is_chosen(browser: Browser) -> None:
+    for mode, expected in (("", None), ("&mode=minimize", {"minimizeLatency": True}), ("&mode=full", {"fullyConsistent": True})):
+        go(browser, WHO + mode)
+        rows_are(browser, ["user:ada"])
+        browser.gather()
+        *_, last = (request for request in browser.requests if request["url"].endswith("/permissions/subjects"))
+        assert json.loads(last["postData"]).get("consistency") == expected, last["postData"]
+
+
 def relationships_lead_from_link_to_link(browser: Browser) -> None:
     page(browser, "relationships")
     submit(browser, object="user:ivo")
     browser.sees("group:interns", "#named")
+    assert not browser.has("#own"), "a person has no empty list above the one that matters"
     for link, section, expected in (
         ("group:interns", "#named", "group:staff"),
         ("group:staff", "#named", "folder:plans"),
@@ -396,6 +396,17 @@ def escaped_ids_have_their_text_beside_them(browser: Browser) -> None:
         browser.click(".entry summary")
         browser.sees("Q3 plan", ".way")
         picture(browser, "escaped-1280-light")
+
+        ask(browser, "record:Q3 plan", "reader", "user:ann@example.com")
+        browser.sees("Allowed", ".answer")
+        browser.sees("record:Q3=20plan and user:ann=40example=2Ecom", ".outcome")
+        picture(browser, "typed-id-1280-light")
+        go(browser, "access?list=objects&subject=user:ann@example.com&type=record&permission=reader")
+        rows_are(browser, ["record:Q3=20plan"])
+        go(browser, "access?resource=record:Q3+plan&permission=reader")
+        rows_are(browser, [f"user:{name}" for name in ids])
+        go(browser, "relationships?object=user:ann@example.com")
+        browser.sees("record:Q3=20plan", "#named")
     finally:
         go(browser, "cluster?store=default")
         browser.sees("default", "#store")
@@ -528,4 +539,6 @@ def a_key_of_one_store_sees_all_but_the_cluster(browser: Browser) -> None:
             browser.find("#bar:not([hidden])")
             page(browser, "changes")
             browser.sees(shown, "main")
-        browser.open("about:blank")
+    # A key that gets no overview learns of the node's death, too.
+    browser.sees("This node has not answered since", "#outage")
+    browser.open("about:blank")

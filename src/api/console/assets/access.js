@@ -6,13 +6,10 @@ import { check, decisionOf } from "./explain.js";
 import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, queryForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
 import { inPlain, objectLink, objectOf, subjectOf, typeOf } from "./names.js";
-import { nothing, paged } from "./pager.js";
+import { BATCH, batchOf, nothing, paged } from "./pager.js";
 import { explanationOf, proofTree, suspension } from "./proof.js";
 import { recordsOf } from "./records.js";
 
-/** Subjects come without a cursor, so there are no pages of them. */
-const MAX_SUBJECTS = 1000;
-const SHOWN_EXCEPTIONS = 100;
 const CONDITIONAL = "LOOKUP_PERMISSIONSHIP_CONDITIONAL_PERMISSION";
 
 /** The check of a row, in the state of its list. If that can no longer be read, as under a floor, in a newer one. */
@@ -22,10 +19,12 @@ async function checkRow(query, zookie, signal) {
   return check(query, signal, exact).catch(() => check({ ...query, mode: "fresh", zookie: zookie.token }, signal));
 }
 
+/** A wildcard cannot be checked. An id that no relationship names has just what everybody has. */
+const anybody = (type) => `${type}:anybody-${crypto.getRandomValues(new Uint32Array(2)).join("")}`;
+
 async function way(query, zookie, name, signal) {
   const isEverybody = query.subject.endsWith(":*");
-  // A wildcard cannot be checked. An id that no relationship names has just what everybody has.
-  const subject = isEverybody ? query.subject.replace(/\*$/, `anybody-${crypto.getRandomValues(new Uint32Array(2)).join("")}`) : query.subject;
+  const subject = isEverybody ? anybody(typeOf(query.subject)) : query.subject;
   const answer = await checkRow({ ...query, subject }, zookie, signal);
   const when = whenOf(query);
   const explanation = explanationOf(answer);
@@ -47,7 +46,7 @@ async function way(query, zookie, name, signal) {
 const condition = ({ permissionship, partialCaveatInfo }) =>
   permissionship === CONDITIONAL && h("span", { class: "tag open" }, `depends on ${(partialCaveatInfo?.missingRequiredContext ?? []).join(", ") || "the context"}`);
 
-/** One row. Its check is made when it is first opened, and again if that failed. */
+/** One row. Its check is made when it is first opened, and again if that failed. `more()` gives what stands above the path. */
 function row(name, query, zookie, signal, tags, more) {
   const body = h("div", { class: "way" }, quiet("p", "Looking for the path…"));
   let isKnown = false;
@@ -55,36 +54,51 @@ function row(name, query, zookie, signal, tags, more) {
     if (!target.open || isKnown) return;
     isKnown = true;
     const failed = (error) => ((isKnown = false), errorNotice(error));
-    fillWith(body, more, await way(query, zookie, name, signal).catch(failed));
+    fillWith(body, await more?.(), await way(query, zookie, name, signal).catch(failed));
   };
   return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, code(name), inPlain(name), tags), body);
 }
 
 function exceptions(type, excluded, when) {
-  const shown = excluded.slice(0, SHOWN_EXCEPTIONS).map((it) => code(objectLink(`${type}:${it.subjectObjectId}`, when), condition(it)));
-  const more = excluded.length - shown.length;
-  return h("p", { class: "chips except" }, h("span", { class: "label" }, "Except"), shown, more > 0 && quiet("span", `and ${count(more)} more`));
+  const name = (it) => code(objectLink(`${type}:${it.subjectObjectId}`, when), condition(it));
+  const draw = (shown) => h("p", { class: "chips except" }, h("span", { class: "label" }, "Except"), shown.map(name));
+  return paged({ read: () => ({ rows: excluded }), draw, none: () => undefined });
 }
 
-async function subjects(values, { signal, types }) {
+/** Whether everybody has the permission. The wildcard is the last row of a list, so a list with several pages says so above. */
+async function everybodyNotice(query, type, zookie, signal) {
+  const { resource, permission } = query;
+  const notice = (tone, ...text) => h("p", { class: `notice everybody ${tone}` }, text);
+  const checked = await checkRow({ ...query, subject: anybody(type) }, zookie, signal).catch((error) => ({ error }));
+  if (checked.error) return notice("warn", `Whether every ${type} has ${permission} could not be checked (${checked.error.message}). If so, the last row is `, code(`${type}:*`), ".");
+  const { tone } = decisionOf(checked);
+  if (tone === "bad") return notice("none", `Only the subjects in this list have ${permission} on ${resource}.`);
+  const who = h("strong", {}, `Every ${type} has ${permission} on ${resource}${tone === "good" ? "" : ", depending on the context"}.`);
+  return notice("warn", who, " The last row, ", code(`${type}:*`), ", lists any exceptions.");
+}
+
+async function subjects(values, { signal, types, schemaError }) {
   const { resource, permission, context } = values;
   const wanted = values.type || peopleIn(types);
-  if (!wanted) throw new Error("Enter the type of the subjects, such as user or group#member.");
+  if (!wanted) throw schemaError ?? new Error("Enter the type of the subjects, such as user or group#member.");
   const [type, relation = ""] = wanted.split("#");
   const request = { resource: objectOf(resource, "resource"), permission, subjectObjectType: type, optionalSubjectRelation: relation, ...contextOf(context) };
-  const found = await askAt(values, "/v1/permissions/subjects", request, { signal, maxAnswers: MAX_SUBJECTS + 1 });
-  if (found.length === 0) return nothing(`No ${wanted} has ${permission} on ${resource}.`);
   const when = whenOf(values);
-  const rows = found.slice(0, MAX_SUBJECTS).map(({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
+  const query = { resource, permission, context, ...when };
+  const draw = ({ subject: it, excludedSubjects: excluded = [], lookedUpAt }) => {
     const subject = `${type}:${it.subjectObjectId}${relation && `#${relation}`}`;
     const everybody = it.subjectObjectId === "*" && h("span", { class: "tag open" }, excluded.length > 0 ? `everybody except ${count(excluded.length)}` : "everybody");
-    const query = { resource, permission, subject, context, ...when };
-    return row(subject, query, lookedUpAt, signal, [everybody, condition(it)], excluded.length > 0 && exceptions(type, excluded, when));
-  });
-  const isCut = found.length > MAX_SUBJECTS;
-  const rest = isCut && quiet("span", "There are more: ", code("quorate permission lookup-subjects"), " lists all.");
-  const size = h("span", { role: "status" }, isCut ? `The first ${count(rows.length)} ` : `${count(rows.length)} total `, stateText(found[0].lookedUpAt));
-  return h("div", { class: "list" }, h("header", {}, size, rest), rows);
+    return row(subject, { ...query, subject }, lookedUpAt, signal, [everybody, condition(it)], () => exceptions(type, excluded, when));
+  };
+  let zookie;
+  const read = async (optionalCursor) => {
+    const found = await askAt(values, "/v1/permissions/subjects", { ...request, optionalConcreteLimit: BATCH, optionalCursor }, { signal, maxAnswers: BATCH });
+    zookie ??= found[0]?.lookedUpAt;
+    return batchOf(found);
+  };
+  const none = () => nothing(`No ${wanted} has ${permission} on ${resource}.`);
+  const list = await paged({ name: "page", read, draw: (found) => found.map(draw), state: (it) => stateText(it.lookedUpAt), none });
+  return [!relation && list.querySelector(".turn") && (await everybodyNotice(query, type, zookie, signal)), list];
 }
 
 async function objects(values, { signal }) {
@@ -95,7 +109,8 @@ async function objects(values, { signal }) {
     return row(resource, { resource, permission, subject, context, ...whenOf(values) }, it.lookedUpAt, signal, condition(it));
   };
   return paged({
-    read: (page, maxAnswers) => askAt(values, "/v1/permissions/resources", { ...request, ...page }, { signal, maxAnswers }),
+    name: "page",
+    read: (optionalCursor) => askAt(values, "/v1/permissions/resources", { ...request, optionalLimit: BATCH, optionalCursor }, { signal, maxAnswers: BATCH }).then(batchOf),
     draw: (found) => found.map(draw),
     state: (it) => stateText(it.lookedUpAt),
     // The list of a suspended subject is empty, too. Only an explanation says so, which may be about any object.
@@ -114,7 +129,7 @@ const LISTS = {
     name: "Who can see this?",
     answer: subjects,
     fields: {
-      resource: { label: "Resource", placeholder: "document:roadmap", suggest: prefixes },
+      resource: { label: "Resource", placeholder: "document:roadmap", hasId: true, suggest: prefixes },
       permission: { label: "Permission", placeholder: "view", suggest: (types, { resource }) => namesOf(types, typeOf(resource)) },
       type: { label: "Subject type", placeholder: "user", isOptional: true, suggest: typeNames },
     },
@@ -123,7 +138,7 @@ const LISTS = {
     name: "What can they see?",
     answer: objects,
     fields: {
-      subject: { label: "Subject", placeholder: "user:ada", suggest: prefixes },
+      subject: { label: "Subject", placeholder: "user:ada", hasId: true, suggest: prefixes },
       type: { label: "Object type", placeholder: "document", suggest: typeNames },
       permission: { label: "Permission", placeholder: "view", suggest: (types, { type }) => namesOf(types, type) },
     },

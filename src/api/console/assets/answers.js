@@ -13,7 +13,6 @@ const PAUSE = 250;
 const DECISIONS = { VERDICT_TRUE: ["good", "Allowed"], VERDICT_FALSE: ["bad", "Denied"] };
 
 export const remark = (...text) => quiet("p", text);
-const tooOld = (what) => `This node is of an earlier version, which cannot ${what}.`;
 
 export async function validate(body) {
   for (let tries = 1; ; tries++) {
@@ -26,29 +25,18 @@ export async function validate(body) {
   }
 }
 
-/**
- * The answer about a draft, with `locate`; `more` are further members of the request. A node of an earlier version refuses those,
- * and invariants. It is asked again without them, and its answer has `isOld`.
- */
+/** The answer about a draft, with `locate`; `more` are further members of the request. */
 export async function answerTo(draft, more) {
-  const ask = async (asked, members) => {
-    const { files, locate } = request(asked);
-    return { ...(await validate({ files, ...members })), locate };
-  };
-  const answer = await ask(draft, more).catch((error) => ({ error }));
-  if (answer.invariants) return answer;
-  if (answer.error && !(more && answer.error.http === 400)) throw answer.error;
-  const plain = answer.error || draft.invariants ? await ask({ ...draft, invariants: "" }) : answer;
-  if (plain.invariants && answer.error) throw answer.error;
-  return { ...plain, invariants: [], isOld: true, skipsInvariants: draft.invariants.trim() !== "" };
+  const { files, locate } = request(draft);
+  return { ...(await validate({ files, ...more })), locate };
 }
 
 /** The answer in a few words, and their tone. */
-export function verdictOf({ problemCount, warnings, evaluated, assertions, invariants, assumptions, skipsInvariants }) {
+export function verdictOf({ problemCount, warnings, evaluated, assertions, invariants, assumptions }) {
   const answers = invariants.map(({ judgement }) => answerOf(judgement));
   const unproved = answers.filter(({ tone }) => tone !== "good");
   const problems = problemCount - unproved.length;
-  const without = answers.length > 0 || skipsInvariants ? "No assertions" : "Valid, without assertions";
+  const without = answers.length > 0 ? "No assertions" : "Valid, without assertions";
   const holds = assertions === 0 ? without : assertions === 1 ? "The assertion holds" : `All ${count(assertions)} assertions hold`;
   const tally = Object.values(ANSWERS).flatMap((answer) => (answers.includes(answer) ? `${answers.filter((it) => it === answer).length} ${answer.counted}` : []));
   const words = [
@@ -56,14 +44,13 @@ export function verdictOf({ problemCount, warnings, evaluated, assertions, invar
     warnings.length > 0 && `, ${counted(warnings.length, "warning")}`,
     !evaluated && "; no assertion was checked",
     tally.length > 0 && `; invariants${assumptions > 0 ? ` under ${counted(assumptions, "assumption")}` : ""}: ${tally.join(", ")}`,
-    skipsInvariants && "; invariants are not judged",
   ];
   const isBad = problems > 0 || unproved.some(({ tone }) => tone === "bad");
-  return [isBad ? "bad" : warnings.length > 0 || unproved.length > 0 || skipsInvariants ? "warn" : "good", words.filter(Boolean).join("")];
+  return [isBad ? "bad" : warnings.length > 0 || unproved.length > 0 ? "warn" : "good", words.filter(Boolean).join("")];
 }
 
 /** What the editors mark, each with `where`; what needs attention comes first. `explain` takes a check, and `load` an example. */
-export function findingsOf({ problems, warnings, invariants, skipsInvariants, locate }, { explain, load }) {
+export function findingsOf({ problems, warnings, invariants, locate }, { explain, load }) {
   // The mark shows the column.
   const finding = (problem) => ({ ...locate(problem), column: problem.column, message: problem.message.replace(/^(schema|model), column \d+: /, "") });
   const reasons = ({ relationships = [], check }) => [
@@ -79,13 +66,11 @@ export function findingsOf({ problems, warnings, invariants, skipsInvariants, lo
     ...unproved.map(judged),
     ...warnings.map((it) => ({ ...finding(it), tone: "warn", label: "Warning" })),
     ...invariants.filter(({ judgement }) => isProved(judgement)).map(judged),
-    ...(skipsInvariants ? [{ where: "invariants", line: 0, tone: "open", label: "Not judged", message: tooOld("judge invariants") }] : []),
   ];
 }
 
 /** The answer to the user's own check: its tone, its words, and its explanation. */
-export function checkOf({ check, isOld }) {
-  if (isOld) return ["", "", remark(tooOld("answer a check here"))];
+export function checkOf({ check }) {
   if (!check) return ["", "", remark("The check is answered once the editors above have no errors.")];
   if (!check.explanation) return ["", "No answer", remark(quoted(check.error))];
   const lacks = check.missing.length > 0 ? `: needs ${check.missing.join(", ")}` : "";
@@ -106,8 +91,7 @@ function direction(verb, judgement, load) {
 }
 
 /** The difference to the live schema: its tone, its words, and the permissions. */
-export function comparisonOf({ comparison, isOld }, load) {
-  if (isOld) return ["", "Not compared", remark(tooOld("compare schemas here"))];
+export function comparisonOf({ comparison }, load) {
   if (!comparison) return ["", "Not compared", remark("The schema has a problem.")];
   const { permissions, permissionCount, same, added, removed, error } = comparison;
   if (error) return ["", "Not compared", remark(quoted(error))];

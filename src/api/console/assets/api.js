@@ -2,22 +2,27 @@
 // store stay in this tab: in sessionStorage, and in the headers of each call.
 
 const KEY = "quorate-key";
-const STORE = "quorate-store";
+const STORE = "quorate-open-store";
 
-/** The time limit of short calls. */
-export const TIMEOUT_MS = 5000;
+/** The time limit of short calls. Without a quorum, a node waits five seconds, and then says why it cannot answer. */
+export const TIMEOUT_MS = 8000;
+
+/** It always exists, so it needs no lookup. */
+export const DEFAULT_STORE = { name: "default", language: "spicedb" };
 
 export const keyring = {
   get: () => sessionStorage.getItem(KEY),
-  /** The name or id of the store; empty for the key's default store. */
-  store: () => sessionStorage.getItem(STORE) ?? "",
-  set: (key, store) => {
-    keyring.forget();
-    sessionStorage.setItem(KEY, key);
-    if (store) sessionStorage.setItem(STORE, store);
-  },
+  set: (key) => sessionStorage.setItem(KEY, key),
+  /** The open store. Until a node has looked it up, it has only a `name`, which is empty for the key's own store. */
+  store: () => JSON.parse(sessionStorage.getItem(STORE)) ?? DEFAULT_STORE,
+  open: (store) => (store.name === DEFAULT_STORE.name ? sessionStorage.removeItem(STORE) : sessionStorage.setItem(STORE, JSON.stringify(store))),
   forget: () => [KEY, STORE].forEach((place) => sessionStorage.removeItem(place)),
 };
+
+/** The text of a command for the open store. */
+export const inStore = (words) => `quorate ${words} --store ${keyring.store().name}`;
+
+export const KEY_REJECTED = "The key is no longer valid: it was removed, or has expired. Sign in with another key.";
 
 /** The error of a call without an answer. */
 export class CallError extends Error {
@@ -33,17 +38,24 @@ export class CallError extends Error {
   get isAboutKey() {
     return this.http === 401 || this.reason === "PERMISSION_DENIED";
   }
+
+  /** Whether the node has refused the request itself, so that trying again does not help. */
+  get isRefusal() {
+    return [400, 401, 403, 404].includes(this.http);
+  }
 }
 
 function failure(http, error) {
   const info = (error?.details ?? []).find((detail) => detail.reason);
-  return new CallError(http, error?.message || `the node answered with ${http}`, info?.reason, info?.metadata);
+  const failed = new CallError(http, error?.message || `the node answered with ${http}`, info?.reason, info?.metadata);
+  if (failed.isAboutKey) failed.message = KEY_REJECTED;
+  return failed;
 }
 
 /** What a header can carry. */
 const isPlain = (text) => /^[ -~]*$/.test(text);
 
-async function send(path, body, { signal, key = keyring.get(), store = keyring.store(), headers: more } = {}) {
+async function send(path, body, { signal, key = keyring.get(), store = keyring.store().name, headers: more } = {}) {
   if (!isPlain(key)) throw new CallError(401, "a key has only ASCII characters");
   if (!isPlain(store)) throw new CallError(400, "the name of a store has only a-z, 0-9 and . _ -");
   const headers = { authorization: `Bearer ${key}`, "content-type": "application/json", ...(store && { "quorate-store": store }), ...more };

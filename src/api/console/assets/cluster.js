@@ -37,11 +37,14 @@ const sum = (values) => values.reduce((total, value) => total + (value ?? 0), 0)
 function summary(look, history) {
   const { localRegions: regions, awaited } = look;
   const holders = awaited.length === 0 ? "no lease holder" : `node${awaited.length > 1 ? "s" : ""} ${awaited.join(", ")}`;
+  const total = (name) => (look.nodes.some((node) => node[name] !== undefined) ? rate(sum(look.nodes.map((node) => node[name]))) : "–");
   const known = look.nodes.filter((node) => node.hash);
   const together = known.every((node) => node.applied === known[0]?.applied);
   const hash = look.quarrel
     ? tile("State", "differs", h("span", { class: "note bad" }, `nodes ${look.quarrel.one} and ${look.quarrel.other}`))
-    : tile("State", "matching", h("span", { class: "note" }, together && known.length > 1 ? "hashes equal" : "none differs"));
+    : known.length > 1
+      ? tile("State", "matching", h("span", { class: "note" }, together ? "hashes equal" : "none differs"))
+      : tile("State", "–", h("span", { class: "note" }, "one node only"));
   return h(
     "section",
     { class: "tiles", "aria-label": "Figures" },
@@ -53,8 +56,8 @@ function summary(look, history) {
       sparkline(history.commits),
     ),
     tile("Committed", count(look.committed)),
-    tile("Checks / s", rate(sum(look.nodes.map((node) => node.checkRate)))),
-    tile("Writes / s", rate(sum(look.nodes.map((node) => node.writeRate)))),
+    tile("Checks / s", total("checkRate")),
+    tile("Writes / s", total("writeRate")),
     tile("Leader changes", count(look.elections), h("span", { class: "note" }, "while you watch")),
     hash,
     (regions.length > 0 || awaited.length > 0) &&
@@ -178,23 +181,28 @@ function clients({ nodes }) {
   ];
 }
 
-function draw(look, history) {
-  const leader = look.leader === undefined ? "no leader is known" : `node ${look.leader} leads`;
-  const lead = look.isMember ? `Term ${look.term}, ${leader}, as reported by node ${look.asked}.` : "This node is new: it has not joined a cluster yet.";
-  const backups = look.backups.map(({ place, index, lagMs }) => ` The backup to ${place} ${Number(index) ? `is ${Math.round((lagMs ?? 0) / 1000)} s behind` : "has no full backup yet"}.`);
-  return [h("h1", {}, "Cluster ", code(look.lineage)), h("p", { class: "lead" }, lead + backups.join("")), problems(look), look.isMember && [summary(look, history), map(look)]];
+function backupText({ place, index, lagMs, stopped }) {
+  const lag = lagMs === undefined ? "has an unknown lag" : `is ${Math.round(lagMs / 1000)} s behind`;
+  return ` The backup to ${place} ${stopped ? "is stopped" : Number(index) ? lag : "has no full backup yet"}.`;
 }
 
-/** The page; what `watch` gives it is drawn for as long as it is shown. */
+function draw(look, history) {
+  const leader = look.leader === undefined ? "no leader is known" : `node ${look.leader} leads`;
+  const reporter = `node ${look.asked}${look.lacksQuorum ? ", which reaches no quorum" : ""}`;
+  const lead = look.isMember ? `Term ${look.term}, ${leader}, as reported by ${reporter}.` : "This node is new: it has not joined a cluster yet.";
+  return [h("p", { class: "lead" }, lead, look.backups.map(backupText)), problems(look), look.isMember && [summary(look, history), map(look)]];
+}
+
+/** The page; what `watch` gives it is drawn for as long as it is shown. Of a silent node, it keeps only what names its own time. */
 export function clusterPage(root, { watch }) {
   const [body, hour, heaviest, recent] = [h("div", {}), lastHour(), h("section", {}), h("section", {})];
   root.append(body, recent, heaviest, hour.element);
-  return watch(({ look, history, error }) => {
-    root.classList.toggle("stale", Boolean(error));
-    morph(body, h("div", {}, draw(look, history)));
+  return watch(({ look, history, error, answeredAt }) => {
+    const unknown = h("p", { class: "lead" }, `The state of the cluster is unknown. The events and charts end at ${timeText(answeredAt)}.`);
+    morph(body, h("div", {}, h("h1", {}, "Cluster ", code(look.lineage)), error ? unknown : draw(look, history)));
     morph(recent, h("section", {}, events(history.events)));
-    morph(heaviest, h("section", { id: "clients" }, clients(look)));
+    morph(heaviest, h("section", { id: "clients" }, !error && clients(look)));
     hour.element.hidden = !look.isMember;
-    hour.show(history.hours);
+    hour.show(history.hours, Boolean(error));
   });
 }

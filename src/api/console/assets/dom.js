@@ -31,6 +31,9 @@ export const quiet = (tag, ...children) => h(tag, { class: "quiet" }, children);
 /** What went wrong; screen readers announce it. */
 export const alarm = (...children) => h("p", { class: "notice bad", role: "alert" }, children);
 
+/** A command to copy. A click or the Tab key selects all of it. */
+export const command = (text) => h("code", { class: "command", tabindex: 0, onfocus: ({ target }) => getSelection().selectAllChildren(target) }, text);
+
 /** A message, with the names that stand in backticks as code. */
 export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? code(piece) : piece));
 

@@ -79,9 +79,9 @@ const objects = (types) => types.map((it) => `${it.name}:`);
 export function explainPage(root, { values }) {
   root.append(h("h1", {}, "Explain a check"), h("p", { class: "lead" }, "Does a user have a permission on an object, and why?"));
   const fields = {
-    resource: { label: "Resource", placeholder: "document:roadmap", suggest: objects },
+    resource: { label: "Resource", placeholder: "document:roadmap", hasId: true, suggest: objects },
     permission: { label: "Permission", placeholder: "view", suggest: (types, { resource }) => namesOf(types, typeOf(resource)) },
-    subject: { label: "Subject", placeholder: "user:ada", suggest: objects },
+    subject: { label: "Subject", placeholder: "user:ada", hasId: true, suggest: objects },
   };
   return queryForm(root, { values, fields, hasContext: true, action: "Explain", answer });
 }

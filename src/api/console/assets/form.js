@@ -1,31 +1,33 @@
 // The console's query forms: their fields, the snapshot that they ask about, and their values in the page's URL.
 
 import { call, collect } from "./api.js";
-import { alarm, fillWith, h } from "./dom.js";
+import { alarm, code, fillWith, h, quiet } from "./dom.js";
 import { remember } from "./link.js";
-import { isAttribute, isValueType, mayBeValueType, noteSchema } from "./values.js";
+import { typeOf } from "./names.js";
+import { escaped, isAttribute, isValueType, mayBeValueType, noteSchema } from "./values.js";
 import { indexOf } from "./zookie.js";
 
 /** Browsers allow only so many changes of the address, so it waits for a pause in typing. */
 const TYPING_PAUSE = 200;
 const TIME = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/i;
 
-/** The states that a query can be about. `needs` names the field that says which. */
+/** The states that a query can be about. `needs` names the field that says which. The first leaves the consistency to the node. */
 const MODES = {
-  minimize: { name: "Now", ask: () => ({ minimizeLatency: true }) },
+  default: { name: "Now", ask: () => undefined },
   full: { name: "Now, fully consistent", ask: () => ({ fullyConsistent: true }) },
+  minimize: { name: "Fast, possibly stale", ask: () => ({ minimizeLatency: true }) },
   fresh: { name: "At least as fresh as a zookie", needs: "zookie", ask: (token) => ({ atLeastAsFresh: { token } }) },
   exact: { name: "Past: exactly at a zookie", needs: "zookie", isPast: true, ask: (token) => ({ atExactSnapshot: { token } }) },
   time: { name: "Past: at a time", needs: "at", isPast: true, ask: () => undefined },
 };
 
-const modeOf = (values) => (Object.hasOwn(MODES, values.mode ?? "") ? values.mode : "minimize");
+const modeOf = (values) => (Object.hasOwn(MODES, values.mode ?? "") ? values.mode : "default");
 
 /** The values that name the state, for links to queries about the same one. */
 export function whenOf(values) {
   const mode = modeOf(values);
   const { needs } = MODES[mode];
-  return mode === "minimize" ? {} : { mode, ...(needs && { [needs]: values[needs] }) };
+  return mode === "default" ? {} : { mode, ...(needs && { [needs]: values[needs] }) };
 }
 
 export const isPast = (values) => Boolean(MODES[modeOf(values)].isPast);
@@ -79,16 +81,12 @@ export const errorNotice = (error) =>
 /** The state of an answer, for people. */
 export const stateText = (zookie) => zookie?.token && h("span", { class: "quiet", title: zookie.token }, `at index ${indexOf(zookie.token) ?? "?"}`);
 
-/** The types of the schema, without attributes and the types of their values; none if it cannot be read. */
+/** The types of the schema, without attributes and the types of their values. */
 export async function definitions(signal) {
-  try {
-    const all = (await call("/v1/schema/reflectschema", {}, { signal })).definitions ?? [];
-    const subjects = all.flatMap((it) => it.relations ?? []).flatMap((it) => it.subjectTypes ?? []);
-    noteSchema(subjects.some((it) => mayBeValueType(it.subjectDefinitionName)) ? (await call("/v1/schema/read", {}, { signal })).schemaText : "");
-    return all.filter((it) => !isValueType(it.name)).map((it) => ({ ...it, relations: (it.relations ?? []).filter((one) => !isAttribute(one)) }));
-  } catch {
-    return [];
-  }
+  const all = (await call("/v1/schema/reflectschema", {}, { signal })).definitions ?? [];
+  const subjects = all.flatMap((it) => it.relations ?? []).flatMap((it) => it.subjectTypes ?? []);
+  noteSchema(subjects.some((it) => mayBeValueType(it.subjectDefinitionName)) ? (await call("/v1/schema/read", {}, { signal })).schemaText : "");
+  return all.filter((it) => !isValueType(it.name)).map((it) => ({ ...it, relations: (it.relations ?? []).filter((one) => !isAttribute(one)) }));
 }
 
 /** The permissions and then the relations of a type; of all types if there is no such one. */
@@ -119,10 +117,17 @@ function copyButton(keep) {
   return [h("button", { type: "button", class: "quiet", id: "copy-link", onclick: copy, onblur: () => (said.textContent = "") }, "Copy link"), said];
 }
 
+/** The values of a form with their ids as they are stored, and a remark that names the ids which differ from what was typed. */
+function withStoredIds(typed, fields) {
+  const ids = Object.keys(fields).filter((name) => fields[name].hasId).map((name) => [name, escaped(typed[name])]);
+  const changed = ids.filter(([name, text]) => text !== typed[name] && !isValueType(typeOf(text))).map(([, text], at) => [at > 0 && " and ", code(text)]);
+  return [{ ...typed, ...Object.fromEntries(ids) }, changed.length > 0 && quiet("p", "Asked with escaped ids: ", changed)];
+}
+
 /**
  * Fills `root` with a form and the place of its answer, and returns the function that ends its calls. The form begins with
  * `values`, is asked at once if they are complete, and keeps what is typed in the address, beside the `fixed` values.
- * `answer(values, { signal, controls, types })` gives the elements of the answer.
+ * `answer(values, { signal, controls, types, schemaError })` gives the elements of the answer.
  */
 export function queryForm(root, { values, fixed = {}, fields, hasContext, action, answer }) {
   const controls = Object.fromEntries(Object.entries(fields).map(([name, it]) => [name, line(name, it)]));
@@ -151,9 +156,11 @@ export function queryForm(root, { values, fixed = {}, fields, hasContext, action
   showWhen();
 
   const left = new AbortController();
-  const types = definitions(left.signal);
+  // Most queries need no schema, and a key may not be allowed to read it.
+  const readSchema = () => definitions(left.signal).then((types) => ({ types }), (schemaError) => ({ types: [], schemaError }));
+  let schema = readSchema();
   const offer = async () => {
-    const known = await types;
+    const { types: known } = await schema;
     for (const [name, list] of offers) {
       const offered = fields[name].suggest(known, read());
       // A list that is replaced closes.
@@ -165,22 +172,31 @@ export function queryForm(root, { values, fixed = {}, fields, hasContext, action
 
   const outcome = h("section", { class: "outcome", "aria-label": "Answer" });
   let asking;
+  const answerTo = async (typed, signal) => {
+    const known = await schema;
+    // Without a quorum, the query would only wait as long again, and fail as the schema did.
+    if (known.schemaError?.http === 503 && modeOf(typed) === "default") throw known.schemaError;
+    const [stored, remark] = withStoredIds(typed, fields);
+    return [remark, await answer(stored, { signal, controls, ...known })];
+  };
   const ask = async () => {
     asking?.abort();
     asking = new AbortController();
     const signal = AbortSignal.any([asking.signal, left.signal]);
+    isAsked = true;
     outcome.setAttribute("aria-busy", "true");
-    const shown = await answer(read(), { signal, controls, types: await types }).catch(errorNotice);
+    const shown = await answerTo(read(), signal).catch(errorNotice);
     if (signal.aborted) return;
     outcome.removeAttribute("aria-busy");
     fillWith(outcome, shown);
   };
   // The first change after a query is a step in the browser's history: "back" returns to that query.
   let [isAsked, pause] = [false, undefined];
+  // A changed query begins at the first page, so the numbers of pages leave the address.
   const keep = () => {
     clearTimeout(pause);
     remember(read(), isAsked);
-    isAsked = false;
+    [isAsked, pause] = [false, undefined];
   };
   const keepSoon = () => {
     const address = location.hash;
@@ -188,9 +204,9 @@ export function queryForm(root, { values, fixed = {}, fields, hasContext, action
     pause = setTimeout(() => form.isConnected && location.hash === address && keep(), TYPING_PAUSE);
   };
   const submit = (event) => {
-    event?.preventDefault();
+    event.preventDefault();
     keep();
-    isAsked = true;
+    schema = schema.then((known) => (known.schemaError ? readSchema() : known));
     ask();
   };
   const form = h(
@@ -201,10 +217,11 @@ export function queryForm(root, { values, fixed = {}, fields, hasContext, action
     zookie,
     at,
     hasContext && field("context", "Context for caveats, as JSON", controls.context),
-    h("div", { class: "actions" }, h("button", { type: "submit" }, action), copyButton(keep)),
+    h("div", { class: "actions" }, h("button", { type: "submit" }, action), copyButton(() => pause && keep())),
     offers.map(([, list]) => list),
   );
   root.append(form, outcome);
-  if (form.checkValidity()) submit();
+  remember({ ...values, ...read() });
+  if (form.checkValidity()) ask();
   return () => left.abort();
 }

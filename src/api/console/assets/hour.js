@@ -84,11 +84,11 @@ function chart({ name, title, note, least, isBinary, text, of, more }, nodes, cu
   );
 }
 
-/** The section, and the function that gives it the samples by node. The pointer or a slider chooses the minute to read. */
+/** The section, and the function that gives it the samples by node, and whether they have ended. The pointer or a slider chooses the minute. */
 export function lastHour() {
   const slider = h("input", { id: "minute", type: "range", min: 0, max: MINUTES - 1, value: MINUTES - 1 });
   const [time, charts] = [h("label", { for: "minute" }), h("div", { class: "charts" })];
-  let [hours, pointed] = [new Map(), undefined];
+  let [hours, isStale, pointed] = [new Map(), false, undefined];
   const draw = () => {
     const newest = Math.max(0, ...[...hours.values()].map((samples) => number(samples.at(-1)?.minuteMs)));
     const minuteAt = (at) => newest - (MINUTES - 1 - at) * MINUTE_MS;
@@ -100,7 +100,7 @@ export function lastHour() {
     // In UTC, like the times of writes and events.
     const clock = (at) => new Date(minuteAt(at)).toISOString().slice(11, 16);
     const times = newest === 0 ? [] : [clock(0), clock(MINUTES / 2), `${clock(MINUTES - 1)} UTC`];
-    time.textContent = slider.ariaValueText = cursor === MINUTES - 1 || newest === 0 ? "This minute" : `At ${clock(cursor)}`;
+    time.textContent = slider.ariaValueText = (cursor === MINUTES - 1 && !isStale) || newest === 0 ? "This minute" : `At ${clock(cursor)}`;
     morph(charts, h("div", { class: "charts" }, CHARTS.map((it) => chart(it, nodes, cursor, times))));
   };
   const point = (event) => {
@@ -114,5 +114,5 @@ export function lastHour() {
   charts.addEventListener("pointerleave", point);
   slider.addEventListener("input", draw);
   const element = h("section", { class: "hour" }, h("header", {}, h("h2", {}, "The last hour"), time, slider), charts);
-  return { element, show: (known) => ((hours = known), draw()) };
+  return { element, show: (known, hasEnded = false) => (([hours, isStale] = [known, hasEnded]), draw()) };
 }

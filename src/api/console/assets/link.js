@@ -14,7 +14,7 @@ export function here() {
 
 /** The address of a page. It names the store, since the tab that opens it may be in another. Empty values are left out. */
 export function linkTo(page, values = {}) {
-  const given = Object.entries({ store: keyring.store() || "default", ...values }).filter(([, value]) => value);
+  const given = Object.entries({ store: keyring.store().name, ...values }).filter(([, value]) => value);
   // These may stand in a fragment as they are, and names are easier to read with them.
   const query = String(new URLSearchParams(given)).replace(/%(3A|2F|40)/g, decodeURIComponent);
   return `#/${page}${query && `?${query}`}`;
@@ -30,7 +30,7 @@ export function remember(values, isStep = false) {
   const fits = link.length <= LONGEST_LINK;
   const address = fits ? link : linkTo(page);
   try {
-    if (address !== location.hash) history[isStep ? "pushState" : "replaceState"](null, "", address);
+    if (address !== location.hash) history[isStep ? "pushState" : "replaceState"](history.state, "", address);
   } catch {
     // Safari allows 100 changes in 10 seconds. The next one that it takes has everything.
   }

@@ -1,17 +1,30 @@
 // Signing in: the key, the store, and what the key may see.
 
-import { call, TIMEOUT_MS } from "./api.js";
+import { call, DEFAULT_STORE, TIMEOUT_MS } from "./api.js";
 import { code, h, quiet } from "./dom.js";
 import { here } from "./link.js";
-import { overview } from "./survey.js";
+import { lacksQuorum, overview } from "./survey.js";
 
-/** Finds the store with this key, and the first overview of the cluster unless the key may not see it. */
-export async function admit(key, wanted) {
-  const { store } = await call("/quorate/v1/stores/get", {}, { key, store: wanted, signal: AbortSignal.timeout(TIMEOUT_MS) });
-  const first = await overview(true, key).catch((error) => {
+/** Verifies a key without a quorum. Gives the first overview of the cluster, unless the key may not see it. */
+export const admit = (key) =>
+  overview(true, key).catch((error) => {
     if (error.reason !== "SCOPE_MISSING") throw error;
   });
-  return { key, store, first };
+
+/** The store with this name or id. The lookup needs a quorum. */
+export const findStore = async (key, name) => (await call("/quorate/v1/stores/get", {}, { key, store: name, signal: AbortSignal.timeout(TIMEOUT_MS) })).store;
+
+/**
+ * The store that a session begins in. Only a refusal fails, so that a typing error can be corrected at once. A key that sees the
+ * cluster waits neither for a quorum, nor for the store of a link.
+ */
+async function firstStore(key, name, first) {
+  if (first && ["", DEFAULT_STORE.name].includes(name)) return DEFAULT_STORE;
+  if (first && (lacksQuorum(first) || name === here().values.store)) return { name };
+  return findStore(key, name).catch((error) => {
+    if (error.isRefusal) throw error;
+    return { name };
+  });
 }
 
 /** Why a key or a store was refused. Only keys that may use every store learn that one does not exist. */
@@ -21,8 +34,8 @@ export function refusalText(error) {
   return error.message || "The node did not answer.";
 }
 
-/** Asks for a key until one is accepted, and then calls `enter`. */
-export function loginPage(root, { reason, enter }) {
+/** Asks for a key until one is accepted, and then calls `signIn`. */
+export function loginPage(root, { reason, signIn }) {
   const key = h("input", { id: "key", type: "password", name: "key", autocomplete: "off", spellcheck: "false", required: true, "aria-describedby": "said" });
   const store = h("input", { id: "wanted-store", name: "store", autocomplete: "off", autocapitalize: "none", spellcheck: "false", placeholder: "the key's own, or default" });
   store.value = here().values.store ?? "";
@@ -34,7 +47,8 @@ export function loginPage(root, { reason, enter }) {
     said.className = "";
     said.replaceChildren();
     try {
-      enter(await admit(key.value, store.value.trim()));
+      const first = await admit(key.value);
+      signIn(key.value, await firstStore(key.value, store.value.trim(), first), first);
     } catch (error) {
       said.className = "notice bad";
       said.replaceChildren(refusalText(error));

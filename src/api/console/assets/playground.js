@@ -2,7 +2,7 @@
 // same file that "Save" gives, and keeps nothing of it.
 
 import { answerTo, checkOf, comparisonOf, findingsOf, remark, validate, verdictOf } from "./answers.js";
-import { call, keyring, TIMEOUT_MS } from "./api.js";
+import { call, inStore, TIMEOUT_MS } from "./api.js";
 import { code, fillWith, h } from "./dom.js";
 import { blank, compose, example, fromSections, lastPart, load, mainOf, MAX_FILES, namesOf, pack, schemaFileOf, unpack, withFiles } from "./draft.js";
 import { Editor } from "./editor.js";
@@ -21,11 +21,15 @@ const TITLES = {
 /** What the empty field Check shows. */
 const CHECKS = { false: "document:plan#view@user:emil", true: "document:plan#viewer@user:ada" };
 
-/** The address of a reload, until it is opened. The page before may have kept newer texts since the reload began. */
-let reloaded = performance.getEntriesByType("navigation")[0]?.type === "reload" ? location.hash : undefined;
-
 const button = (id, text, onclick, label) => h("button", { id, type: "button", class: "quiet", onclick, "aria-label": label }, text);
-const liveSchema = async () => (await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) })).schemaText;
+
+async function liveSchema() {
+  try {
+    return (await call("/v1/schema/read", {}, { signal: AbortSignal.timeout(TIMEOUT_MS) })).schemaText;
+  } catch (error) {
+    throw error.reason === "SCHEMA_NOT_FOUND" ? new Error("This store has no schema yet. The commands at the end of this page write one.") : error;
+  }
+}
 
 function save(name, text) {
   const href = URL.createObjectURL(new Blob([text.endsWith("\n") ? text : `${text}\n`], { type: "application/octet-stream" }));
@@ -70,7 +74,6 @@ class Result {
 }
 
 class Playground {
-  shelf = new Shelf();
   /** By the name of a part, or by one of `draft.files`. */
   editors = new Map();
   /** Counts the changes, so that an answer about an earlier text is not shown. */
@@ -88,7 +91,8 @@ class Playground {
     return this.shelf.draft;
   }
 
-  constructor(root) {
+  constructor(root, store) {
+    this.shelf = new Shelf(store.name);
     this.language = h("select", { id: "play-language", onchange: () => this.changeLanguage(this.language.value === "openfga") },
       h("option", { value: "spicedb" }, "SpiceDB"),
       h("option", { value: "openfga" }, "OpenFGA"),
@@ -144,15 +148,15 @@ class Playground {
   }
 
   async begin(text) {
-    const isNew = text && text !== this.shelf.link && !(this.draft && reloaded === this.address);
-    reloaded = undefined;
+    // An entry of the browser's history is opened as a link only once. At a reload or a step back, what is kept may be newer.
+    const isNew = text && !(this.draft && history.state?.wasOpened);
     const linked = isNew && (await unpack(text).catch(() => undefined));
     if (this.isClosed) return;
+    history.replaceState({ wasOpened: true }, "");
     if (linked && this.draft && !isSame(linked, this.draft)) return this.replace(linked, "This is the draft from the link.");
     this.shelf.open(linked || this.draft || example(false), true);
     this.show();
-    if (linked) this.shelf.link = text;
-    else if (isNew) this.say("bad", "The draft in this link is damaged, and was not opened. Was it cut off?");
+    if (isNew && !linked) this.say("bad", "The draft in this link is damaged, and was not opened. Was it cut off?");
     // The address may be older than what is kept.
     if (text && !isNew) this.link();
     this.validate();
@@ -163,8 +167,6 @@ class Playground {
     clearTimeout(this.timer);
     removeEventListener("pagehide", this.keep);
     this.keep();
-    // The way back leads to what is kept, which may be newer than the last link.
-    document.querySelector('#nav [data-page="playground"]')?.setAttribute("href", linkTo("playground"));
   }
 
   /** A button that asks for files, and passes their texts to `take`. */
@@ -217,7 +219,7 @@ class Playground {
     };
     fillWith(this.earlier,
       h("h2", {}, "Draft history"),
-      remark("Replaced drafts are kept here, in this tab, until you sign out."),
+      remark("Replaced drafts of this store are kept here, in this tab, until you sign out."),
       this.shelf.earlier.length > 0 ? h("ul", {}, this.shelf.earlier.map(item)) : h("p", {}, "There are none yet."),
       button(undefined, "Close", () => this.earlier.close()),
     );
@@ -258,7 +260,8 @@ class Playground {
     if (this.isClosed || location.hash !== this.address) return false;
     const fits = remember({ text });
     this.address = location.hash;
-    this.shelf.link = fits ? text : undefined;
+    // The navigation leads to what is kept, which may become newer than this link.
+    document.querySelector('#nav [data-page="playground"]')?.setAttribute("href", linkTo("playground"));
     this.keep();
     return fits;
   }
@@ -317,18 +320,17 @@ class Playground {
 
   showCommands() {
     const { whole, schema } = namesOf(this.draft);
-    const store = keyring.store() ? ` --store ${keyring.store()}` : "";
     const steps = [
-      ["Run these tests, as your CI can.", `validate ${whole}`],
-      ["Compare with the live schema, and find relationships that would not fit.", `schema diff ${schema}${store}`],
-      ["Evaluate live checks with both, without changing an answer.", `schema shadow start ${schema}${store}`],
-      ["Write the schema.", `schema write ${schema}${store}`],
+      ["Run these tests, as your CI can.", `quorate validate ${whole}`],
+      ["Compare with the live schema, and find relationships that would not fit.", inStore(`schema diff ${schema}`)],
+      ["Evaluate live checks with both, without changing an answer.", inStore(`schema shadow start ${schema}`)],
+      ["Write the schema.", inStore(`schema write ${schema}`)],
     ];
     const named = schemaFileOf(this.draft);
     const key = `${whole} ${schema} ${named}`;
     if (this.commands.dataset.of === key) return;
     this.commands.dataset.of = key;
-    this.commands.replaceChildren(...steps.flatMap(([why, command]) => [h("span", { class: "comment" }, `# ${why}\n`), `quorate ${command}\n`]));
+    this.commands.replaceChildren(...steps.flatMap(([why, command]) => [h("span", { class: "comment" }, `# ${why}\n`), `${command}\n`]));
     this.saving.replaceChildren(
       button("play-save", `Save ${whole}`, () => save(whole, compose(this.draft).text)),
       button("play-save-schema", `Save ${schema}`, () => save(schema, this.draft.schema)),
@@ -411,8 +413,8 @@ class Playground {
   }
 }
 
-export function playgroundPage(root, { values }) {
-  const playground = new Playground(root);
+export function playgroundPage(root, { store, values }) {
+  const playground = new Playground(root, store);
   playground.begin(values.text);
   return () => playground.close();
 }

@@ -1,8 +1,9 @@
 // Shows the store's enforcement points (processes, such as sidecars, that answer checks from their own replicas): the
 // snapshot that each uses, and whether its decisions are enforced.
 
-import { call, TIMEOUT_MS } from "./api.js";
-import { alarm, code, count, h, morph, number, quiet, span, wideTable } from "./dom.js";
+import { call, inStore, TIMEOUT_MS } from "./api.js";
+import { alarm, code, command, count, h, morph, number, quiet, span, wideTable } from "./dom.js";
+import { timeText } from "./records.js";
 
 const LIST = "/quorate/v1/points/list";
 const BETWEEN_LOOKS = 2000;
@@ -68,7 +69,7 @@ function table(points, index, modes) {
   const sorted = [...points].sort((a, b) => order(a) - order(b));
   return [
     wideTable("Enforcement points", names, sorted.slice(0, SHOWN).map((point) => row(point, index, modes)), ["Index", "Lag", "Lease", "Node"]),
-    sorted.length > SHOWN && quiet("p", `${count(sorted.length - SHOWN)} more: `, code("quorate edge status")),
+    sorted.length > SHOWN && quiet("p", `${count(sorted.length - SHOWN)} more: `, command(inStore("edge status"))),
   ];
 }
 
@@ -78,12 +79,11 @@ function draw({ points = [], modes = [], index }) {
   return h(
     "div",
     {},
-    h("h1", {}, "Enforcement points"),
     h(
       "p",
       { class: "lead" },
       points.length === 0
-        ? "This store has none. An edge registers as one when it starts: quorate edge run."
+        ? "This store has none. An edge registers as one when it starts."
         : `${count(points.length)} of this store, which has reached index ${count(number(index))}. A write can wait until those that it concerns use it.`,
     ),
     silent > 0 && alarm(`${count(silent)} silent (unresponsive): an awaited write may wait for up to 3.1 seconds.`),
@@ -97,17 +97,18 @@ function draw({ points = [], modes = [], index }) {
 export function pointsPage(root) {
   const body = h("div", {}, quiet("p", "Asking for the enforcement points…"));
   const end = new AbortController();
-  let timer;
-  root.append(body);
+  let [timer, readAt] = [];
+  root.append(h("h1", {}, "Enforcement points"), body);
   const look = async () => {
     try {
       if (!document.hidden) {
         const list = await call(LIST, {}, { signal: AbortSignal.any([end.signal, AbortSignal.timeout(TIMEOUT_MS)]) });
         morph(body, h("div", {}, draw(list)));
+        readAt = Date.now();
       }
     } catch (error) {
       if (end.signal.aborted) return;
-      morph(body, h("div", {}, alarm(error.message)));
+      morph(body, h("div", {}, alarm(`The list could not be read${readAt ? ` since ${timeText(readAt)}` : ""}: ${error.message}`)));
     }
     if (!end.signal.aborted) timer = setTimeout(look, BETWEEN_LOOKS);
   };

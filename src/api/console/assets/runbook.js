@@ -50,9 +50,18 @@ function draw(text, wanted) {
   ];
 }
 
+let runbooks;
+
+/** The text of all runbooks, which is fetched once. */
+export async function readRunbooks() {
+  if (runbooks) return runbooks;
+  const response = await fetch("/assets/runbook.md").catch(() => undefined);
+  if (!response?.ok) throw new Error("The runbooks could not be fetched from this node. They are also in docs/runbook.md.");
+  return (runbooks = await response.text());
+}
+
 /** The page. */
 export function runbookPage(root, { values }) {
   root.classList.add("prose");
-  const read = async () => draw(await (await fetch("/assets/runbook.md")).text(), values.section);
-  read().catch(errorNotice).then((shown) => fillWith(root, shown));
+  readRunbooks().then((text) => draw(text, values.section)).catch(errorNotice).then((shown) => fillWith(root, shown));
 }

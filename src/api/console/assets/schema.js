@@ -280,7 +280,7 @@ export function schemaPage(root, { values }) {
   };
   load().catch((error) => {
     if (error.name === "AbortError") return;
-    const none = error.http === 404;
+    const none = error.reason === "SCHEMA_NOT_FOUND";
     body.replaceChildren(h("p", { class: none ? "notice" : "notice bad", role: "alert" }, none ? "There is no schema yet." : error.message));
   });
   return () => abort.abort();

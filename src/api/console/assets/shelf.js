@@ -1,26 +1,26 @@
-// Keeps the playground's drafts in this tab, for as long as the API key: the open draft, and earlier ones that it
+// Keeps the playground's drafts in this tab, for as long as the API key. Each store has its open draft, and earlier ones that it
 // replaced.
 
-import { keyring } from "./api.js";
+import { DEFAULT_STORE, keyring } from "./api.js";
 import { example, read, TEXTS } from "./draft.js";
 
 const KEPT = "quorate-playground";
 const MAX_EARLIER = 30;
 
-/** What the browser had no room for. It lasts until the page is unloaded, so the browser asks before that. */
-let unkept;
-addEventListener("beforeunload", (event) => unkept && event.preventDefault());
+/** What the browser had no room for, by its place. It lasts until the page is unloaded, so the browser asks before that. */
+const unkept = new Map();
+addEventListener("beforeunload", (event) => unkept.size > 0 && event.preventDefault());
 
 const content = (draft) => JSON.stringify([draft.openfga, TEXTS.map((field) => draft[field]), draft.files]);
 export const isSame = (one, other) => content(one) === content(other);
 
 export class Shelf {
-  constructor() {
-    const json = unkept ?? sessionStorage.getItem(KEPT);
+  /** The drafts of the store with this name. */
+  constructor(name) {
+    this.place = name === DEFAULT_STORE.name ? KEPT : `${KEPT}/${name}`;
+    const json = unkept.get(this.place) ?? sessionStorage.getItem(this.place);
     const kept = json ? JSON.parse(json) : undefined;
     this.draft = kept && read(kept);
-    /** The text of the last link in the address. The open draft is at least as new. */
-    this.link = kept?.link;
     /** Newest first, as `{ draft, time }`. */
     this.earlier = (kept?.earlier ?? []).map(({ draft, time }) => ({ draft: read(draft), time }));
   }
@@ -40,26 +40,27 @@ export class Shelf {
 
   keep() {
     if (!this.draft || !keyring.get()) return;
-    const open = { ...this.draft, link: this.link };
-    const all = JSON.stringify({ ...open, earlier: this.earlier });
+    const all = JSON.stringify({ ...this.draft, earlier: this.earlier });
     // If there is no room, an older draft must not come back in the place of this one.
-    forgetDrafts();
-    if (store(all)) return;
-    unkept = all;
-    store(JSON.stringify(open));
+    unkept.delete(this.place);
+    sessionStorage.removeItem(this.place);
+    if (store(this.place, all)) return;
+    unkept.set(this.place, all);
+    store(this.place, JSON.stringify(this.draft));
   }
 }
 
-function store(json) {
+function store(place, json) {
   try {
-    sessionStorage.setItem(KEPT, json);
+    sessionStorage.setItem(place, json);
     return true;
   } catch {
     return false;
   }
 }
 
+/** Erases the drafts of all stores. */
 export function forgetDrafts() {
-  unkept = undefined;
-  sessionStorage.removeItem(KEPT);
+  unkept.clear();
+  for (const place of Object.keys(sessionStorage)) if (place.startsWith(KEPT)) sessionStorage.removeItem(place);
 }

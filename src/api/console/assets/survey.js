@@ -1,15 +1,25 @@
 // Fetches overviews of the cluster's status, and evaluates each overview and the difference between two. Creates no
 // elements.
 
-import { call, CallError, TIMEOUT_MS } from "./api.js";
+import { call, CallError } from "./api.js";
 import { number } from "./dom.js";
 
 const BETWEEN_LOOKS = 2000;
+/** A node that takes longer for an overview counts as silent. */
+const SILENT_MS = 5000;
 /** Nodes renew their last sample every five seconds. */
 const BETWEEN_HOURS = 5000;
 
 /** The overview as this node has it now. */
-export const overview = (withLastHour, key) => call("/quorate/v1/cluster/overview", { withLastHour }, { key, store: "", signal: AbortSignal.timeout(TIMEOUT_MS) });
+export const overview = (withLastHour, key) => call("/quorate/v1/cluster/overview", { withLastHour }, { key, store: "", signal: AbortSignal.timeout(SILENT_MS) });
+
+export const lacksQuorum = ({ problems = [] }) => problems.some(({ code }) => ["NO_MAJORITY", "NO_LEADER", "LEADER_UNHEARD"].includes(code));
+
+/** Fails unless this node answers. It is for keys that may not see the overview. */
+async function ping() {
+  const response = await fetch("/", { method: "HEAD", cache: "no-store", signal: AbortSignal.timeout(SILENT_MS) }).catch(() => undefined);
+  if (!response?.ok) throw new CallError(0, "this node cannot be reached");
+}
 
 const STATES = {
   STATE_WAITING: "waiting",
@@ -87,6 +97,7 @@ function digest(overview, taken) {
     lineage: asked.lineage,
     term: Math.max(...all.map((one) => number(one.term))),
     leader: leader?.nodeId ?? (isLeaderless ? undefined : asked.leaderId),
+    lacksQuorum: lacksQuorum(overview),
     committed,
     localRegions: (leader ?? asked).localReads?.regions ?? [],
     backups: (leader ?? asked).backups ?? [],
@@ -151,7 +162,10 @@ class History {
   }
 }
 
-/** Polls the cluster every two seconds while the page is visible. */
+/**
+ * Polls this node every two seconds while the page is visible. Its state has the last `look` at the cluster, if the key may see
+ * that, and the time `answeredAt`. With an `error`, the look is no longer current.
+ */
 export class Watcher {
   listeners = new Set();
   history = new History();
@@ -159,7 +173,7 @@ export class Watcher {
   stopped = false;
   hourAsked = performance.now();
 
-  /** Begins with the overview `first`. Calls `refused` when the key is no longer accepted. */
+  /** Begins with the overview `first`, if any. Calls `refused` when the key is rejected, or may no longer see the cluster. */
   constructor(first, refused) {
     this.refused = refused;
     this.take(first);
@@ -174,7 +188,7 @@ export class Watcher {
   };
 
   take(seen) {
-    this.tell({ look: this.history.add(digest(seen, performance.now())), history: this.history });
+    this.tell({ look: seen && this.history.add(digest(seen, performance.now())), history: this.history, answeredAt: Date.now() });
   }
 
   tell(state) {
@@ -187,12 +201,12 @@ export class Watcher {
       if (!document.hidden) {
         const withLastHour = performance.now() - this.hourAsked >= BETWEEN_HOURS;
         if (withLastHour) this.hourAsked = performance.now();
-        const seen = await overview(withLastHour);
+        const seen = await (this.state.look ? overview(withLastHour) : ping());
         if (!this.stopped) this.take(seen);
       }
     } catch (error) {
       if (this.stopped) return;
-      if (error.http === 403 || error.isAboutKey) return this.refused(`The key is no longer valid for this: ${error.message}`);
+      if (error.isAboutKey || error.reason === "SCOPE_MISSING") return this.refused();
       this.tell({ ...this.state, error: error instanceof CallError ? error : new CallError(0, "no answer") });
     }
     if (!this.stopped) this.timer = setTimeout(() => this.look(), BETWEEN_LOOKS);

@@ -1,5 +1,7 @@
-// Converts attribute values between their escaped form in object ids and the form that people type:
+// Converts ids and attribute values between their escaped form and the form that people type: `user:ann@example.com`,
 // `string:"R&D team"`.
+
+import { keyring } from "./api.js";
 
 const TYPES = new Set(["bool", "int", "uint", "double", "string", "timestamp", "duration", "ipaddress"]);
 
@@ -30,11 +32,14 @@ export function plain(text) {
   return `${type}:${/^[\w./|+:-]+$/.test(value) ? value : JSON.stringify(value)}`;
 }
 
-/** `type:id` from what people type. A valid id is taken as it stands. */
+const spellByte = (byte) => (/[\w/|+-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `=${byte.toString(16).toUpperCase().padStart(2, "0")}`);
+const spell = (text) => Array.from(new TextEncoder().encode(text), spellByte).join("");
+
+/** `type:id` or `type:id#relation` from what people type. A valid id is taken as it stands, as is every id in a store of OpenFGA. */
 export function escaped(text) {
   const [type, typed] = halves(text);
-  if (!isValueType(type) || /^[\w/|+=-]*$/.test(typed)) return text;
-  const value = /^".*"$/s.test(typed) ? JSON.parse(typed) : typed;
-  const spell = (byte) => (/[\w/|+-]/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `=${byte.toString(16).toUpperCase().padStart(2, "0")}`);
-  return `${type}:${Array.from(new TextEncoder().encode(value), spell).join("") || "="}`;
+  const [id, relation = ""] = isValueType(type) ? [typed] : /^(.*?)(#\w+)?$/s.exec(typed).slice(1);
+  if (keyring.store().language !== "spicedb" || /^[\w/|+=-]*$/.test(id)) return text;
+  if (isValueType(type)) return `${type}:${spell(/^".*"$/s.test(id) ? JSON.parse(id) : id) || "="}`;
+  return id === "*" ? text : `${type}:${spell(id)}${relation}`;
 }
