@@ -164,7 +164,9 @@ export class Failover<T> {
     if (endpoint) {
       // Behind a balancer of connections, the old one may lead to a leader that is cut off. Other hedges share the new one.
       const hasSlowConnection = slow?.endpoint === endpoint && slow.connectionNumber === endpoint.connectionNumber;
-      if (hasSlowConnection && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
+      // Not at an early hedge: such a leader is still ready then, and grpc-js drops a closed connection at its next ping.
+      const isEarly = this.#end - now > this.call.timeoutMs * (1 - HEDGE_SHARE);
+      if (hasSlowConnection && !isEarly && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
       this.#next = this.#hedgeOf(this.#start(endpoint, this.#needsProbe ? 'probe' : 'send'));
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };
