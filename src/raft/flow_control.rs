@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
-use quorate_state_machine::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
+use quorate_state_machine::{Applied, CommandBody, Outcome, TupleChange};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -68,12 +68,8 @@ struct PeerFollowers {
 impl Followers for PeerFollowers {
     fn ids(&self) -> BTreeSet<NodeId> {
         let heard = self.peers.heard();
-        // Earlier versions do not know the query.
-        let can_answer = |voter: &NodeId| {
-            heard.get(voter).is_some_and(|(_, announced)| announced.levels.highest >= FeatureLevel::SUSPENSIONS)
-        };
         let others = self.leader.voters().into_iter().flatten().filter(|voter| *voter != self.peers.node_id());
-        others.filter(can_answer).collect()
+        others.filter(|voter| heard.contains_key(voter)).collect()
     }
 
     fn distance(&self) -> Duration {

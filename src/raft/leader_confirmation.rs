@@ -22,8 +22,7 @@
 //! Each round has its own count. Rounds share queries (`shared_calls`), but only the reply to a query that was sent after
 //! the round began counts in it. No reply to an append counts.
 //!
-//! Voters of earlier versions do not know the query. They are asked for a pre-vote in term 0, which changes nothing either,
-//! and whose refusal names their vote. A node that must not take part refuses both as it refuses any message.
+//! A node that must not take part refuses the query as it refuses any message.
 //!
 //! # The vote of a voter that asks
 //!
@@ -51,15 +50,14 @@ use parking_lot::Mutex;
 use quorate_core::model::{NodeId, Revision};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{FeatureLevel, codec};
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;
 
 use crate::disk_health::DiskHealth;
-use crate::formats::{VoteRequest, VoteResponse};
-use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
+use crate::network::{MessageKind, Peers, Rejection, Rpc};
 use crate::openraft_types::{StoredMembership, TypeConfig, Vote};
 use crate::shared_calls::{Answer, NEAR, SharedCalls};
 use crate::state_machine::Raft;
@@ -237,15 +235,12 @@ impl LeaderConfirmation {
         Some(VoteReport { vote: self.own_vote().await?, disk_is_prompt: disk.is_prompt(monotonic()) })
     }
 
-    /// The other voters that follow this leader and whose disks are prompt, if they are a quorum without it. Nothing is known
-    /// of the disk of an earlier version; it counts while `is_current` says that the voter keeps up with the log.
-    pub(crate) async fn successors(&self, is_current: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
+    /// The other voters that follow this leader and whose disks are prompt, if they are a quorum without it.
+    pub(crate) async fn successors(&self) -> Option<BTreeSet<NodeId>> {
         let leadership = self.leadership().await.ok()?;
         let me = self.peers.node_id();
-        let others = leadership.voters().into_iter().filter(|id| *id != me);
-        let (asked, older): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            others.partition(|id| self.peers.supports(*id, FeatureLevel::VOTE_REPORTS) == Some(true));
-        let mut able: BTreeSet<NodeId> = older.into_iter().filter(|id| is_current(*id)).collect();
+        let asked = leadership.voters().into_iter().filter(|id| *id != me).collect();
+        let mut able = BTreeSet::new();
         // The successor is chosen among those that answer, so all are asked.
         *self.quickest.lock() = QuickestVoters::default();
         self.collect(&leadership, asked, &mut able, |report| report.disk_is_prompt).await.then_some(able)
@@ -329,21 +324,11 @@ impl LeaderConfirmation {
     }
 }
 
-/// Asks a voter which vote it holds, in the way that its version knows.
+/// Asks a voter which vote it holds.
 async fn ask_for_vote(peers: Arc<Peers>, id: NodeId, timeout: Duration) -> Answer<VoteReport> {
     let address = peers.address(id).ok_or("it is no member")?;
-    let call = |kind, payload| peers.call(Rpc::Heartbeat, &address, id, kind, payload, timeout);
-    if peers.supports(id, FeatureLevel::VOTE_REPORTS) != Some(false) {
-        match call(MessageKind::ReportVote, codec::encode(&())).await {
-            Ok(reply) => return codec::decode(&reply).map_err(|error| error.to_string()),
-            Err(CallError::NotUnderstood { .. }) => {}
-            Err(error) => return Err(error.to_string()),
-        }
-    }
-    let request = VoteRequest { vote: Vote::new(0, peers.node_id()), last: None, is_transfer: false };
-    let reply = call(MessageKind::PreVote, codec::encode(&request)).await.map_err(|error| error.to_string())?;
-    let refusal: VoteResponse = codec::decode(&reply).map_err(|error| error.to_string())?;
-    Ok(VoteReport { vote: refusal.vote, disk_is_prompt: false })
+    let reply = peers.call(Rpc::Heartbeat, &address, id, MessageKind::ReportVote, codec::encode(&()), timeout).await;
+    codec::decode(&reply.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

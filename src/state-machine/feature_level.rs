@@ -64,15 +64,10 @@ impl FeatureLevel {
     pub const TRAIL: Self = Self(10);
     /// A suspension can be made so that it shortens none.
     pub const SUSPENSION_EXTENSIONS: Self = Self(10);
-    /// A binary that supports this level says how long a node has been silent, and which points are in shadow. Nothing of
-    /// that is replicated, so the cluster need not have the level.
-    pub const POINT_REPORTS: Self = Self(10);
     /// A row of a source can give relationships while it is listed as failed, or as waiting for a schema.
     pub const PARTIAL_ROWS: Self = Self(10);
     /// An operator can set the log's time back.
     pub const TIME_REPAIR: Self = Self(10);
-    /// A binary that supports this level tells a leader which vote it holds, whatever level its cluster has.
-    pub const VOTE_REPORTS: Self = Self(10);
     /// A model can be written on the condition that a certain one is the latest.
     pub const MODEL_REPLACEMENTS: Self = Self(10);
     /// The nodes of some regions can hold read leases, and writes wait for them.
@@ -107,6 +102,9 @@ impl FeatureLevel {
     /// A moved or restored store records which schema versions came from the original.
     pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
 
+    /// The lowest level at which a node serves data. A leader raises a lower level by itself, and a peer that does not support
+    /// this level is refused. Logs and states of lower levels still open.
+    pub const OLDEST_SERVED: Self = Self(16);
     /// The highest level that this binary implements.
     pub const NEWEST: Self = Self(16);
 
@@ -138,7 +136,7 @@ impl SupportedLevels {
     /// The levels that this binary implements.
     pub const OURS: Self = Self { lowest: FeatureLevel::FIRST, highest: FeatureLevel::NEWEST };
 
-    /// The levels of this binary. Builds with debug assertions lower the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
+    /// The levels of this binary. Builds with debug assertions set the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
     /// so that a test can run a cluster of mixed versions with one binary; release builds ignore the variable.
     pub fn supported_here() -> Self {
         let highest = if cfg!(debug_assertions) { max_of_test() } else { None };

@@ -40,7 +40,7 @@ pub(crate) enum PointRequest {
         /// The time limit for the answer.
         timeout: Duration,
     },
-    /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](quorate_state_machine::FeatureLevel::POINT_REPORTS):
+    /// To the leader:
     /// report for how long a node has been given no read index before an entry. The answer is [`NodeSilence`].
     Silence { node_id: NodeId, at: Revision },
     /// To any node that supports the same level: report which of its points are in shadow by themselves. The answer is a

@@ -20,7 +20,7 @@ use futures::future::join_all;
 use quorate_core::model::{NodeId, Revision, StoreId};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{FeatureLevel, codec};
+use quorate_state_machine::codec;
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
@@ -160,11 +160,6 @@ impl EnforcementPoints {
         let members = self.leader.members();
         let retired = Arc::clone(&self.retired.borrow());
         self.known_nodes.lock().update(&members, &retired, self.now());
-    }
-
-    /// Whether a node is known to run a binary that cannot answer [`PointRequest::Silence`] and later requests.
-    pub(super) fn lacks_reports(&self, node_id: NodeId) -> bool {
-        self.peers.supports(node_id, FeatureLevel::POINT_REPORTS) == Some(false)
     }
 
     /// The nodes that may still answer from a state before `at` at the deadline.

@@ -119,7 +119,7 @@ impl EnforcementPoints {
     /// Joins the lists with which the other `nodes` answer.
     async fn ask_others<T: DeserializeOwned>(&self, nodes: &BTreeSet<NodeId>, request: &PointRequest) -> Vec<T> {
         let me = self.peers.node_id();
-        let others = nodes.clone().into_iter().filter(|node_id| *node_id != me && !self.lacks_reports(*node_id));
+        let others = nodes.clone().into_iter().filter(|node_id| *node_id != me);
         let answers = others.map(|node_id| self.ask_node::<Vec<T>>(node_id, request));
         join_all(answers).await.into_iter().flatten().flatten().collect()
     }

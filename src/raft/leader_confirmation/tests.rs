@@ -9,7 +9,6 @@ use futures::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::*;
-use crate::network::Announcement;
 use cluster::{Cluster, Member, address, is};
 
 fn ms(count: u64) -> Duration {
@@ -55,8 +54,6 @@ async fn late_replies_to_an_append(members: &[Member]) -> bool {
 #[test]
 fn a_late_reply_to_an_append_does_not_confirm_leadership() {
     assert!(!run(late_replies_to_an_append(&THREE)));
-    let [first, second, third] = THREE;
-    assert!(!run(late_replies_to_an_append(&[first, second.earlier(), third.earlier()])));
 }
 
 #[test]
@@ -82,19 +79,6 @@ fn a_late_reply_to_a_query_counts_in_no_later_round() {
             cluster.net.hold_replies(|_| false);
         };
         join(confirmation.confirm(), late).await.0.is_ok()
-    });
-}
-
-#[test]
-fn an_earlier_version_tells_its_vote_by_refusing_a_pre_vote() {
-    run(async {
-        let cluster = Cluster::start(&[Member::voter(0), Member::voter(1).earlier(), Member::voter(1).earlier()]).await;
-        let written = cluster.write(1).await.unwrap();
-        let confirmation = cluster.node(1).proposer().confirmation();
-        assert!(confirmation.confirm().await.unwrap() >= written);
-        assert_eq!((cluster.net.count(MessageKind::ReportVote), cluster.net.count(MessageKind::PreVote)), (0, 2));
-        cluster.depose_first(|message| message.from == 1 && is(message, MessageKind::PreVote)).await;
-        assert_eq!(confirmation.confirm().await, Err(Rejection::NotConfirmed("only 1 of 3 voters answered".into())));
     });
 }
 
@@ -129,7 +113,8 @@ fn an_asker_with_another_vote_does_not_count() {
 fn a_copy_with_the_vote_that_its_original_has_given_up_does_not_count() {
     needs_the_bug(Mutant::CopiesTakePart, || async {
         let (cluster, vote) = deposed_but_in_touch().await;
-        let copy = Peers::new(cluster.node(2).peers.me(), Announcement::none(), cluster.transport());
+        let copy =
+            Peers::new(cluster.node(2).peers.me(), cluster.node(2).peers.announcement().clone(), cluster.transport());
         is_answered(&copy, vote).await
     });
 }

@@ -17,13 +17,6 @@ use crate::network::Peers;
 use crate::propose::Proposer;
 use crate::state_machine::{AppliedTables, Raft, metrics_of};
 
-/// The term in which a leader found its disk stalled, and the end of its log then.
-#[derive(Clone, Copy)]
-struct Stall {
-    term: u64,
-    last_log: u64,
-}
-
 pub(crate) struct StallTask {
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,
@@ -37,33 +30,26 @@ pub(crate) struct StallTask {
 impl StallTask {
     /// Hands over whenever this node leads and its disk stalls, for as long as the replica lives.
     pub(crate) async fn run(self) {
-        let mut found: Option<Stall> = None;
+        let mut stalled_in = None;
         let mut handed_over = None;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let term = self.leader.leads_in().filter(|_| self.disk.stall(monotonic()).is_some());
             // Only a stall that is seen twice: after a pause of the process, an operation seems to have hung for a moment.
-            match (term, found) {
-                (None, _) => found = None,
-                (Some(term), Some(stall)) if stall.term == term => {
-                    if handed_over != Some(term) && self.hand_over_from(stall).await {
-                        handed_over = Some(term);
-                    }
-                }
-                (Some(term), _) => {
-                    found = Some(Stall { term, last_log: metrics_of(&self.raft).last_log_index.unwrap_or(0) })
-                }
+            if term.is_some() && term == stalled_in && term != handed_over && self.hand_over().await {
+                handed_over = term;
             }
+            stalled_in = term;
         }
     }
 
     /// Returns whether the hand-over has begun. Unlike an operator's, it waits for no proposal: those may never be applied
     /// here. If the successor then lacks an entry, the voters elect one by their timeouts.
-    async fn hand_over_from(&self, stall: Stall) -> bool {
+    async fn hand_over(&self) -> bool {
         let replication = metrics_of(&self.raft).replication.unwrap_or_default();
         let matched = |id: NodeId| replication.get(&id).copied().flatten().map_or(0, |log_id| log_id.index);
         let confirmation = self.proposer.confirmation();
-        let Some(able) = confirmation.successors(|id| matched(id) >= stall.last_log).await else { return false };
+        let Some(able) = confirmation.successors().await else { return false };
         let settings = self.tables.settings();
         let too_far = self.peers.cannot_lead();
         let candidates = able.into_iter().filter(|id| !too_far.contains_key(id));

@@ -5,6 +5,10 @@ use quorate_core::model::{Locality, LocalityName};
 use quorate_state_machine::{FeatureLevel, SupportedLevels};
 use quorate_wire::quorate::peer::Announcement as Message;
 
+/// Why a peer is refused that does not support [`FeatureLevel::OLDEST_SERVED`], and the remedy.
+pub(super) const TOO_OLD: &str =
+    "runs version 1.4 or earlier: stop all nodes and start the new version on each, or upgrade to 1.7.0 first";
+
 /// What a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
@@ -18,6 +22,13 @@ impl Announcement {
     /// The announcement of a node that sends none, because its version does not know levels.
     pub fn none() -> Self {
         Self { levels: SupportedLevels::UNANNOUNCED, locality: Locality::default() }
+    }
+
+    /// Whether this node refuses the messages and replies of a peer. Replies matter too: an old node votes for any candidate,
+    /// which would then raise the level, and so stop all old nodes. A node that a test makes old itself refuses no peer.
+    pub(super) fn refuses(&self, peer: Option<&Message>) -> bool {
+        let oldest = FeatureLevel::OLDEST_SERVED;
+        self.levels.highest >= oldest && peer.is_some_and(|peer| peer.highest_level < oldest.number())
     }
 
     pub(super) fn to_message(&self) -> Message {
@@ -63,6 +74,13 @@ mod tests {
             let made = Announcement { levels, locality: Locality { region, zone } };
             assert_eq!(Announcement::from_message(Some(&made.to_message())), made);
         }
+    }
+
+    #[test]
+    fn only_peers_below_the_oldest_served_level_are_refused() {
+        let ours = Announcement { levels: SupportedLevels::OURS, ..Announcement::none() };
+        let is_refused = |highest_level| ours.refuses(Some(&Message { highest_level, ..ours.to_message() }));
+        assert_eq!([2, 15, 16, 17].map(is_refused), [true, true, false, false]);
     }
 
     #[test]

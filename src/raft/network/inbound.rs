@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::{Instrument as _, Span};
 
-use super::announcement::Announcement;
+use super::announcement::{Announcement, TOO_OLD};
 use super::append_order::{AppendOrder, Turn};
 use super::envelope::{AdmitReply, AdmitRequest, MessageKind, NodeRemoval, PromoteRequest, Rejection, check_receiver};
 use super::introduction::{EmptyNode, Introduction};
@@ -263,6 +263,10 @@ impl PeerServer {
         // more.
         if replica.tables.is_retired(from) {
             return Err(NodeRemoval::new(replica.lineage(), from).to_status());
+        }
+        // A status changes nothing, and lets `quorate cluster status` on the old node name this one.
+        if kind != MessageKind::Status && replica.peers.announcement().refuses(envelope.announcement.as_ref()) {
+            return Err(Status::failed_precondition(format!("the sender {TOO_OLD}")));
         }
         // A call for anyone may have come by an address that an operator gave.
         if NodeId(envelope.to) == replica.node_id() {

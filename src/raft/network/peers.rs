@@ -11,7 +11,6 @@ use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{part_of_trace, traceparent};
 use quorate_runtime::{log_error, log_info, log_warn};
-use quorate_state_machine::FeatureLevel;
 use quorate_state_machine::codec::{self, RECORD_BYTES};
 use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
 use tokio::sync::watch;
@@ -19,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{Instrument as _, Span};
 
 use super::acknowledgements::Acknowledgements;
-use super::announcement::Announcement;
+use super::announcement::{Announcement, TOO_OLD};
 use super::bulk_traffic::BulkTraffic;
 use super::commit_demand::CommitDemand;
 use super::envelope::MessageKind;
@@ -176,11 +175,6 @@ impl Peers {
         self.heard.lock().clone()
     }
 
-    /// Whether the binary of a member supports `level`; `None` if it has not answered yet.
-    pub(crate) fn supports(&self, node_id: NodeId, level: FeatureLevel) -> Option<bool> {
-        self.heard.lock().get(&node_id).map(|(_, announced)| announced.levels.highest >= level)
-    }
-
     /// Changes whenever the announcement of a member changes.
     pub(crate) fn announcement_changes(&self) -> watch::Receiver<u64> {
         self.announcement_changes.subscribe()
@@ -328,12 +322,7 @@ impl Peers {
         let envelope = Envelope { traceparent: traceparent(&span), ..envelope };
         let asked = monotonic();
         let call = self.until(rpc, kind, address, late(timeout), self.transport.call(rpc, address, envelope));
-        let reply = call.instrument(span).await.inspect_err(|error| {
-            // It went back to an earlier version, and is asked in the earlier way from now on.
-            if kind == MessageKind::ReportVote && matches!(error, CallError::NotUnderstood { .. }) {
-                self.heard.lock().remove(&to);
-            }
-        })?;
+        let reply = call.instrument(span).await?;
         Ok(self.record_reply(to, asked, reply))
     }
 
@@ -531,6 +520,10 @@ impl Peers {
             reason = late => Err(CallError::Lost { address: address.into(), reason }),
         };
         let error = match outcome {
+            // Not a refusal: the old node may have acted on the message.
+            Ok(reply) if kind != MessageKind::Status && self.announcement.refuses(reply.announcement.as_ref()) => {
+                CallError::Lost { address: address.into(), reason: format!("the node {TOO_OLD}") }
+            }
             Ok(reply) => {
                 self.note(address, None);
                 return Ok(reply);
@@ -538,20 +531,7 @@ impl Peers {
             Err(error) => self.ignore_foreign_removal(error),
         };
         self.reconnect_if_refused(rpc, address, &error);
-        // An older version accepts proposals only one by one, snapshots only as a whole, and no queries about its vote
-        // or its clock, and is still a good member.
-        let may_be_old = matches!(
-            kind,
-            MessageKind::ProposeMany
-                | MessageKind::Snapshot
-                | MessageKind::SnapshotHave
-                | MessageKind::DelegateSnapshot
-                | MessageKind::ReportVote
-                | MessageKind::CompareClock
-        );
-        if !may_be_old || !matches!(error, CallError::NotUnderstood { .. }) {
-            self.note(address, Some(&error));
-        }
+        self.note(address, Some(&error));
         self.note_removal(&error);
         Err(error)
     }
@@ -690,6 +670,21 @@ mod tests {
             let error = called.expect_err("it refuses everything");
             assert_eq!(*peers.removed().borrow(), expected, "{lineage}/{node_id}: {error}");
             assert_eq!(matches!(error, CallError::Lost { .. }), !expected, "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_vote_of_an_old_node_is_discarded() {
+        let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) };
+        let ours = Announcement { levels: SupportedLevels::OURS, ..Announcement::none() };
+        for (highest_level, counts) in [(15, false), (16, true)] {
+            let announcement = Some(Announced { highest_level, ..ours.to_message() });
+            let reply = Reply { announcement, ..Reply::default() };
+            let voter = Answers(move |_, _, _| std::future::ready(Ok::<_, CallError>(reply.clone())).boxed());
+            let peers = Peers::new(me, ours.clone(), Arc::new(voter));
+            let called =
+                peers.call(Rpc::Raft, "a:1", NodeId(1), MessageKind::Vote, Vec::new(), Duration::from_secs(1)).await;
+            assert_eq!(called.is_ok(), counts, "{called:?}");
         }
     }
 

@@ -35,13 +35,12 @@ pub(crate) struct Member {
     /// A message takes the sum of its sender's and its receiver's milliseconds.
     distance: u64,
     is_voter: bool,
-    levels: SupportedLevels,
     region: Option<&'static str>,
 }
 
 impl Member {
     pub(crate) const fn voter(distance: u64) -> Self {
-        Self { distance, is_voter: true, levels: SupportedLevels::OURS, region: None }
+        Self { distance, is_voter: true, region: None }
     }
 
     pub(crate) const fn learner(distance: u64) -> Self {
@@ -50,11 +49,6 @@ impl Member {
 
     pub(crate) const fn in_region(self, region: &'static str) -> Self {
         Self { region: Some(region), ..self }
-    }
-
-    /// Of a version that does not know the query for its vote.
-    pub(crate) const fn earlier(self) -> Self {
-        Self { levels: SupportedLevels::UNANNOUNCED, ..self }
     }
 }
 
@@ -95,7 +89,7 @@ impl Cluster {
                 keep_entries: 1000,
                 waiting_writes: 1000,
                 graph_bytes: 0,
-                announcement: Announcement { levels: member.levels, locality: Locality { region, zone: None } },
+                announcement: Announcement { levels: SupportedLevels::OURS, locality: Locality { region, zone: None } },
                 ..quick_replica(&dir, NodeIdentity { lineage: Lineage(7), node_id: NodeId(node_id) })
             };
             let parts = ReplicaDependencies {
@@ -117,7 +111,7 @@ impl Cluster {
                     node_id: NodeId(node_id),
                     address: address(node_id),
                     voter: member.is_voter,
-                    levels: member.levels,
+                    levels: SupportedLevels::OURS,
                 };
                 cluster.node(1).members.promote_here(joining).await.unwrap();
             }
