@@ -14,7 +14,7 @@ use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_state_machine::apply::ClusterSettings;
-use quorate_state_machine::{NodeAddress, SourceSummary, long_paused_stores};
+use quorate_state_machine::{FeatureLevel, NodeAddress, SourceSummary, long_paused_stores};
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{
@@ -326,6 +326,13 @@ impl Replica {
     /// address.
     pub fn announce_address(&self, address: NodeAddress) {
         self.run_beside(Arc::clone(&self.members).keep_address(address));
+    }
+
+    /// From now on, raises a feature level at which no data is served, whenever this node leads.
+    pub fn raise_old_level(&self) {
+        if self.peers.announcement().levels.include(FeatureLevel::OLDEST_SERVED) {
+            self.run_beside(Arc::clone(&self.members).raise_old_level());
+        }
     }
 
     /// Reports the condition of the disk in the log and the metrics, from now on. Must not be called on the threads of

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all};
 use quorate_core::model::{ClockGuard, Effect, Error, ErrorCode, NodeId, TimestampMs, TupleKey};
 use quorate_core::mutant::Mutant;
 use quorate_runtime::log_warn;
-use quorate_state_machine::{CommandBody, FeatureLevel, RepairTime, codec};
+use quorate_state_machine::{CommandBody, RepairTime, codec};
 use quorate_storage::store::{ExpiredPage, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -164,16 +164,6 @@ impl TimeRepair {
     async fn plan_time_repair(&self, dry_run: bool, deadline: Instant) -> Result<TimeRepairPlan, Error> {
         let refused = |why: String| Err(Error::new(ErrorCode::WrongState, why));
         self.read_index.catch_up(&self.tables.applied, deadline).await?;
-        let level = self.tables.settings().level;
-        // A dry run needs only the index of expirations, and helps to decide on the upgrade.
-        let needed = if dry_run { FeatureLevel::EXPIRATION } else { FeatureLevel::TIME_REPAIR };
-        if level < needed {
-            return refused(format!(
-                "a repair of the log's time needs feature level {}, but the cluster is at {level}; see `quorate cluster \
-                 upgrade`",
-                FeatureLevel::TIME_REPAIR
-            ));
-        }
         let from = self.tables.applied.borrow().cluster_time;
         let store = Arc::clone(&self.store);
         let to = self.clock.wall();

@@ -140,6 +140,12 @@ impl Services {
         self.backend.attach(views, log, changes);
     }
 
+    /// Sets the message of the errors until [`Services::attach`], for a node that is a member already. Only the first call
+    /// has an effect.
+    pub fn explain_absence(&self, explain: impl Fn() -> String + Send + Sync + 'static) {
+        let _ = self.backend.absence.set(Box::new(explain));
+    }
+
     /// Connects the cluster's enforcement points. Must precede [`Services::attach`]: no write is answered without them.
     pub fn attach_points(&self, points: Arc<EnforcementPoints>) {
         self.backend.attach_points(points);

@@ -101,6 +101,13 @@ impl Faults {
         Self { net, kinds, hurry, next, ends: Vec::new(), voters_fail_until: 0, has_local_reads }
     }
 
+    /// Frequent faults of nodes and links, for the time in which the feature level is raised.
+    pub fn during_raise(net: Net) -> Self {
+        let kinds = vec![Kind::Crash, Kind::Pause, Kind::CutOne, Kind::CutHalf, Kind::CutOneWay, Kind::Lossy];
+        let next = net.now();
+        Self { net, kinds, hurry: 400, next, ends: Vec::new(), voters_fail_until: 0, has_local_reads: false }
+    }
+
     /// Begins and ends the faults that are due.
     pub fn step(&mut self, nodes: &mut [Node]) {
         let now = self.net.now();

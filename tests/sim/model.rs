@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::model::{
-    NodeId, Precondition, PreconditionKind, Qualifiers, Revision, StoreRecord, SubjectRelationFilter, TimestampMs,
-    Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
+    Precondition, PreconditionKind, Qualifiers, Revision, StoreRecord, SubjectRelationFilter, TimestampMs, Tuple,
+    TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
 use quorate_raft::simulation::LoggedEntry;
 use quorate_state_machine::{
-    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, OpenfgaChange, PrescanResult,
+    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FilterMatches, OpenfgaChange, PrescanResult,
     PrescannedChange, TupleChange, WriteSchema, WriteTuples,
 };
 
@@ -73,8 +73,6 @@ struct State {
     tuples: BTreeMap<TupleKey, Qualifiers>,
     schema: Option<Revision>,
     time: TimestampMs,
-    members: BTreeSet<NodeId>,
-    level: FeatureLevel,
     /// The keys of the changes that took effect.
     keys: BTreeSet<String>,
     /// The index of the last write of each tuple.
@@ -88,8 +86,6 @@ impl Default for State {
             tuples: BTreeMap::new(),
             schema: None,
             time: TimestampMs(0),
-            members: BTreeSet::new(),
-            level: FeatureLevel::FIRST,
             keys: BTreeSet::new(),
             written: BTreeMap::new(),
             versions: Versions::default(),
@@ -118,9 +114,6 @@ impl Model {
         for entry in log {
             model.missing.extend(expected..entry.index);
             expected = entry.index + 1;
-            if let Some(members) = &entry.members {
-                state.members.clone_from(members);
-            }
             let Some(command) = &entry.command else { continue };
             state.time = state.time.max(command.proposed_at);
             if let CommandBody::RepairTime(repair) = &*command.body
@@ -140,9 +133,7 @@ impl Model {
                 model.change_versions(&mut state, entry.index, change);
                 continue;
             }
-            if let CommandBody::ChangeSuspensions(change) = command.body.change()
-                && state.level >= FeatureLevel::SUSPENSIONS
-            {
+            if let CommandBody::ChangeSuspensions(change) = command.body.change() {
                 model.suspended.change(entry.index, change);
             }
             let Some(CommandResult { op, done, count, updates }) = state.decide(&command.body) else { continue };
@@ -203,7 +194,7 @@ impl Model {
     fn write(&mut self, state: &mut State, index: u64, updates: Vec<TupleUpdate>) -> Vec<Change> {
         let mut changes = Vec::new();
         for mut update in updates {
-            if update.kind == UpdateKind::Delete && state.level >= FeatureLevel::EXPIRATION {
+            if update.kind == UpdateKind::Delete {
                 update.tuple.qualifiers = state.tuples.get(&update.tuple.key).cloned().unwrap_or_default();
             }
             let Tuple { key, qualifiers } = &update.tuple;
@@ -322,13 +313,8 @@ impl State {
                 let updates: Vec<_> = remove.keys.iter().filter(is_over).cloned().map(delete_of).collect();
                 Some(CommandResult { op: None, done: true, count: Some(updates.len() as u64), updates })
             }
-            CommandBody::RaiseLevel(raise) => {
-                if self.members.is_subset(&raise.members) {
-                    self.level = self.level.max(raise.to);
-                }
-                None
-            }
-            CommandBody::ChangeCounter(_)
+            CommandBody::RaiseLevel(_)
+            | CommandBody::ChangeCounter(_)
             | CommandBody::AdmitNode(_)
             | CommandBody::AdvanceWatermark { .. }
             | CommandBody::SetFloors(_)
@@ -391,8 +377,7 @@ impl State {
         };
         let conditions = change.preconditions().iter().zip(&found.conditions);
         let decided = conditions.filter_map(|(condition, matches)| Some((condition, matches.as_ref()?)));
-        // One that may stop at its limit removes the first matches of now, whatever was found before. It is proposed as a
-        // whole if its node saw the feature level for steps only afterwards.
+        // One that may stop at its limit removes the first matches of now, whatever was found before.
         let needs_all = matches!(change, TupleChange::Delete(delete) if !delete.allow_partial);
         decided.into_iter().all(|(condition, matches)| matches.all || is_seen(&condition.filter, matches))
             && (!needs_all || found.removed.as_ref().is_none_or(|matches| matches.all))
@@ -407,7 +392,7 @@ impl State {
     }
 
     fn allows(&self, write: &WriteTuples) -> bool {
-        let stands = |it: &Qualifiers| self.level < FeatureLevel::EXPIRATION || !is_over(it, self.time);
+        let stands = |it: &Qualifiers| !is_over(it, self.time);
         let exists = |update: &TupleUpdate| {
             update.kind == UpdateKind::Create && self.tuples.get(&update.tuple.key).is_some_and(stands)
         };
@@ -427,11 +412,6 @@ impl State {
     fn removes(&self, delete: &DeleteTuples) -> Option<(Vec<TupleKey>, usize)> {
         if !self.holds(&delete.preconditions) {
             return None;
-        }
-        if self.level < FeatureLevel::EXPIRATION {
-            let keys = self.removes_expired_last(delete)?;
-            let count = keys.len();
-            return Some((keys, count));
         }
         let limit = usize::try_from(delete.limit).expect("small");
         let mut keys = Vec::new();
@@ -473,20 +453,6 @@ impl State {
             keys.push(key.clone());
         }
         Some((keys, count))
-    }
-
-    /// The same below the feature level from which expired tuples do not count.
-    fn removes_expired_last(&self, delete: &DeleteTuples) -> Option<Vec<TupleKey>> {
-        let limit = usize::try_from(delete.limit).expect("small");
-        let meant = self.tuples.iter().filter(|(key, qualifiers)| matches(&delete.filter, key, qualifiers));
-        let mut meant: Vec<_> = meant.map(|(key, qualifiers)| (is_over(qualifiers, self.time), key.clone())).collect();
-        if !delete.allow_partial {
-            if meant.iter().filter(|(over, _)| !over).count() > limit {
-                return None;
-            }
-            meant.sort();
-        }
-        Some(meant.into_iter().take(limit).map(|(_, key)| key).collect())
     }
 }
 

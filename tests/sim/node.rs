@@ -15,8 +15,8 @@ use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
 use quorate_core::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, TimestampMs};
 use quorate_raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
 use quorate_raft::{
-    Announcement, CallError, Enrollment, HistoryOptions, MemberChange, Opening, PeerServer, Propose, Replica,
-    ReplicaOptions, ReplicaStatus, Rpc, request_admission,
+    Announcement, CallError, Enrollment, HistoryOptions, Opening, PeerServer, Propose, Replica, ReplicaOptions,
+    ReplicaStatus, Rpc, request_admission,
 };
 use quorate_runtime::clock::{WallClock, monotonic};
 use quorate_service::{ServiceLimits, Services};
@@ -111,8 +111,8 @@ pub struct Node {
 pub struct Settings {
     pub snapshot_after_entries: u64,
     pub keep_entries: u64,
-    /// When the feature level is raised, if ever. Until then the nodes behave like those of the version before.
-    pub raise_at: Option<u64>,
+    /// The time until which no node raises the feature level, so that a whole cluster forms at the first level.
+    pub old_until: u64,
     /// With local reads, the slowest rate of a monotonic clock. The others are close to it.
     pub slowest_rate: Option<u64>,
 }
@@ -609,21 +609,10 @@ impl Boot {
             None => self.promote(&replica).await,
         }
         *self.joined.lock() = true;
-        self.raise_level(&replica).await;
-    }
-
-    /// Any node could be asked; the first one is.
-    async fn raise_level(&self, replica: &Arc<Replica>) {
-        let Some(at) = self.settings.raise_at.filter(|_| self.id == 1) else { return };
-        let to = announcement(self.region).levels.highest;
-        while replica.settings().level < to {
-            if self.net.now() >= at {
-                // This fails if a member does not answer, and is then repeated.
-                let deadline = monotonic() + Duration::from_secs(5);
-                let _ = replica.members().change_members(MemberChange::RaiseLevel { to }, deadline).await;
-            }
+        while self.net.now() < self.settings.old_until {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        replica.raise_old_level();
     }
 
     async fn promote(&self, replica: &Replica) {

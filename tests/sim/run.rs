@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_consistency::Zookie;
 use quorate_core::model::{ErrorCode, Language};
 use quorate_raft::{Replica, ReplicaStatus, Role};
+use quorate_state_machine::FeatureLevel;
 use rand::RngExt;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -37,6 +38,8 @@ const FAULTS_MS: u64 = 8_000;
 /// How long forming a cluster, and recovering from all faults, may take.
 const FORMING_MS: u64 = 60_000;
 const RECOVERY_MS: u64 = 60_000;
+/// How long the faults around the raise of the feature level last. A quarter of that is before its first attempt.
+const RAISE_FAULTS_MS: u64 = 3_000;
 /// How long the nodes get to have the same log, before their disks are slowed down.
 const SETTLING_MS: u64 = 2_000;
 /// In one of so many runs, all nodes have `cluster.peers` from the beginning.
@@ -78,11 +81,9 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         let settings = Settings {
             snapshot_after_entries: rng.random_range(15..200),
             keep_entries: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..50) },
-            raise_at: match rng.random_range(0..10) {
-                _ if scenario.is_some() || mode != RunMode::Safety => Some(0),
-                0..5 => Some(0),
-                5..8 => Some(rng.random_range(2_000..12_000)),
-                _ => None,
+            old_until: match rng.random_range(0..10) {
+                5..8 if scenario.is_none() && mode == RunMode::Safety => rng.random_range(2_000..12_000),
+                _ => 0,
             },
             slowest_rate: scenario
                 .map(|it| if it == Scenario::Silence || rng.random_bool(0.5) { 1000 } else { 1000 - DRIFT })
@@ -104,10 +105,7 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(1..=voters));
     }
-    world.run(scenario, mode);
-    if settings.raise_at.is_none() && world.try_switch(&["west"]) {
-        net.observe(|observer| observer.violation("feature levels", "local reads began at level 1".to_owned()));
-    }
+    world.run(scenario, mode, settings.old_until);
     world.outcome()
 }
 
@@ -184,7 +182,7 @@ impl World {
         self.net.observe(|observer| observer.violation("liveness", format!("{what}: {}", states.join("; "))));
     }
 
-    fn run(&mut self, scenario: Option<Scenario>, mode: RunMode) {
+    fn run(&mut self, scenario: Option<Scenario>, mode: RunMode, old_until: u64) {
         if mode != RunMode::Safety {
             self.assign_regions();
         }
@@ -194,6 +192,9 @@ impl World {
         }
         if !self.until(FORMING_MS, &mut None, |world| world.nodes.iter().all(Node::has_joined)) {
             return self.stuck("the cluster was not formed");
+        }
+        if !self.raise_level(old_until) {
+            return self.stuck("the feature level was not raised");
         }
         let clients = Clients::new(self.net.clone(), self.nodes.len());
         let writer = clients.clone();
@@ -221,6 +222,21 @@ impl World {
             self.work_under_faults(clients, first, true);
         }
         self.verify_local_reads(&registers);
+    }
+
+    /// Returns whether all nodes reach the level at which they serve. A raise that is still to come happens under faults.
+    fn raise_level(&mut self, old_until: u64) -> bool {
+        if self.net.now() < old_until {
+            self.until((old_until - self.net.now()).saturating_sub(RAISE_FAULTS_MS / 4), &mut None, |_| false);
+            self.net.count("raises of the feature level under faults", 1);
+            let mut faults = Some(Faults::during_raise(self.net.clone()));
+            self.until(RAISE_FAULTS_MS, &mut faults, |_| false);
+            if let Some(mut faults) = faults {
+                faults.heal(&mut self.nodes);
+            }
+        }
+        let serves = |node: &Node| node.replica().is_some_and(|it| it.settings().level >= FeatureLevel::OLDEST_SERVED);
+        self.until(RECOVERY_MS, &mut None, |world| world.nodes.iter().all(serves))
     }
 
     /// Starts all clients and the faults, heals the cluster, and checks the results. `first` is the token of the first schema.
@@ -286,8 +302,7 @@ impl World {
         } else if !has_local_reads && self.net.random(|rng| rng.random_bool(0.5)) {
             self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());
             if let Some(members) = self.settled_members() {
-                let level = members[0].1.settings().level;
-                self.boot_with_wrong_clocks(&clients, members.into_iter().map(|(node, _)| node).collect(), level);
+                self.boot_with_wrong_clocks(&clients, members.into_iter().map(|(node, _)| node).collect());
             }
         }
     }

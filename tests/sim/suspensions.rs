@@ -1,6 +1,5 @@
 //! Simulates suspensions (blocks that deny one subject everything). A client briefly suspends the users that the checks
-//! ask about, and the oracle (the reference model) computes which users are suspended at each index. The client also
-//! tries before the cluster's feature level supports suspensions, when the request must have no effect.
+//! ask about, and the oracle (the reference model) computes which users are suspended at each index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

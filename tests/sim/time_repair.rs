@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::model::ErrorCode;
 use quorate_raft::Replica;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{CommandBody, FeatureLevel};
+use quorate_state_machine::CommandBody;
 use rand::RngExt;
 
 use crate::client::Clients;
@@ -35,7 +35,7 @@ impl World {
         let (leader, replica) = members[0].clone();
         let members: Vec<usize> = members.into_iter().map(|(node, _)| node).collect();
         let were_far_off = self.net.observe(|observer| observer.clocks.were_far_off());
-        if were_far_off || replica.settings().level < FeatureLevel::TIME_REPAIR {
+        if were_far_off {
             return;
         }
         let now = EPOCH + self.net.now();

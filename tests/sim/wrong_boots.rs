@@ -9,7 +9,6 @@ use futures::FutureExt as _;
 use quorate_core::model::{ErrorCode, ObjectRef, SuspensionTerms, TimestampMs};
 use quorate_runtime::telemetry::WarningKind;
 use quorate_service::StalenessBound;
-use quorate_state_machine::FeatureLevel;
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};
@@ -33,9 +32,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT_MS: u64 = 60_000;
 
 impl World {
-    /// `members` are all nodes of the cluster, which is at `level`.
-    pub fn boot_with_wrong_clocks(&mut self, clients: &Clients, members: Vec<usize>, level: FeatureLevel) {
-        if level < FeatureLevel::SUSPENSIONS || self.net.observe(|observer| observer.clocks.were_far_off()) {
+    /// `members` are all nodes of the cluster.
+    pub fn boot_with_wrong_clocks(&mut self, clients: &Clients, members: Vec<usize>) {
+        if self.net.observe(|observer| observer.clocks.were_far_off()) {
             return;
         }
         self.net.count("boots with wrong clocks", 1);

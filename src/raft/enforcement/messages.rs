@@ -40,10 +40,10 @@ pub(crate) enum PointRequest {
         /// The time limit for the answer.
         timeout: Duration,
     },
-    /// To the leader:
-    /// report for how long a node has been given no read index before an entry. The answer is [`NodeSilence`].
+    /// To the leader: report for how long a node has been given no read index before an entry. The answer is
+    /// [`NodeSilence`].
     Silence { node_id: NodeId, at: Revision },
-    /// To any node that supports the same level: report which of its points are in shadow by themselves. The answer is a
+    /// To any node: report which of its points are in shadow by themselves. The answer is a
     /// list of instance numbers.
     Shadows,
     /// To any node: report which of its points doubt a jump of their clock. The answer is a list of instance numbers, each

@@ -15,7 +15,7 @@ use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName, NodeI
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_info};
-use quorate_state_machine::{CommandBody, FeatureLevel};
+use quorate_state_machine::CommandBody;
 
 use super::{MemberChangeError, MemberChanges, safety_rules};
 use crate::Propose;
@@ -43,14 +43,6 @@ impl MemberChanges {
         self.read_index.catch_up(&self.tables.applied, deadline).await.map_err(unchanged)?;
         let settings = self.tables.settings();
         let refused = |why: String| Err(unchanged(Error::new(ErrorCode::WrongState, why)));
-        if settings.level < FeatureLevel::LOCALITIES {
-            let level = settings.level;
-            let needed = FeatureLevel::LOCALITIES;
-            return refused(format!(
-                "a home region needs feature level {needed}, but the cluster is at {level}; see `quorate cluster \
-                 upgrade`"
-            ));
-        }
         if let Some(region) = &region {
             let membership = self.membership();
             let of = |id: &NodeId| settings.localities.get(id).and_then(|locality| locality.region.as_ref());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, limits};
-use quorate_state_machine::{ChangeReadLeases, FeatureLevel};
+use quorate_state_machine::ChangeReadLeases;
 
 use super::ReadLeases;
 use crate::Propose as _;
@@ -25,13 +25,6 @@ impl ReadLeases {
         }
         self.node.read_index.catch_up(&self.node.applied, deadline).await.map_err(unchanged)?;
         let settings = Arc::clone(&self.node.settings.borrow());
-        let (level, needed) = (settings.level, FeatureLevel::LOCAL_READS);
-        if level < needed {
-            let why = format!(
-                "local reads need feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
-            );
-            return refused(ErrorCode::WrongState, why);
-        }
         let table = self.table();
         // A region that has lost its last member does not stand in the way of a change to the others.
         let members = self.node.leader.members();
@@ -40,7 +33,7 @@ impl ReadLeases {
             return refused(ErrorCode::WrongState, format!("no member is in region {region}; see `node.region`"));
         }
         let changed = table.regions != regions;
-        let body = authored(level, ChangeReadLeases::SetRegions { regions }.into());
+        let body = authored(settings.level, ChangeReadLeases::SetRegions { regions }.into());
         match self.node.proposer.propose(body, deadline).await?.outcome.refusal() {
             Some(refusal) => refused(ErrorCode::WrongState, format!("the cluster refused it: {refusal:?}")),
             None => Ok(changed),

@@ -187,11 +187,8 @@ fn nothing_is_sent_and_nothing_waits_before_and_after_local_reads() {
 }
 
 #[test]
-fn regions_need_the_level_and_a_member() {
+fn regions_need_a_member() {
     run(async {
-        let cluster = Cluster::start(&ONE_HOLDER).await;
-        let below = name(&cluster, &["far"]).await.unwrap_err();
-        assert!(below.code == ErrorCode::WrongState && below.message.contains("feature level 11"), "{below}");
         let cluster = upgraded(&ONE_HOLDER).await;
         let empty = name(&cluster, &["far", "moon"]).await.unwrap_err();
         assert!(

@@ -16,8 +16,7 @@ use quorate_core::model::{Effect, Error, ErrorCode, Lineage, Revision, Timestamp
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::WallClock;
 use quorate_state_machine::{
-    BackupTable, ChangeBackups, CommandBody, FeatureLevel, Founding, FullBackup, Refusal, read_backups,
-    read_full_backups,
+    BackupTable, ChangeBackups, CommandBody, Founding, FullBackup, Refusal, read_backups, read_full_backups,
 };
 use quorate_storage::store::{StateStore, history_hashes};
 
@@ -114,13 +113,6 @@ impl LogExport {
             .catch_up(&self.tables.applied, deadline)
             .await
             .map_err(|error| error.with_effect(Effect::None))?;
-        let (level, needed) = (self.tables.settings().level, FeatureLevel::CONTINUOUS_BACKUP);
-        if level < needed {
-            let message = format!(
-                "continuous backups need feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
-            );
-            return Err(Error::new(ErrorCode::WrongState, message).with_effect(Effect::None));
-        }
         Ok(now)
     }
 
@@ -132,10 +124,10 @@ impl LogExport {
         Ok(BackupOverview { lineage: self.lineage, foundings, now, places, full_backups })
     }
 
-    /// Records the last full backup of a location, unless the cluster knows it already, or is below the feature level.
+    /// Records the last full backup of a location, unless the cluster knows it already.
     pub async fn record_full(&self, place: String, full: FullBackup, deadline: Instant) -> Result<(), Error> {
         let is_known = read_full_backups(&*self.store)?.get(&place) == Some(&full);
-        if !is_known && self.tables.settings().level >= FeatureLevel::FULL_BACKUP_AGE {
+        if !is_known {
             self.change(ChangeBackups::RecordFull { place, full }, deadline).await?;
         }
         Ok(())

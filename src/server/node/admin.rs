@@ -18,7 +18,7 @@ use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
     MemberReport, NodeGauges, NodePosition, TimeRepairPlan,
 };
-use quorate_state_machine::{FeatureLevel, SourceSummary, StoreSize, read_backups, read_full_backups};
+use quorate_state_machine::{SourceSummary, StoreSize, read_backups, read_full_backups};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
@@ -382,14 +382,10 @@ fn busy() -> Error {
 
 fn member_already(replica: &Replica) -> Error {
     let status = replica.status();
-    let mut message = format!(
+    let message = format!(
         "this node is already node {} of cluster {:016x}; a new cluster needs an empty data directory",
         status.node_id, status.lineage
     );
-    // Forming a cluster ends with its feature level. An existing cluster of one may be meant to stay at the first one.
-    if status.settings.level == FeatureLevel::FIRST && status.members.len() <= 1 {
-        message += ". If forming this cluster was interrupted, `quorate cluster upgrade` completes it";
-    }
     Error::new(ErrorCode::WrongState, message)
 }
 

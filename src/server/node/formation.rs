@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use quorate_core::model::{Effect, Error, ErrorCode, Lineage, NodeId, NodeIdentity};
 use quorate_raft::{MemberChange, MemberChangeError, Opening, Replica};
+use quorate_state_machine::FeatureLevel;
 
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, Member, Node, Transition};
@@ -36,7 +37,7 @@ pub(super) async fn enroll(node: &Node) -> LifecycleError {
                         let replica = &found(&transition).await?.replica;
                         tracing::info!(lineage = %format_args!("{:016x}", replica.lineage()), "this node has formed a new cluster");
                         if let Err(error) = raise_to_highest(node, replica).await {
-                            tracing::warn!(%error, "the new cluster is at the first feature level: run `quorate cluster upgrade`");
+                            tracing::warn!(%error, "the new cluster is not at its highest feature level yet");
                         }
                     }
                     (None, Opening::Join(cluster)) => {
@@ -80,14 +81,14 @@ pub(super) async fn found<'a>(transition: &Transition<'a>) -> Result<&'a Member,
     transition.become_member(NodeIdentity { lineage, node_id: NodeId::FIRST }, Origin::Init).await
 }
 
-/// Completes a new cluster, which has no older versions to wait for.
+/// Completes a new cluster, which has no older versions to wait for. Returns once the node serves data.
 pub(super) async fn raise_to_highest(node: &Node, replica: &Replica) -> Result<(), Error> {
     let deadline = Instant::now() + FORMATION_TIMEOUT;
     replica.read_index().get(deadline).await?;
-    let raise = MemberChange::RaiseLevel { to: node.announcement().levels.highest };
+    let to = node.announcement().levels.highest;
     loop {
-        match replica.members().change_members(raise, deadline).await {
-            Ok(_) => return Ok(()),
+        match replica.members().change_members(MemberChange::RaiseLevel { to }, deadline).await {
+            Ok(_) => break,
             // Listed nodes join as soon as they find the cluster.
             Err(MemberChangeError::Busy | MemberChangeError::NotAnswering { .. }) if Instant::now() < deadline => {
                 tokio::time::sleep(BUSY_PAUSE).await;
@@ -96,4 +97,10 @@ pub(super) async fn raise_to_highest(node: &Node, replica: &Replica) -> Result<(
             Err(error) => return Err(Error::from(error).with_effect(Effect::Partial)),
         }
     }
+    // A node that a test makes old never serves.
+    if to >= FeatureLevel::OLDEST_SERVED && tokio::time::timeout(FORMATION_TIMEOUT, node.serving()).await.is_err() {
+        const MESSAGE: &str = "the cluster was formed, but this node serves no data yet; see its log";
+        return Err(Error::new(ErrorCode::Unavailable, MESSAGE).with_effect(Effect::Partial));
+    }
+    Ok(())
 }

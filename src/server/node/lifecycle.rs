@@ -12,7 +12,7 @@ use quorate_raft::{
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::telemetry::{LastHour, LocalityLabels, METRICS};
 use quorate_service::Services;
-use quorate_state_machine::{NodeAddress, SupportedLevels};
+use quorate_state_machine::{FeatureLevel, NodeAddress, SupportedLevels};
 use quorate_storage::store::StoreOptions;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard, SetOnce};
@@ -60,6 +60,8 @@ pub(super) struct Node {
     enrollment: Option<Arc<Enrollment>>,
     raft: Handle,
     member: SetOnce<Member>,
+    /// Set once the services are attached, which needs [`FeatureLevel::OLDEST_SERVED`].
+    serving: Arc<SetOnce<()>>,
     /// Held while the node's membership changes.
     transition: Mutex<()>,
     last_hour: LastHour,
@@ -128,6 +130,7 @@ impl Node {
             enrollment,
             raft,
             member: SetOnce::new(),
+            serving: Arc::new(SetOnce::new()),
             transition: Mutex::new(()),
             last_hour: LastHour::default(),
         }
@@ -169,6 +172,11 @@ impl Node {
     /// Waits until the node is a member.
     pub(super) async fn membership(&self) -> &Member {
         self.member.wait().await
+    }
+
+    /// Waits until the node serves data.
+    pub(super) async fn serving(&self) {
+        self.serving.wait().await;
     }
 
     /// Waits until the node has caught up with its cluster.
@@ -243,23 +251,22 @@ impl Node {
         self.peers.serve_for(Arc::clone(&replica));
         replica.announce_address(self.address.clone());
         replica.monitor_disk();
-        let log: Arc<dyn Propose> = Arc::clone(replica.proposer()) as _;
+        replica.raise_old_level();
         let reads = &self.config.reads;
         let freshness = StalenessOptions {
             ceiling: Duration::from_millis(reads.max_staleness_ms),
             poll: Duration::from_millis(reads.freshness_poll_ms),
         };
         let views = Arc::new(ReplicaViews::new(&replica, freshness));
-        let changes = Arc::new(ReplicaChanges::new(&replica));
-        self.services.attach_points(Arc::clone(replica.points()));
-        self.services.attach(Arc::clone(&views) as _, log, changes);
         let fresh = Arc::clone(&views);
         let services = Arc::clone(&self.services);
         let readiness = Readiness {
             views: Arc::downgrade(&views),
             replica: Arc::downgrade(&replica),
             enrollment: self.enrollment.clone(),
+            serving: Arc::clone(&self.serving),
         };
+        self.attach_services(&replica, Arc::clone(&views), readiness.clone());
         tokio::spawn(report_readiness(Arc::clone(&self.services), readiness.clone()));
         tokio::spawn(async move {
             fresh.catch_up().await;
@@ -270,6 +277,34 @@ impl Node {
         let first = self.member.set(Member { replica, views }).is_ok();
         assert!(first, "transitions are serialized and a member never becomes one again");
         Ok(self.membership().await)
+    }
+
+    /// Attaches the services as soon as the applied feature level is one at which data is served.
+    fn attach_services(&self, replica: &Replica, views: Arc<ReplicaViews>, readiness: Readiness) {
+        let log: Arc<dyn Propose> = Arc::clone(replica.proposer()) as _;
+        let changes = Arc::new(ReplicaChanges::new(replica));
+        let points = Arc::clone(replica.points());
+        let services = Arc::clone(&self.services);
+        let attach = move || {
+            services.attach_points(points);
+            services.attach(views, log, changes);
+            // Only this closure sets it.
+            let _ = readiness.serving.set(());
+            services.set_ready(readiness.is_ready() == Some(true));
+        };
+        if replica.settings().level >= FeatureLevel::OLDEST_SERVED {
+            attach();
+            return;
+        }
+        let mut settings = replica.tables().settings.clone();
+        let applied = settings.clone();
+        self.services.explain_absence(move || unserved_level(applied.borrow().level));
+        tokio::spawn(async move {
+            let is_reached = settings.wait_for(|it| it.level >= FeatureLevel::OLDEST_SERVED).await.is_ok();
+            if is_reached {
+                attach();
+            }
+        });
     }
 
     fn store_options(&self) -> StoreOptions {
@@ -287,6 +322,16 @@ fn announcement(config: &NodeConfig) -> Announcement {
     Announcement { levels: SupportedLevels::supported_here(), locality: config.node.locality() }
 }
 
+/// Why a member whose state is at `level` serves no data, and the remedy.
+fn unserved_level(level: FeatureLevel) -> String {
+    format!(
+        "this node is at feature level {level}, and serves data only from level {} on. A leader of this version raises the \
+         level by itself, once a majority of the voters runs; if the leader runs an earlier version, run `quorate cluster \
+         upgrade`",
+        FeatureLevel::OLDEST_SERVED
+    )
+}
+
 /// Interval of the checks whether the node's state is fresh enough for requests.
 const READINESS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -296,13 +341,15 @@ struct Readiness {
     views: Weak<ReplicaViews>,
     replica: Weak<Replica>,
     enrollment: Option<Arc<Enrollment>>,
+    serving: Arc<SetOnce<()>>,
 }
 
 impl Readiness {
     /// `None` once the member has stopped.
     fn is_ready(&self) -> Option<bool> {
         let (views, replica) = (self.views.upgrade()?, self.replica.upgrade()?);
-        Some(views.is_fresh() && !self.enrollment.as_ref().is_some_and(|it| it.awaits_vote(replica.members())))
+        let awaits_vote = self.enrollment.as_ref().is_some_and(|it| it.awaits_vote(replica.members()));
+        Some(self.serving.get().is_some() && views.is_fresh() && !awaits_vote)
     }
 
     /// Whether the node has caught up once since its start, and has then lost its cluster: no leader confirms the node's state, or

@@ -18,7 +18,7 @@ use quorate_core::model::Revision;
 use quorate_raft::Replica;
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::TrailReader;
-use quorate_state_machine::{FeatureLevel, TrailHead};
+use quorate_state_machine::TrailHead;
 use quorate_storage::store::StoreError;
 use tokio::sync::oneshot;
 
@@ -117,15 +117,10 @@ impl TrailDirectory {
         let rests = || stopping.recv_timeout(COPY_INTERVAL) == Err(RecvTimeoutError::Timeout);
         let state = replica.store();
         // A new member has no state yet, and so does not know which clusters the lines in the directory are from.
-        let mut level_warning_at = Some(Instant::now() + SYNC_INTERVAL);
         let mut is_running = true;
         while TrailHead::read(&**state)?.is_none() {
             if !is_running {
                 return Ok(());
-            }
-            if level_warning_at.take_if(|at| *at <= Instant::now() && state.applied() > Revision::ZERO).is_some() {
-                let level = FeatureLevel::TRAIL;
-                tracing::warn!("the trail of changes begins at feature level {level}; see `quorate cluster upgrade`");
             }
             is_running = rests();
         }

@@ -402,13 +402,6 @@ async fn verify_and_restore_fail_on_a_damaged_or_incomplete_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_run_below_its_feature_level_advises_an_upgrade() {
-    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(11)).await;
-    let refused = run_command(Place::directory().shipper(&cluster, &[]), LIMIT).await;
-    assert!(refused.code == Some(1) && refused.err.contains("quorate cluster upgrade"), "{refused:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_does_not_silently_fall_back_to_an_older_full_backup() {
     let cluster = Cluster::form(1).await;
     let place = Place::directory();

@@ -49,12 +49,11 @@ fn for_an_hour(relation: &str, user: &str) -> String {
 }
 
 /// A cluster in which ann may view for an hour, bob is banned for an hour, and sue is suspended for a week.
-async fn form(size: usize, max_level: Option<u32>) -> (Cluster, Clocks) {
+async fn form(size: usize) -> (Cluster, Clocks) {
     let clocks = Clocks(tempfile::tempdir().unwrap());
     let flags = ["--metrics-listen", "127.0.0.1:0"].map(str::to_owned).to_vec();
     let cluster = Cluster::form_each(size, Settings { flags, ..Settings::default() }, |index, node| {
         node.variables.push(("QUORATE_CLOCK_AHEAD_FILE", clocks.file(index)));
-        node.max_level = max_level;
     })
     .await;
     cluster.client(0).write_schema(SCHEMA).await.unwrap();
@@ -134,7 +133,7 @@ async fn follow_jump(cluster: &Cluster, clocks: &Clocks) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clocks_that_jump_and_come_back_leave_nothing_behind() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     clocks.set(0..3, THREE_YEARS_MS);
     all_warn(&cluster, &["CLOCK_JUMPED"]).await;
     let status = quorate(&cluster, "cluster status --check").await;
@@ -161,7 +160,7 @@ async fn clocks_that_jump_and_come_back_leave_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_an_unconfirmed_jump_access_must_hold_at_both_times() {
-    let (cluster, clocks) = form(1, None).await;
+    let (cluster, clocks) = form(1).await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     clocks.set([0], 2 * 3_600_000);
     all_warn(&cluster, &["CLOCK_JUMPED"]).await;
@@ -182,7 +181,7 @@ async fn after_an_unconfirmed_jump_access_must_hold_at_both_times() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_were_down_during_a_jump_adopt_the_distrust_of_one_that_saw_it() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     for node in [1, 2] {
         cluster.nodes[node].kill();
     }
@@ -209,7 +208,7 @@ async fn doubts(cluster: &Cluster, node: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clocks_that_are_set_back_after_the_boot_end_no_suspension() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     done(&cluster, "subject suspend user:sue --until 30m --reason test").await;
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     // Each is held until all clocks are right, so no leader sees a wrong one.
@@ -242,7 +241,7 @@ async fn clocks_that_are_set_back_after_the_boot_end_no_suspension() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_elected_before_ntp_sets_its_clock_ends_no_suspension() {
-    let (mut cluster, clocks) = form(1, None).await;
+    let (mut cluster, clocks) = form(1).await;
     done(&cluster, "subject suspend user:sue --until 30m --reason test").await;
     cluster.nodes[0].kill();
     clocks.set([0], TWO_HOURS_MS);
@@ -260,7 +259,7 @@ async fn a_leader_that_is_elected_before_ntp_sets_its_clock_ends_no_suspension()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_time_in_the_log_refuses_no_suspension() {
-    let (mut cluster, clocks) = form(1, None).await;
+    let (mut cluster, clocks) = form(1).await;
     cluster.nodes[0].kill();
     clocks.set([0], TWO_HOURS_MS);
     cluster.nodes[0].start().await;
@@ -272,7 +271,7 @@ async fn a_wrong_time_in_the_log_refuses_no_suspension() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_after_the_boot_of_one_node_sets_no_other_back() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     // After ten minutes without power, the first clock is five minutes behind.
     clocks.set([0], 300_000);
@@ -288,7 +287,7 @@ async fn a_step_after_the_boot_of_one_node_sets_no_other_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_distrusts() {
-    let (cluster, clocks) = form(3, None).await;
+    let (cluster, clocks) = form(3).await;
     let (address, flags) = (&cluster.nodes[0].client_address, ["--client-key", "asks"]);
     let home = Edge::follow(address, KEY, &flags).await.stop().await;
     // The edge's clock is the fourth.
@@ -324,7 +323,7 @@ async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_distrusts() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn downtime_is_no_jump() {
-    let (mut cluster, clocks) = form(1, None).await;
+    let (mut cluster, clocks) = form(1).await;
     cluster.nodes[0].kill();
     clocks.set([0], 2 * 3_600_000);
     cluster.nodes[0].start().await;
@@ -334,7 +333,7 @@ async fn downtime_is_no_jump() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_is_corrected_is_followed_at_once() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     let wrong = cluster.others(&[cluster.leader().await])[0];
     cluster.nodes[wrong].kill();
     clocks.set([wrong], THREE_YEARS_MS);
@@ -347,7 +346,7 @@ async fn a_clock_that_is_corrected_is_followed_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_time_that_was_confirmed_is_repaired() {
-    let (cluster, clocks) = form(3, None).await;
+    let (cluster, clocks) = form(3).await;
     let before = jiff::Timestamp::now();
     assert_eq!(follow_jump(&cluster, &clocks).await["confirmed"], json!([1, 2, 3]));
 
@@ -382,7 +381,7 @@ async fn a_wrong_time_that_was_confirmed_is_repaired() {
 /// A node with the deliberate bug does what the test above forbids: its clock alone brings back a grant that has ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_by_one_clock_is_caught() {
-    let (mut cluster, clocks) = form(3, None).await;
+    let (mut cluster, clocks) = form(3).await;
     cluster.nodes[2].kill();
     cluster.nodes[2].variables.push(("QUORATE_MUTANT", "repair-by-one-clock".into()));
     cluster.nodes[2].start().await;
@@ -390,14 +389,4 @@ async fn a_repair_by_one_clock_is_caught() {
     clocks.set([2], 0);
     let repaired = done(&cluster, "cluster repair-time --json").await.json();
     assert_eq!((&repaired["changed"], &repaired["revived_count"]), (&json!(true), &json!(2)), "{repaired}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_its_level_a_repair_is_only_planned() {
-    let (cluster, clocks) = form(1, Some(9)).await;
-    follow_jump(&cluster, &clocks).await;
-    clocks.set([0], 0);
-    assert_eq!(done(&cluster, "cluster repair-time --dry-run --json").await.json()["revived_count"], json!(2));
-    let refused = quorate(&cluster, "cluster repair-time").await;
-    assert!(refused.code == Some(1) && refused.err.contains("feature level 10"), "{refused:?}");
 }

@@ -150,7 +150,7 @@ async fn a_node_that_is_killed_while_it_becomes_a_member_waits_or_is_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn repeating_an_interrupted_init_explains_how_to_complete_it() {
+async fn an_interrupted_init_completes_itself() {
     let mut cluster = Cluster::waiting_node().await;
     // Forming a cluster ends with the feature level, to which this node does not come.
     cluster.nodes[0].kill();
@@ -162,12 +162,17 @@ async fn repeating_an_interrupted_init_explains_how_to_complete_it() {
     assert_eq!(cluster.nodes[0].start().await, "member");
 
     let client = cluster.client(0);
+    eventually("the node serves", SETTLE_LIMIT, async || client.write_schema("definition user {}").await).await;
     let again = client.init().await.expect_err("a cluster was begun twice on one node");
-    assert!(again.message().contains("`quorate cluster upgrade` completes it"), "{again:?}");
-    let level = eventually("the level is raised", SETTLE_LIMIT, async || client.upgrade(0).await).await;
-    assert!(level > 1, "{level}");
-    let again = client.init().await.expect_err("a cluster was begun twice on one node");
-    assert!(!again.message().contains("upgrade"), "nothing is left to complete: {again:?}");
+    assert!(again.message().contains("already node 1"), "{again:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_right_after_init_is_served() {
+    let cluster = Cluster::waiting_node().await;
+    let client = cluster.client(0);
+    client.init().await.unwrap();
+    client.write_schema("definition user {}").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,8 +8,7 @@ use tonic::Request;
 use crate::harness::wire::authzed::CheckPermissionRequest;
 use crate::harness::wire::authzed::check_permission_response::Permissionship;
 use crate::harness::{
-    Client, Cluster, Load, Node, SETTLE_LIMIT, Settings, check_item, eventually, fully, reason_of, run_at, say, touch,
-    within,
+    Client, Cluster, Load, Node, SETTLE_LIMIT, Settings, check_item, eventually, fully, run_at, say, touch, within,
 };
 
 /// How long leadership may take to come home: elections, and the back-off before a hand-over.
@@ -160,17 +159,4 @@ async fn voters_in_the_home_region_stand_for_election_first() {
     }
     // Where two at home stood for election at the same moment, it may have been somebody abroad.
     assert!(abroad <= 1, "{abroad} of 3 elections were won abroad");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_region_needs_its_feature_level() {
-    let old = |index, node: &mut Node| {
-        set_locality(index, node);
-        node.max_level = Some(1);
-    };
-    let cluster = Cluster::form_each(1, Settings::default(), old).await;
-    let ran = run_at(&cluster, 0, &["cluster", "home-region", "north"]).await;
-    assert!(ran.code == Some(1) && ran.err.contains("needs feature level 2"), "{ran:?}");
-    let error = cluster.client(0).upgrade(2).await.expect_err("it supports one level");
-    assert_eq!(reason_of(&error).as_deref(), Some("WRONG_STATE"), "{error:?}");
 }

@@ -19,8 +19,10 @@ use crate::harness::{
 
 /// No request may need longer than this, its retries included.
 const ONE_REQUEST: Duration = Duration::from_secs(30);
-/// The highest feature level of this version.
-const NEWEST: u32 = 16;
+/// The highest feature level of the version that is replaced.
+const OLD: u32 = 16;
+/// That of its successor. No command has this level, and only a debug build can be told to support it.
+const NEWEST: u32 = 17;
 /// Between two tries of a request.
 const BACK_OFF: Duration = Duration::from_millis(20);
 
@@ -215,20 +217,20 @@ async fn another_term(cluster: &mut Cluster, among: [usize; 2]) {
 }
 
 fn old(_: usize, node: &mut Node) {
-    node.max_level = Some(1);
+    node.max_level = Some(OLD);
 }
 
-/// Restarts a node with the current version, and with a region and a zone.
+/// Restarts a node with the next version, and with a region and a zone.
 async fn replace(cluster: &mut Cluster, index: usize) {
     assert!(cluster.nodes[index].stop().await.success());
-    cluster.nodes[index].max_level = None;
+    cluster.nodes[index].max_level = Some(NEWEST);
     cluster.nodes[index].flags = vec![format!("--node-region=region-{index}"), "--node-zone=a".into()];
     assert_eq!(cluster.nodes[index].start().await, "member");
     caught_up(cluster, index).await;
 }
 
 async fn refused(cluster: &Cluster, index: usize) -> Status {
-    cluster.client(index).upgrade(2).await.expect_err("the level was raised")
+    cluster.client(index).upgrade(NEWEST).await.expect_err("the level was raised")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -244,13 +246,13 @@ async fn versions_live_beside_each_other_until_the_last_one_is_replaced() {
     for index in 0..4 {
         let error = refused(&cluster, index).await;
         assert_eq!(reason_of(&error).as_deref(), Some("WRONG_STATE"), "{error:?}");
-        assert!(error.message().contains("feature levels 1 to 1"), "{error:?}");
+        assert!(error.message().contains(&format!("feature levels 1 to {OLD}")), "{error:?}");
         replace(&mut cluster, index).await;
         load.progress(10).await;
     }
     // Until the last step, every node can go back.
     assert!(cluster.nodes[1].stop().await.success());
-    cluster.nodes[1].max_level = Some(1);
+    cluster.nodes[1].max_level = Some(OLD);
     assert_eq!(cluster.nodes[1].start().await, "member");
     caught_up(&cluster, 1).await;
     load.progress(10).await;
@@ -259,13 +261,9 @@ async fn versions_live_beside_each_other_until_the_last_one_is_replaced() {
     replace(&mut cluster, 1).await;
 
     let status = cluster.status(0).await;
-    assert_eq!((status.feature_level, status.highest_feature_level), (1, NEWEST));
-    assert!(status.members.iter().all(|member| member.region.is_empty()), "level 1 has no place for it: {status:?}");
+    assert_eq!((status.feature_level, status.highest_feature_level), (OLD, NEWEST));
     let shown = run_at(&cluster, 0, &["cluster", "status"]).await;
-    assert!(
-        shown.out.contains(&format!("every member supports {NEWEST}")) && !shown.out.contains("REGION"),
-        "{shown:?}"
-    );
+    assert!(shown.out.contains(&format!("every member supports {NEWEST}")), "{shown:?}");
     // All members must be heard, the learners too.
     cluster.nodes[learner].inflict(Fault::Pause);
     let error = refused(&cluster, 0).await;
@@ -281,7 +279,7 @@ async fn versions_live_beside_each_other_until_the_last_one_is_replaced() {
     .await;
     assert!(raised.out.contains(&format!("at feature level {NEWEST}")), "{raised:?}");
     assert_eq!(cluster.client(0).upgrade(NEWEST).await.unwrap(), NEWEST, "to ask again does no harm");
-    let error = cluster.client(0).upgrade(1).await.expect_err("it was lowered");
+    let error = cluster.client(0).upgrade(OLD).await.expect_err("it was lowered");
     assert_eq!(reason_of(&error).as_deref(), Some("WRONG_STATE"), "{error:?}");
     eventually("every node says where all are", SETTLE_LIMIT, async || {
         for index in 0..4 {
@@ -302,15 +300,15 @@ async fn versions_live_beside_each_other_until_the_last_one_is_replaced() {
     refuses_old_joiner(&mut cluster, peers).await;
 }
 
-/// An earlier version does not start with data of a higher level, and says why. The current version does.
+/// An earlier version does not start with data of a higher level, and says why. The next version does.
 async fn refuses_to_go_back(cluster: &mut Cluster, index: usize) {
     assert!(cluster.nodes[index].stop().await.success());
-    cluster.nodes[index].max_level = Some(1);
+    cluster.nodes[index].max_level = Some(OLD);
     cluster.nodes[index].spawn();
     assert_eq!(cluster.nodes[index].ended().await.code(), Some(1));
     let log = cluster.nodes[index].log();
-    assert!(log.contains(&format!("at feature level {NEWEST}, but this version only supports 1 to 1")), "{log}");
-    cluster.nodes[index].max_level = None;
+    assert!(log.contains(&format!("at feature level {NEWEST}, but this version only supports 1 to {OLD}")), "{log}");
+    cluster.nodes[index].max_level = Some(NEWEST);
     assert_eq!(cluster.nodes[index].start().await, "member");
     caught_up(cluster, index).await;
 }
@@ -335,7 +333,7 @@ async fn an_old_version_that_missed_the_upgrade_applies_nothing_of_the_new_level
     let image = cluster.nodes[2].data.with_extension("image");
     copy_directory(&data, &image);
     for index in [2, 0, 1] {
-        cluster.nodes[index].max_level = None;
+        cluster.nodes[index].max_level = Some(NEWEST);
         if index != 2 {
             assert!(cluster.nodes[index].stop().await.success());
         }
@@ -345,7 +343,7 @@ async fn an_old_version_that_missed_the_upgrade_applies_nothing_of_the_new_level
     eventually("the level is raised", SETTLE_LIMIT, async || cluster.client(0).upgrade(0).await).await;
     cluster.assert_same_state().await;
     assert!(cluster.nodes[2].stop().await.success());
-    cluster.nodes[2].max_level = Some(1);
+    cluster.nodes[2].max_level = Some(OLD);
 
     // From the log: it stops before the first entry that may mean something else to it.
     put_back(&image, &data);
@@ -353,7 +351,7 @@ async fn an_old_version_that_missed_the_upgrade_applies_nothing_of_the_new_level
     cluster.nodes[2].spawn();
     assert_eq!(cluster.nodes[2].ended().await.code(), Some(1));
     let log = cluster.nodes[2].log();
-    assert!(log.contains(&format!("feature level {NEWEST}, but this version only supports 1 to 1")), "{log}");
+    assert!(log.contains(&format!("feature level {NEWEST}, but this version only supports 1 to {OLD}")), "{log}");
 
     // From a snapshot: it refuses the snapshot, and keeps its data.
     put_back(&image, &data);
@@ -377,13 +375,66 @@ async fn an_old_version_that_missed_the_upgrade_applies_nothing_of_the_new_level
         if cluster.nodes[2].log().contains("a snapshot was refused") { Ok(()) } else { Err("not yet") }
     })
     .await;
-    assert_eq!(cluster.status(2).await.feature_level, 1);
+    assert_eq!(cluster.status(2).await.feature_level, OLD);
     cluster.client(0).write([touch("document:plan#viewer@user:eve")]).await.expect("two are a majority");
 
     assert!(cluster.nodes[2].stop().await.success());
-    cluster.nodes[2].max_level = None;
+    cluster.nodes[2].max_level = Some(NEWEST);
     assert_eq!(cluster.nodes[2].start().await, "member");
     caught_up(&cluster, 2).await;
     cluster.assert_same_state().await;
     assert_eq!(cluster.status(2).await.feature_level, NEWEST);
+}
+
+/// Three voters at feature level 15, which play version 1.4.
+async fn too_old_cluster() -> Cluster {
+    let mut cluster = Cluster::unstarted(3).await;
+    for node in &mut cluster.nodes {
+        node.max_level = Some(15);
+        assert_eq!(node.start().await, "waiting");
+    }
+    cluster.client(0).init().await.unwrap();
+    for index in [1, 2] {
+        let client = cluster.client(index);
+        let votes = eventually("the node votes", SETTLE_LIMIT, async || {
+            let status = cluster.status(index).await;
+            if status.state() == State::Follower && status.feature_level == 15 { Ok(()) } else { Err(status) }
+        });
+        // A join ends only when its node serves.
+        tokio::select! {
+            ended = client.join(vec![cluster.nodes[0].peer_address.clone()], false) => panic!("{ended:?}"),
+            () = votes => {}
+        }
+    }
+    cluster
+}
+
+async fn restart_with_this_version(node: &mut Node) {
+    node.kill();
+    node.max_level = None;
+    assert_eq!(node.start().await, "member");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_peers_are_refused_and_a_new_quorum_raises_the_level_without_a_dead_member() {
+    const SCHEMA: &str = "definition user {}";
+    let mut cluster = too_old_cluster().await;
+    restart_with_this_version(&mut cluster.nodes[0]).await;
+    eventually("the old nodes are refused", SETTLE_LIMIT, async || {
+        let logs: String = cluster.nodes.iter().map(Node::log).collect();
+        if logs.contains("runs version 1.4 or earlier") { Ok(()) } else { Err(logs) }
+    })
+    .await;
+    let error = cluster.client(0).write_schema(SCHEMA).await.expect_err("it serves below its level");
+    assert!(error.code() == Code::Unavailable && error.message().contains("at feature level 15"), "{error:?}");
+
+    cluster.nodes[2].kill();
+    restart_with_this_version(&mut cluster.nodes[1]).await;
+    eventually("the cluster serves", SETTLE_LIMIT, async || cluster.client(0).write_schema(SCHEMA).await).await;
+    assert_eq!(cluster.status(0).await.feature_level, 16);
+
+    cluster.nodes[2].max_level = None;
+    assert_eq!(cluster.nodes[2].start().await, "member");
+    caught_up(&cluster, 2).await;
+    cluster.assert_same_state().await;
 }

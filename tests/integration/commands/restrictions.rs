@@ -147,17 +147,6 @@ async fn two_undos_bring_no_grant_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undo_warns_if_the_feature_level_does_not_record_no_op_writes() {
-    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(9)).await;
-    let site = Site { cluster, directory: TempDir::new().unwrap() };
-    site.done("relationship touch document:1#viewer@user:tom").await;
-    let accident = site.zookie("relationship delete document:1#viewer@user:tom").await;
-    let undone = site.done(&format!("relationship undo {accident} --yes")).await;
-    assert!(undone.err.contains("warning: writes that changed nothing"), "{undone:?}");
-    assert!(site.allows("document:1 view user:tom").await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspension_covers_escaped_ids_and_only_a_key_that_may_resume_shortens_it() {
     let (site, keys) = Site::start(&["alarm --scope suspend --only-call suspend=Suspend"]).await;
     site.done("relationship touch payment:5#approver@user:bea=40example=2Ecom").await;

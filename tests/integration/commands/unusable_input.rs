@@ -14,7 +14,7 @@ use crate::harness::wire::authzed::{
     WriteRelationshipsRequest,
 };
 use crate::harness::{
-    Client, Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, check_item, delete, eventually, filter, fully,
+    Client, Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, binary, check_item, delete, eventually, filter, fully,
     is_allowed, run_at, run_command, touch,
 };
 
@@ -38,8 +38,8 @@ definition document {
     permission print = viewer - labelled(labels, \"secret\")
 }";
 
-async fn cluster_at(max_level: Option<u32>) -> Cluster {
-    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = max_level).await;
+async fn form() -> Cluster {
+    let cluster = Cluster::form(1).await;
     cluster.client(0).write_schema(SCHEMA).await.expect("valid");
     cluster
 }
@@ -68,86 +68,71 @@ async fn stored(cluster: &Cluster, object: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_line_keeps_its_restrictions_below_and_at_the_level() {
-    for max_level in [Some(9), None] {
-        let cluster = cluster_at(max_level).await;
-        cluster.client(0).write([touch("document:all#viewer@user:*")]).await.expect("valid");
-        let home = tempfile::tempdir().expect("a directory");
-        let relations =
-            ["user#blocked", "user#title", "user#clearance", "user#regions", "document#owner", "document#banned"];
-        let mapping = file(home.path(), "hr.toml", &format!("source = \"hr\"\nrelations = {relations:?}"));
-        let mut lines = String::new();
-        let mut send = async |version: u64, rows: &[(&str, &[&str])]| {
-            for (key, relationships) in rows {
-                lines += &format!("{}\n", json!({ "key": key, "version": version, "relationships": relationships }));
-            }
-            must(&cluster, &["connect", "run", &mapping, "--once", "--source", &file(home.path(), "lines", &lines)])
-                .await;
-        };
-        send(1, &[("ann", &["user:ann#blocked@bool:true", "user:ann#title@string:clerk", "user:ann#clearance@int:5"])])
-            .await;
-        let long = format!("user:ann#title@string:\"{}\"", "ж".repeat(180));
-        send(
-            2,
-            &[
-                ("ann", &["user:ann#blocked@bool:true", long.as_str(), "user:ann#clearance@int:high"]),
-                ("bob", &["user:bob#blocked@bool:maybe"]),
-                ("cat", &["user:cat#regions@string:eu", "user:cat#regions@int:1", "document:cat#owner@user:cat"]),
-                ("dan", &["document:dan#owner@user:dan", "document:all#banned@user:dan", "no relationship"]),
-                ("eve", &["document:all#banned@user:eve[expiration:soon]"]),
-            ],
-        )
+async fn a_failed_line_keeps_its_restrictions() {
+    let cluster = form().await;
+    cluster.client(0).write([touch("document:all#viewer@user:*")]).await.expect("valid");
+    let home = tempfile::tempdir().expect("a directory");
+    let relations =
+        ["user#blocked", "user#title", "user#clearance", "user#regions", "document#owner", "document#banned"];
+    let mapping = file(home.path(), "hr.toml", &format!("source = \"hr\"\nrelations = {relations:?}"));
+    let mut lines = String::new();
+    let mut send = async |version: u64, rows: &[(&str, &[&str])]| {
+        for (key, relationships) in rows {
+            lines += &format!("{}\n", json!({ "key": key, "version": version, "relationships": relationships }));
+        }
+        must(&cluster, &["connect", "run", &mapping, "--once", "--source", &file(home.path(), "lines", &lines)]).await;
+    };
+    send(1, &[("ann", &["user:ann#blocked@bool:true", "user:ann#title@string:clerk", "user:ann#clearance@int:5"])])
         .await;
-        assert_eq!(stored(&cluster, "user:ann").await, ["user:ann#blocked@bool:true"], "never the old value");
-        assert_eq!(stored(&cluster, "user:bob").await, ["user:bob#blocked@bool:false", "user:bob#blocked@bool:true"]);
-        assert_eq!(stored(&cluster, "user:cat").await, [""; 0], "a set with a bad element");
-        for user in ["ann", "bob", "dan", "eve"] {
-            assert!(!allows(&cluster, &format!("document:all#view@user:{user}")).await, "{user} at {max_level:?}");
-        }
-        assert!(allows(&cluster, "document:cat#view@user:cat").await, "only an attribute is unusable");
-        assert!(!allows(&cluster, "document:dan#view@user:dan").await, "what is lost may be a ban");
-        let listed = async || must(&cluster, &["connect", "sources", "rows", "hr", "--json"]).await.out.lines().count();
-        assert_eq!(listed().await, if max_level.is_some() { 0 } else { 5 });
-        if max_level.is_some() {
-            cluster.nodes[0].logs("rows failed in part").await;
-        }
-        assert_eq!(cluster.nodes[0].log().contains("rows failed in part"), max_level.is_some());
-        must(&cluster, &["connect", "sources", "retry", "hr"]).await;
-        assert!(!allows(&cluster, "document:all#view@user:dan").await, "also while it is tried again");
-
-        let mended: [(&str, &[&str]); 5] =
-            [("ann", &["user:ann#blocked@bool:false"]), ("bob", &[]), ("cat", &[]), ("dan", &[]), ("eve", &[])];
-        send(3, &mended).await;
-        for user in ["ann", "bob", "dan", "eve"] {
-            assert!(allows(&cluster, &format!("document:all#view@user:{user}")).await, "{user} at {max_level:?}");
-        }
-        assert_eq!(listed().await, 0);
+    let long = format!("user:ann#title@string:\"{}\"", "ж".repeat(180));
+    send(
+        2,
+        &[
+            ("ann", &["user:ann#blocked@bool:true", long.as_str(), "user:ann#clearance@int:high"]),
+            ("bob", &["user:bob#blocked@bool:maybe"]),
+            ("cat", &["user:cat#regions@string:eu", "user:cat#regions@int:1", "document:cat#owner@user:cat"]),
+            ("dan", &["document:dan#owner@user:dan", "document:all#banned@user:dan", "no relationship"]),
+            ("eve", &["document:all#banned@user:eve[expiration:soon]"]),
+        ],
+    )
+    .await;
+    assert_eq!(stored(&cluster, "user:ann").await, ["user:ann#blocked@bool:true"], "never the old value");
+    assert_eq!(stored(&cluster, "user:bob").await, ["user:bob#blocked@bool:false", "user:bob#blocked@bool:true"]);
+    assert_eq!(stored(&cluster, "user:cat").await, [""; 0], "a set with a bad element");
+    for user in ["ann", "bob", "dan", "eve"] {
+        assert!(!allows(&cluster, &format!("document:all#view@user:{user}")).await, "{user}");
     }
+    assert!(allows(&cluster, "document:cat#view@user:cat").await, "only an attribute is unusable");
+    assert!(!allows(&cluster, "document:dan#view@user:dan").await, "what is lost may be a ban");
+    let listed = async || must(&cluster, &["connect", "sources", "rows", "hr", "--json"]).await.out.lines().count();
+    assert_eq!(listed().await, 5);
+    must(&cluster, &["connect", "sources", "retry", "hr"]).await;
+    assert!(!allows(&cluster, "document:all#view@user:dan").await, "also while it is tried again");
+
+    let mended: [(&str, &[&str]); 5] =
+        [("ann", &["user:ann#blocked@bool:false"]), ("bob", &[]), ("cat", &[]), ("dan", &[]), ("eve", &[])];
+    send(3, &mended).await;
+    for user in ["ann", "bob", "dan", "eve"] {
+        assert!(allows(&cluster, &format!("document:all#view@user:{user}")).await, "{user}");
+    }
+    assert_eq!(listed().await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_waits_for_a_schema_keeps_its_ban_and_is_completed_below_and_at_the_level() {
-    for max_level in [Some(9), None] {
-        let cluster = cluster_at(max_level).await;
-        let home = tempfile::tempdir().expect("a directory");
-        let mapping =
-            file(home.path(), "hr.toml", "source = \"hr\"\nrelations = [\"document#banned\", \"document#owner\"]");
-        let both = ["document:a#banned@user:ann", "document:a#owner@user:*"];
-        let row = json!({ "key": "1", "version": 1, "relationships": both });
-        let lines = file(home.path(), "lines", &format!("{row}\n"));
-        let mut connect = vec!["connect", "run", mapping.as_str(), "--once", "--source", lines.as_str()];
-        must(&cluster, &connect).await;
-        assert_eq!(stored(&cluster, "document").await, ["document:a#banned@user:ann"]);
-        cluster.client(0).write_schema(&SCHEMA.replace("owner: user", "owner: user | user:*")).await.expect("valid");
-        if max_level.is_some() {
-            cluster.nodes[0].logs("only when they are read again").await;
-            connect.push("--full");
-            must(&cluster, &connect).await;
-        } else {
-            must(&cluster, &["connect", "sources", "retry", "hr"]).await;
-        }
-        assert_eq!(stored(&cluster, "document").await, both, "{max_level:?}");
-    }
+async fn a_row_that_waits_for_a_schema_keeps_its_ban_and_is_completed() {
+    let cluster = form().await;
+    let home = tempfile::tempdir().expect("a directory");
+    let mapping =
+        file(home.path(), "hr.toml", "source = \"hr\"\nrelations = [\"document#banned\", \"document#owner\"]");
+    let both = ["document:a#banned@user:ann", "document:a#owner@user:*"];
+    let row = json!({ "key": "1", "version": 1, "relationships": both });
+    let lines = file(home.path(), "lines", &format!("{row}\n"));
+    let connect = ["connect", "run", mapping.as_str(), "--once", "--source", lines.as_str()];
+    must(&cluster, &connect).await;
+    assert_eq!(stored(&cluster, "document").await, ["document:a#banned@user:ann"]);
+    cluster.client(0).write_schema(&SCHEMA.replace("owner: user", "owner: user | user:*")).await.expect("valid");
+    must(&cluster, &["connect", "sources", "retry", "hr"]).await;
+    assert_eq!(stored(&cluster, "document").await, both);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,7 +147,7 @@ async fn columns_of_postgres_keep_their_restrictions() {
             "document:{id}#labels@string:{labels}", "document:{id}#public@bool:true", "document:{id}#banned@user:{banned}",
         ]
     "#;
-    let mut cluster = cluster_at(None).await;
+    let mut cluster = form().await;
     let (address, _) = cluster.spare_addresses();
     let Some(postgres) = Postgres::start(address).await else { return };
     cluster.client(0).write([touch("document:plan#viewer@user:*")]).await.expect("valid");
@@ -203,7 +188,7 @@ async fn columns_of_postgres_keep_their_restrictions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imports_and_dry_runs_report_ambiguous_ids_and_attribute_conflicts() {
-    let cluster = cluster_at(None).await;
+    let cluster = form().await;
     let home = tempfile::tempdir().expect("a directory");
     let history = ["1", "5", "1"].map(|level| format!("user:ann#clearance@int:{level}\n")).concat();
     must(&cluster, &["relationship", "import", &file(home.path(), "history", &history)]).await;
@@ -233,7 +218,7 @@ async fn imports_and_dry_runs_report_ambiguous_ids_and_attribute_conflicts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_value_spelled_another_way_and_an_attribute_as_permission_are_refused() {
-    let cluster = cluster_at(None).await;
+    let cluster = form().await;
     let mut client = cluster.client(0);
     client.write([touch("user:ann#clearance@int:7"), touch("document:terms#public@bool:true")]).await.expect("valid");
     for (subject_type, id) in [("int", "007"), ("string", "7")] {

@@ -183,39 +183,9 @@ fn authorized<T>(key: &str, message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_back() {
-    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(15)).await;
-    let client = cluster.client(0);
+async fn a_late_retry_neither_creates_nor_deletes_a_store() {
+    let cluster = Cluster::form(1).await;
     let address = format!("http://{}", cluster.nodes[0].client_address);
-
-    let mut history = HistoryServiceClient::connect(address.clone()).await.unwrap();
-    client.write([touch(TUPLE)]).await.unwrap();
-    let zookie = client.write([delete(TUPLE)]).await.unwrap().token;
-    let undo = UndoRelationshipsRequest { zookie, allow_new_access: true, ..Default::default() };
-    for is_restored in [true, false] {
-        history.undo_relationships(retried(undo.clone())).await.unwrap();
-        assert_eq!(client.check(CHECK, fully()).await.unwrap().allowed, is_restored);
-        client.write([delete(TUPLE)]).await.unwrap();
-    }
-
-    let mut suspensions = SuspensionServiceClient::connect(address.clone()).await.unwrap();
-    let subjects = vec![ObjectReference { object_type: "user".to_owned(), object_id: "tom".to_owned() }];
-    let until = Some((SystemTime::now() + Duration::from_secs(3_600)).into());
-    let leave = SuspendRequest { subjects: subjects.clone(), reason: "leave".to_owned(), until, ..Default::default() };
-    assert!(suspensions.suspend(retried(leave.clone())).await.unwrap().into_inner().longer_suspended.is_empty());
-    let incident = run_at(&cluster, 0, &["subject", "suspend", "user:tom", "--reason", "stolen"]).await;
-    assert_eq!(incident.code, Some(0), "{incident:?}");
-    assert_eq!(suspensions.suspend(retried(leave)).await.unwrap().into_inner().longer_suspended, subjects);
-    let refused = suspensions.resume(retried(ResumeRequest { subjects, ..Default::default() })).await.unwrap_err();
-    assert!(refused.message().starts_with("quorate-idempotency-key is not supported"), "{refused:?}");
-    let listed = run_at(&cluster, 0, &["subject", "list"]).await;
-    assert!(listed.out.contains("stolen"), "{listed:?}");
-    // The command line sends these calls again without a key.
-    let shorter = run_at(&cluster, 0, &["subject", "suspend", "user:tom", "--reason", "leave", "--until", "1h"]).await;
-    assert!(shorter.code == Some(0) && shorter.err.contains("this shortens"), "{shorter:?}");
-    let resumed = run_at(&cluster, 0, &["subject", "resume", "user:tom"]).await;
-    assert!(resumed.out.starts_with("1 suspension ended"), "{resumed:?}");
-
     let mut stores = StoreServiceClient::connect(address).await.unwrap();
     let acme = CreateStoreRequest { name: "acme".to_owned(), ..Default::default() };
     stores.create_store(retried(acme.clone())).await.unwrap();

@@ -377,12 +377,3 @@ async fn writes_wait_for_every_lease_across_changes_of_members_and_regions() {
     assert_read_your_writes(&cluster, stays, &[stays, moves]).await;
     cluster.assert_same_state().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn local_reads_need_their_feature_level() {
-    let cluster = form(&["south"], &[], |_, node| node.max_level = Some(10)).await;
-    let ran = local_reads(&cluster, 0, &["south"]).await;
-    assert!(ran.code == Some(1) && ran.err.contains("feature level 11"), "{ran:?}");
-    let shown = local_reads(&cluster, 0, &[]).await;
-    assert_eq!(shown.out.trim(), "local reads are off: they need feature level 11", "{shown:?}");
-}

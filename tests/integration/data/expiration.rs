@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tonic::{Code, Streaming};
+use tonic::Streaming;
 
 use crate::harness::wire::authzed::relationship_update::Operation;
 use crate::harness::wire::authzed::{WatchRequest, WatchResponse, ZedToken};
@@ -71,24 +71,15 @@ async fn caught_up(cluster: &Cluster, index: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn relationships_that_expired_before_an_upgrade_are_removed_and_streamed_once() {
-    let mut cluster = Cluster::form_each(3, settings(), |_, node| node.max_level = Some(2)).await;
+async fn expired_relationships_are_removed_and_streamed_once() {
+    let mut cluster = Cluster::form_with(3, settings()).await;
     let client = cluster.client(0);
     let start = client.write_schema(SCHEMA).await.unwrap();
     client.write((0..MANY).map(|number| touch(&over(number)))).await.unwrap();
     let anew = "document:d000#viewer@user:tom";
-    for index in 0..3 {
-        let error = cluster.client(index).write([create(anew)]).await.expect_err("it is stored");
-        assert_eq!(error.code(), Code::AlreadyExists, "{error:?}");
-        assert!(cluster.nodes[index].stop().await.success());
-        cluster.nodes[index].max_level = None;
-        assert_eq!(cluster.nodes[index].start().await, "member");
-        caught_up(&cluster, index).await;
-    }
     let leader = cluster.leader().await;
     let watched = cluster.others(&[leader])[0];
     let mut told = watch(&cluster, watched, &start).await;
-    eventually("the level is raised", SETTLE_LIMIT, async || client.upgrade(0).await).await;
     cluster.client(watched).write([create(anew)]).await.expect("what has expired is in nobody's way");
     let mut gone = Gone::new();
     follow(&mut told, &mut gone, |gone, _| gone.len() > MANY / 3).await;

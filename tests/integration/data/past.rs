@@ -297,26 +297,11 @@ async fn a_review_names_the_writes_that_lifted_or_shortened_a_suspension() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_outlive_history_and_older_writes_have_none() {
+async fn records_outlive_history() {
     let directory = tempfile::tempdir().unwrap();
     let settings = Settings { history: Some((1_000, 1)), ..Settings::default() };
-    let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(8)).await;
+    let cluster = Cluster::form_with(1, settings).await;
     write_schema(&cluster, directory.path()).await;
-    done(&cluster, KEY, "relationship touch payment:5#approver@user:ada").await;
-    let at_level_8 = moment().await;
-    for line in [
-        "relationship touch payment:5#approver@user:bob --reason why".to_owned(),
-        format!("schema read --at {at_level_8}"),
-    ] {
-        let ran = quorate(&cluster, KEY, &line).await;
-        assert!(ran.code == Some(1) && ran.err.contains("feature level 9"), "{ran:?}");
-    }
-    cluster.nodes[0].stop().await;
-    cluster.nodes[0].max_level = None;
-    cluster.nodes[0].start().await;
-    cluster.leader().await;
-    done(&cluster, KEY, "cluster upgrade").await;
-
     let early = moment().await;
     done(&cluster, KEY, "relationship touch payment:5#approver@user:bob --reason why").await;
     let index = cluster.status(0).await.applied_index;
@@ -331,12 +316,9 @@ async fn records_outlive_history_and_older_writes_have_none() {
     let log = done(&cluster, KEY, "relationship log payment:5 --json").await;
     let reasons: Vec<_> =
         documents(&log).iter().map(|it| (it["subject"].clone(), it["write"]["reason"].clone())).collect();
-    assert_eq!(reasons, [(json!("user:ada"), Value::Null), (json!("user:bob"), json!("why"))]);
-    assert!(log.err.contains("no record"), "{log:?}");
-    for time in [at_level_8, early] {
-        let ran = quorate(&cluster, KEY, &format!("relationship log payment:5 --at {time}")).await;
-        assert!(ran.code == Some(1) && ran.err.contains("REVISION_EXPIRED"), "{ran:?}");
-    }
+    assert_eq!(reasons, [(json!("user:bob"), json!("why"))]);
+    let ran = quorate(&cluster, KEY, &format!("relationship log payment:5 --at {early}")).await;
+    assert!(ran.code == Some(1) && ran.err.contains("REVISION_EXPIRED"), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

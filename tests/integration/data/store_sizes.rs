@@ -1,5 +1,4 @@
-//! Tests the count of a store's relationships, also for a store created before the feature level that counts them, and
-//! the limit on that count.
+//! Tests the count of a store's relationships, and the limit on that count.
 
 use tonic_types::StatusExt as _;
 
@@ -16,21 +15,14 @@ fn viewer(user: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_store_is_counted_and_over_its_limit_accepts_only_revoking_writes() {
+async fn a_store_is_counted_and_over_its_limit_accepts_only_revoking_writes() {
     let settings = Settings { flags: vec!["--metrics-listen=127.0.0.1:0".into()], ..Settings::default() };
-    let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(11)).await;
+    let cluster = Cluster::form_with(1, settings).await;
     cluster.client(0).write(["ann", "bob", "eve"].map(|user| touch(&viewer(user)))).await.unwrap();
     let size = async |cluster: &Cluster| {
         run_at(cluster, 0, &["store", "show", "--json"]).await.json()["relationships"].as_u64()
     };
-    assert_eq!(size(&cluster).await, None);
-    assert!(run_at(&cluster, 0, &["store", "limit", "default", "4"]).await.err.contains("cluster upgrade"));
-
-    cluster.nodes[0].stop().await;
-    cluster.nodes[0].max_level = None;
-    cluster.nodes[0].start().await;
     let client = cluster.client(0);
-    eventually("the upgrade", SETTLE_LIMIT, async || client.upgrade(12).await).await;
     client.write([delete(&viewer("eve")), touch(&viewer("tom")), touch(&viewer("ann"))]).await.unwrap();
     assert_eq!(eventually("a count", SETTLE_LIMIT, async || size(&cluster).await.ok_or(())).await, 3);
 

@@ -1,12 +1,12 @@
 //! Tests suspensions (blocks that deny one subject everything) on real nodes: `quorate subject`, every protocol,
-//! unresponsive nodes, restarts, API keys, and the feature level.
+//! unresponsive nodes, restarts, and API keys.
 
 use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::harness::{
-    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exactly, filter, fully, metric, minimize, reason_of,
-    run, run_at, touch,
+    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, eventually, exactly, filter, fully, minimize, reason_of, run,
+    run_at, touch,
 };
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
@@ -189,34 +189,6 @@ async fn a_directory_ends_its_own_suspensions_and_never_those_of_an_incident() {
     assert_eq!(allows(&cluster, 0).await, Ok(false));
     assert_eq!(with(&oncall, "subject resume user:tom").await.code, Some(0));
     assert_eq!(allows(&cluster, 0).await, Ok(true));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn older_data_opens_and_suspensions_need_the_raised_feature_level() {
-    let mut cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(8)).await;
-    cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
-    assert!(cluster.nodes[0].stop().await.success());
-    cluster.nodes[0].max_level = None;
-    assert_eq!(cluster.nodes[0].start().await, "member");
-    cluster.leader().await;
-    let refused = command(&cluster, SUSPEND).await;
-    assert!(refused.code == Some(1) && refused.err.contains("suspensions need feature level 9"), "{refused:?}");
-    assert_eq!(allows(&cluster, 0).await, Ok(true));
-    eventually("the level is raised", SETTLE_LIMIT, async || cluster.client(0).upgrade(0).await).await;
-    done(&cluster, SUSPEND).await;
-    assert_eq!(allows(&cluster, 0).await, Ok(false));
-}
-
-/// A call without its key is sent only once, so a dead server behind a load balancer would fail the command.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_16_only_a_suspension_with_an_end_is_sent_again_without_its_key() {
-    const REFUSED: &str = "quorate_calls_total{method=\"Suspend\",code=\"INVALID_ARGUMENT\"}";
-    let settings = Settings { flags: vec!["--metrics-listen=127.0.0.1:0".to_owned()], ..Settings::default() };
-    let cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(15)).await;
-    done(&cluster, SUSPEND).await;
-    assert_eq!(metric(&cluster.nodes[0], REFUSED).await, 0.0);
-    done(&cluster, &format!("{SUSPEND} --until 1h")).await;
-    assert_eq!(metric(&cluster.nodes[0], REFUSED).await, 1.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::harness::wire::openfga::open_fga_service_client::OpenFgaServiceClient;
 use crate::harness::wire::openfga::{TupleKeyWithoutCondition, WriteRequest, WriteRequestDeletes};
-use crate::harness::{Cluster, KEY, Ran, Settings, binary, run_command};
+use crate::harness::{Cluster, KEY, Ran, binary, run_command};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const SCHEMA: &str = "use attributes
@@ -210,25 +210,23 @@ async fn a_ban_stays_while_a_request_can_name_a_version_that_reads_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_that_openfga_refuses_speaks_against_an_undo() {
-    for level in [10, 11] {
-        let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(level)).await;
-        let mut store = Store::with(cluster).await;
-        let store_id = store.switch_to_openfga().await;
-        store.write("touch account:1#signer@user:ann account:1#signer@user:tom").await;
-        let accident = store.write("delete --resource-type account --yes").await;
-        let tom =
-            TupleKeyWithoutCondition { object: "account:1".into(), relation: "signer".into(), user: "user:tom".into() };
-        let deletes = Some(WriteRequestDeletes { tuple_keys: vec![tom], ..Default::default() });
-        let mut request = tonic::Request::new(WriteRequest { store_id, deletes, ..Default::default() });
-        request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().unwrap());
-        let mut client = OpenFgaServiceClient::connect(format!("http://{}", store.address())).await.unwrap();
-        let refused = client.write(request).await.unwrap_err();
-        assert!(refused.message().contains("does not exist"), "{refused:?}");
-        let undone = store.undo(&accident).await;
-        assert!(!store.denies("account:1 signer user:ann").await, "{undone:?}");
-        let is_denied = store.denies("account:1 signer user:tom").await;
-        assert_eq!((is_denied, undone.err.contains("warning")), (level == 11, level == 10), "{undone:?}");
-    }
+    let cluster = Cluster::form(1).await;
+    let mut store = Store::with(cluster).await;
+    let store_id = store.switch_to_openfga().await;
+    store.write("touch account:1#signer@user:ann account:1#signer@user:tom").await;
+    let accident = store.write("delete --resource-type account --yes").await;
+    let tom =
+        TupleKeyWithoutCondition { object: "account:1".into(), relation: "signer".into(), user: "user:tom".into() };
+    let deletes = Some(WriteRequestDeletes { tuple_keys: vec![tom], ..Default::default() });
+    let mut request = tonic::Request::new(WriteRequest { store_id, deletes, ..Default::default() });
+    request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().unwrap());
+    let mut client = OpenFgaServiceClient::connect(format!("http://{}", store.address())).await.unwrap();
+    let refused = client.write(request).await.unwrap_err();
+    assert!(refused.message().contains("does not exist"), "{refused:?}");
+    let undone = store.undo(&accident).await;
+    assert!(!store.denies("account:1 signer user:ann").await, "{undone:?}");
+    let is_denied = store.denies("account:1 signer user:tom").await;
+    assert_eq!((is_denied, undone.err.contains("warning")), (true, false), "{undone:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

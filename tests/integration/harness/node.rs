@@ -62,7 +62,7 @@ pub(crate) struct Node {
     pub(crate) peer_address: String,
     /// More flags of its next process.
     pub(crate) flags: Vec<String>,
-    /// The highest feature level that its next process supports, to act as an earlier version.
+    /// The highest feature level that its next process supports, to act as an earlier or a later version.
     pub(crate) max_level: Option<u32>,
     /// How far ahead the wall clock of its next process is.
     pub(crate) clock_ahead_ms: Option<u64>,

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::harness::wire::authzed::{LookupResourcesRequest, WatchRequest};
-use crate::harness::{
-    Client, Cluster, SETTLE_LIMIT, Settings, check_item, eventually, filter, fully, run, run_at, say, touch,
-};
+use crate::harness::{Client, Cluster, SETTLE_LIMIT, check_item, filter, fully, run, run_at, say, touch};
 
 pub(crate) const SCHEMA: &str = "use attributes
 caveat cleared(have int, need int) { have >= need }
@@ -97,16 +95,10 @@ async fn the_command_line_takes_and_shows_plain_values() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_the_level_before_gets_attributes_once_the_level_is_raised() {
-    let mut cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(8)).await;
-    cluster.client(0).write([touch("document:a#viewer@user:ann")]).await.expect("valid");
-    cluster.nodes[0].stop().await;
-    cluster.nodes[0].max_level = None;
-    cluster.nodes[0].start().await;
-    let client = cluster.client(cluster.leader().await);
-    let refused = client.write_schema(SCHEMA).await.expect_err("too early");
-    assert!(refused.message().contains("needs feature level 9"), "{refused}");
-    eventually("the level is raised", SETTLE_LIMIT, async || client.upgrade(9).await).await;
+async fn concurrent_writes_of_an_attribute_leave_one_value() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    client.write([touch("document:a#viewer@user:ann")]).await.expect("valid");
     let before = client.write_schema(SCHEMA).await.expect("valid");
 
     // Writes that arrive together are applied together.

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, KEY, Load, Node, Ran, SCHEMA, SETTLE_LIMIT, Settings, eventually, fully, run_at, touch};
+use crate::harness::{Cluster, KEY, Load, Ran, SCHEMA, Settings, fully, run_at, touch};
 
 const CHECK: [&str; 6] = ["permission", "check", "document:plan", "view", "user:u1", "--consistency=full"];
 const ALLOWED: Option<i32> = Some(0);
@@ -136,37 +136,4 @@ async fn roll_out(cluster: &Cluster, version: &str, next: &str) {
     let readers = readers();
     let readers: Vec<&str> = readers.iter().map(String::as_str).collect();
     load.verify_exactly_with(&cluster.client(0), &readers).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn versions_wait_for_the_last_node_of_an_upgrade() {
-    let home = TempDir::new().unwrap();
-    let next = home.path().join("next.zed");
-    fs::write(&next, SCHEMA.replace("view = viewer + owner", "view = owner")).unwrap();
-    let next = next.display().to_string();
-    let before = |_: usize, node: &mut Node| node.max_level = Some(4);
-    let mut cluster = Cluster::form_each(3, Settings::default(), before).await;
-    cluster.client(0).write([touch("document:plan#viewer@user:u1")]).await.unwrap();
-    for index in [0, 1, 2, 2] {
-        let refused = run_at(&cluster, index, &["schema", "write", "--candidate", &next]).await;
-        assert!(refused.code == FAILED && refused.err.contains("need feature level 5"), "{refused:?}");
-        let node = &mut cluster.nodes[index];
-        // The last one goes back once more: nothing was written that the version of before cannot read.
-        node.max_level = if node.max_level.is_some() { None } else { Some(4) };
-        assert!(node.stop().await.success());
-        assert_eq!(node.start().await, "member");
-    }
-    assert!(cluster.nodes[2].stop().await.success());
-    cluster.nodes[2].max_level = None;
-    assert_eq!(cluster.nodes[2].start().await, "member");
-    eventually("the level is raised", SETTLE_LIMIT, async || {
-        let ran = run_at(&cluster, 1, &["cluster", "upgrade"]).await;
-        if ran.code == ALLOWED { Ok(()) } else { Err(ran) }
-    })
-    .await;
-    let version = keep(&cluster, 2, &next).await;
-    done(&cluster, 0, &["schema", "release", &version]).await;
-    let named = [&CHECK[..], &["--schema-version", &version]].concat();
-    assert_eq!((run_at(&cluster, 1, &named).await.code, run_at(&cluster, 1, &CHECK).await.code), (DENIED, ALLOWED));
-    cluster.assert_same_state().await;
 }

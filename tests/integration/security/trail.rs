@@ -264,16 +264,9 @@ async fn the_trail_records_restores_and_recoveries_and_keeps_the_lost_changes() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_trail_marks_gaps_before_its_feature_level_and_for_collected_history() {
+async fn the_trail_marks_a_gap_for_collected_history() {
     let settings = Settings { history: Some((1_000, 2)), ..Settings::default() };
-    let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(9)).await;
-    grant(&cluster, "early").await;
-    assert!(read_trail(&cluster.nodes[0], 0, 0).await.unwrap_err().message().contains("feature level 10"));
-    assert!(cluster.nodes[0].stop().await.success());
-    cluster.nodes[0].max_level = None;
-    cluster.nodes[0].start().await;
-    cluster.leader().await;
-    cluster.client(0).upgrade(10).await.unwrap();
+    let mut cluster = Cluster::form_with(1, settings).await;
     grant(&cluster, "missed").await;
     let missed = read_trail(&cluster.nodes[0], 0, 0).await.unwrap().newest_index;
     for name in ["a", "b", "c"] {
@@ -291,12 +284,8 @@ async fn the_trail_marks_gaps_before_its_feature_level_and_for_collected_history
 
     let lines = whole(&cluster.nodes[0]).await;
     assert_continuous(&lines);
-    assert!(
-        has(&lines[0], &json!({ "event": "gap", "details": { "cause": "older_than_feature_level" } })),
-        "{lines:#?}"
-    );
-    assert!(has(&lines[1], &json!({ "event": "gap", "details": { "cause": "history_ended" } })), "{lines:#?}");
-    assert!(lines[1]["index"].as_u64() >= Some(missed), "{lines:#?}");
+    let ended = json!({ "event": "gap", "details": { "cause": "history_ended" } });
+    assert!(lines.iter().any(|line| has(line, &ended) && line["index"].as_u64() >= Some(missed)), "{lines:#?}");
     assert_eq!(story(&lines).last().map(String::as_str), Some("late"));
 }
 

@@ -18,13 +18,12 @@ impl Disks {
     }
 }
 
-/// Three nodes with a grant. The nodes from `first_older` on act as an earlier version.
-async fn form(first_older: usize) -> (Cluster, Disks) {
+/// Three nodes with a grant.
+async fn form() -> (Cluster, Disks) {
     let disks = Disks(tempfile::tempdir().unwrap());
     let flags = ["--metrics-listen", "127.0.0.1:0"].map(str::to_owned).to_vec();
     let cluster = Cluster::form_each(3, Settings { flags, ..Settings::default() }, |index, node| {
         node.variables.push(("QUORATE_SYNC_DELAY_FILE", disks.0.path().join(index.to_string())));
-        node.max_level = (index >= first_older).then_some(9);
     })
     .await;
     cluster.client(0).write_schema(SCHEMA).await.unwrap();
@@ -66,20 +65,13 @@ async fn reads_go_on(cluster: &Cluster, disks: &Disks) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_go_on_while_both_followers_have_slow_disks() {
-    let (cluster, disks) = form(3).await;
-    reads_go_on(&cluster, &disks).await;
-}
-
-/// These voters are asked by empty appends.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_go_on_below_the_level_of_the_round() {
-    let (cluster, disks) = form(0).await;
+    let (cluster, disks) = form().await;
     reads_go_on(&cluster, &disks).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_stalls_names_it_and_is_replaced() {
-    let (cluster, disks) = form(3).await;
+    let (cluster, disks) = form().await;
     let stalled = cluster.leader().await;
     let others = cluster.others(&[stalled]);
     let node_id = cluster.status(stalled).await.node_id;

@@ -7,7 +7,6 @@ use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_answer};
 use quorate_core::model::LocalityName;
-use quorate_state_machine::FeatureLevel;
 use quorate_wire::quorate::v1::SetLocalReadsRequest;
 use quorate_wire::quorate::v1::status_response::State;
 use serde_json::json;
@@ -68,12 +67,7 @@ async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     }
     let holders = LeaseHolders::of(&view);
     if connection.json || holders.summary().is_none() {
-        let needed = FeatureLevel::LOCAL_READS.number();
-        let text: &str = match view.asked().feature_level {
-            level if level < needed => &format!("local reads are off: they need feature level {needed}"),
-            _ => "local reads are off",
-        };
-        return print_answer(connection.json, holders.to_json(), text);
+        return print_answer(connection.json, holders.to_json(), "local reads are off");
     }
     let mut output = Output::new();
     holders.print(&mut output)?;

@@ -13,9 +13,7 @@ use quorate_cli_common::tls::TlsArgs;
 use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
-use quorate_wire::quorate::v1::{
-    InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse, UpgradeRequest,
-};
+use quorate_wire::quorate::v1::{InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse};
 
 use super::layout::NodeLayout;
 
@@ -26,8 +24,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two checks for an expected change.
 const POLL: Duration = Duration::from_millis(100);
-/// The feature level of a new cluster, until its first node raises it at the end of forming.
-const FIRST_LEVEL: u32 = 1;
 
 /// What remains to be done, according to the status of every node.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,9 +50,6 @@ pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, directory: &Pat
     let settled: Vec<_> =
         (0..node_layouts.len()).filter(|at| !to_join.contains(at)).map(|at| &node_layouts[at]).collect();
     let leader = wait_for_leader(&settled, key, directory).await?;
-    if let [only] = settled.as_slice() {
-        finish_forming(only, key).await?;
-    }
     let mut peers: Vec<_> = settled.iter().map(|node_layout| node_layout.peer.to_string()).collect();
     for at in to_join {
         if node_status[at].state() == State::Waiting {
@@ -113,15 +106,6 @@ async fn init_cluster(node_layout: &NodeLayout, key: &str) -> Result<(), Failure
         }
     };
     print_line(format_args!("Formed cluster {lineage} on node {}", node_layout.number))
-}
-
-/// Raises the feature level if forming the cluster was interrupted before that: it would refuse edges, for example.
-async fn finish_forming(node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
-    if status(node_layout, key).await?.feature_level == FIRST_LEVEL {
-        let node = connect(node_layout, key, CALL_TIMEOUT)?;
-        node.write(async |node| node.cluster().upgrade(UpgradeRequest { to: 0 }).await).await?;
-    }
-    Ok(())
 }
 
 /// Removes the old id of a node that lost its data, for example because its directory was deleted. The node can join only

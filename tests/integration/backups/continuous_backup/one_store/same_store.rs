@@ -77,46 +77,43 @@ fn with_key<T>(message: T) -> tonic::Request<T> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_openfga_store_keeps_its_display_name_its_ids_and_its_times() {
-    for max_level in [None, Some(12)] {
-        let site = Site::of(Cluster::form_each(1, Settings::default(), |_, node| node.max_level = max_level).await);
-        let address = format!("http://{}", site.cluster.nodes[0].client_address);
-        let client = OpenFgaServiceClient::connect(address).await.expect("it listens");
-        let name = || "Acme Bank".to_owned();
-        let created = client.clone().create_store(with_key(CreateStoreRequest { name: name() })).await;
-        let id = created.expect("a valid name").into_inner().id;
-        site.write_schema(&id, MODEL, "").await;
-        // OpenFGA's `Write` refuses such long ids, but the store has other protocols too.
-        let long = "x".repeat(600);
-        site.done(&format!("relationship touch {ANN} document:{long}#viewer@user:{long} --store {id}")).await;
-        // The latest model allows none of the relationships.
-        site.write_schema(&id, &MODEL.replace("viewer", "reader"), "").await;
-        let found_by_name = async || {
-            let request = with_key(ListStoresRequest { name: name(), ..ListStoresRequest::default() });
-            let stores = client.clone().list_stores(request).await.expect("a list").into_inner().stores;
-            Vec::from_iter(stores.into_iter().map(|store| store.id))
-        };
-        let content = async |store: &str| {
-            let request = with_key(ReadRequest { store_id: store.to_owned(), ..ReadRequest::default() });
-            let tuples = client.clone().read(request).await.expect("a page").into_inner().tuples;
-            (tuples, site.fields(&format!("schema versions --store {store}"), &["model", "bytes"]).await)
-        };
-        let original = content(&id).await;
-        assert_eq!((original.0.len(), original.1.len()), (2, 2));
+    let site = Site::of(Cluster::form(1).await);
+    let address = format!("http://{}", site.cluster.nodes[0].client_address);
+    let client = OpenFgaServiceClient::connect(address).await.expect("it listens");
+    let name = || "Acme Bank".to_owned();
+    let created = client.clone().create_store(with_key(CreateStoreRequest { name: name() })).await;
+    let id = created.expect("a valid name").into_inner().id;
+    site.write_schema(&id, MODEL, "").await;
+    // OpenFGA's `Write` refuses such long ids, but the store has other protocols too.
+    let long = "x".repeat(600);
+    site.done(&format!("relationship touch {ANN} document:{long}#viewer@user:{long} --store {id}")).await;
+    // The latest model allows none of the relationships.
+    site.write_schema(&id, &MODEL.replace("viewer", "reader"), "").await;
+    let found_by_name = async || {
+        let request = with_key(ListStoresRequest { name: name(), ..ListStoresRequest::default() });
+        let stores = client.clone().list_stores(request).await.expect("a list").into_inner().stores;
+        Vec::from_iter(stores.into_iter().map(|store| store.id))
+    };
+    let content = async |store: &str| {
+        let request = with_key(ReadRequest { store_id: store.to_owned(), ..ReadRequest::default() });
+        let tuples = client.clone().read(request).await.expect("a page").into_inner().tuples;
+        (tuples, site.fields(&format!("schema versions --store {store}"), &["model", "bytes"]).await)
+    };
+    let original = content(&id).await;
+    assert_eq!((original.0.len(), original.1.len()), (2, 2));
 
-        let then = now().await;
-        site.back_up().await;
-        site.done(&format!("{} --as beside", site.restore_line(&id, &then))).await;
-        assert_eq!(found_by_name().await, [id.as_str()], "a copy beside the original is not mistaken for it");
+    let then = now().await;
+    site.back_up().await;
+    site.done(&format!("{} --as beside", site.restore_line(&id, &then))).await;
+    assert_eq!(found_by_name().await, [id.as_str()], "a copy beside the original is not mistaken for it");
 
-        let (restored, _) = site.delete_and_restore(&id).await;
-        let copy = restored.json()["id"].as_str().expect("an id").to_owned();
-        assert_eq!(found_by_name().await, [copy.as_str()]);
-        assert_eq!(content(&copy).await, original);
-        assert_eq!(restored.err.contains("below feature level 13"), max_level.is_some(), "{restored:?}");
+    let (restored, _) = site.delete_and_restore(&id).await;
+    let copy = restored.json()["id"].as_str().expect("an id").to_owned();
+    assert_eq!(found_by_name().await, [copy.as_str()]);
+    assert_eq!(content(&copy).await, original);
 
-        let again = site.done(&format!("{} --as again", site.restore_line(&id, &then))).await;
-        assert!(again.err.contains(&format!("the store {copy} is also called")), "{again:?}");
-    }
+    let again = site.done(&format!("{} --as again", site.restore_line(&id, &then))).await;
+    assert!(again.err.contains(&format!("the store {copy} is also called")), "{again:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -213,22 +210,20 @@ async fn queries_about_states_before_the_copy_was_complete_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_suspensions_of_a_deleted_copy_are_named_if_the_restore_lacks_them() {
-    for max_level in [None, Some(12)] {
-        let site = Site::of(Cluster::form_each(1, Settings::default(), |_, node| node.max_level = max_level).await);
-        site.create_acme().await;
-        site.done("subject suspend user:max --reason theft --store acme").await;
-        let (_, then) = site.delete_and_restore("acme").await;
-        site.done("store delete acme").await;
-        let second = site.done(&site.restore_line("acme", &then)).await;
-        assert_eq!(second.json()["deleted_copies"], json!([]), "Max is suspended in every copy");
-        site.done("subject suspend user:tom --reason fraud --store acme").await;
-        site.done("store delete acme").await;
-        let third = site.done(&site.restore_line("acme", &then)).await;
-        assert!(third.err.contains("1 suspension that the new store lacks: user:tom."), "{third:?}");
-        let copy = json!({ "id": second.json()["id"], "name": "acme", "suspensions": 1, "subjects": ["user:tom"] });
-        assert_eq!(third.json()["deleted_copies"], json!([copy]));
-        assert_eq!(viewers(&site.cluster, "acme").await, ["tom", "ann"]);
-    }
+    let site = Site::of(Cluster::form(1).await);
+    site.create_acme().await;
+    site.done("subject suspend user:max --reason theft --store acme").await;
+    let (_, then) = site.delete_and_restore("acme").await;
+    site.done("store delete acme").await;
+    let second = site.done(&site.restore_line("acme", &then)).await;
+    assert_eq!(second.json()["deleted_copies"], json!([]), "Max is suspended in every copy");
+    site.done("subject suspend user:tom --reason fraud --store acme").await;
+    site.done("store delete acme").await;
+    let third = site.done(&site.restore_line("acme", &then)).await;
+    assert!(third.err.contains("1 suspension that the new store lacks: user:tom."), "{third:?}");
+    let copy = json!({ "id": second.json()["id"], "name": "acme", "suspensions": 1, "subjects": ["user:tom"] });
+    assert_eq!(third.json()["deleted_copies"], json!([copy]));
+    assert_eq!(viewers(&site.cluster, "acme").await, ["tom", "ann"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
