@@ -122,8 +122,6 @@ def an_outage_raises_and_the_client_recovers(stores: list[Store]) -> None:
         if store.driver.is_package:
             with raises("Unavailable", effect="none"):
                 store.client.call("DeleteStore", {"store": "absent"}, timeout=1)
-            with raises("Unavailable", effect="none"):
-                store.client.resume("user:ann", timeout=1)
 
     cluster = stores[0].cluster
     together(stores, lambda store: store.client.grant("note:1", "viewer", "user:ann"))

@@ -4,10 +4,8 @@ import copy
 import math
 import os
 import string
-import time
 import uuid
 from collections.abc import Iterable, Mapping
-from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
 from urllib.parse import quote
 
@@ -16,7 +14,7 @@ from ._endpoints import Endpoints, File, TlsFiles
 from ._errors import InvalidRequest, QuorateError
 from ._references import Spelling, required
 from ._results import Change, Decision, Filter, WriteResult
-from ._retries import AWAIT_HEADER, call_after_probe, call_hedged, call_once
+from ._retries import AWAIT_HEADER, call_hedged, call_once
 from ._steps import Attempt, Flow, Metadata
 from ._watches import Watches
 
@@ -148,20 +146,14 @@ def _checked_wait(wait: bool | None) -> bool | None:
 def _call_with_key(
     nodes: Endpoints, called: Method, request: Any, metadata: Metadata, timeout: float, usual_timeout: float | None
 ) -> Flow[Attempt]:
-    deadline, given = time.monotonic() + timeout, dict(metadata).get(_KEY_HEADER)
+    given = dict(metadata).get(_KEY_HEADER)
     key = str(uuid.uuid4()) if given is None else given
-    # An outage then has the effect "none". Below feature level 16, the caller could not repeat the call with our key.
-    send = call_after_probe if called.name == "Resume" and given is None else partial(call_hedged, usual_timeout=usual_timeout)
+    keyed = replaced(metadata, [(_KEY_HEADER, key)])
     try:
-        return (yield from send(nodes, called, request, replaced(metadata, [(_KEY_HEADER, key)]), timeout))
+        return (yield from call_hedged(nodes, called, request, keyed, timeout, usual_timeout=usual_timeout))
     except QuorateError as error:
         error.idempotency_key = key if isinstance(key, str) else None
-        refuses_keys = called.name == "Resume" and error.details.get("metadata") == _KEY_HEADER
-        # A caller who has chosen the key relies on it.
-        if not refuses_keys or given is not None:
-            raise
-    # The cluster is below feature level 16, so it also refuses the attempts that got no answer.
-    return (yield from call_once(nodes, called, request, metadata, deadline - time.monotonic()))
+        raise
 
 
 def seconds(timeout: float | None, default: float) -> float:

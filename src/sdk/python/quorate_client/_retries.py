@@ -124,13 +124,6 @@ def probe(nodes: Endpoints, timeout: float) -> Flow[Endpoint]:
     return (yield from call_hedged(nodes, HEALTH, HEALTH.request(), (), timeout)).endpoint
 
 
-def call_after_probe(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
-    """Like `call_hedged`, but the first attempt goes to a node that has just responded."""
-    deadline = time.monotonic() + timeout
-    node = yield from probe(nodes, timeout)
-    return (yield from _HedgedCall(nodes, None, method, request, metadata, deadline - time.monotonic()).run(node))
-
-
 def call_once(nodes: Endpoints, method: Method, request: Any, metadata: Metadata, timeout: float) -> Flow[Attempt]:
     """For a write without a key. gRPC does not say whether a failed call was sent, so this picks a node that responds."""
     deadline, backoff = time.monotonic() + timeout, Backoff(nodes)
@@ -175,11 +168,11 @@ class _HedgedCall:
         # When the next attempt starts, and whether it replaces one that has failed.
         self._next_at, self._is_retry = math.inf, False
 
-    def run(self, first: Endpoint | None = None) -> Flow[Attempt]:
+    def run(self) -> Flow[Attempt]:
         if not self._nodes.is_resolved() or self._edges and not self._edges.is_resolved():
             yield from await_addresses(self._nodes, self._edges, self._timeout)
         try:
-            if (attempt := (yield from self._start(first))) and self._has_succeeded(attempt):
+            if (attempt := (yield from self._start())) and self._has_succeeded(attempt):
                 return attempt
             while self._running or self._next_at < math.inf:
                 if attempt := (yield from _next_ended(self._running, self._next_at)):
@@ -193,11 +186,11 @@ class _HedgedCall:
             for attempt in self._running:
                 attempt.cancel()
 
-    def _start(self, chosen: Endpoint | None = None) -> Flow[Attempt | None]:
+    def _start(self) -> Flow[Attempt | None]:
         """Returns the attempt if it was direct, and so has ended."""
         start, busy = time.monotonic(), [attempt.endpoint for attempt in self._running]
         edge = self._edges.healthy() if self._edges else None
-        endpoint = chosen or edge or self._nodes.best(busy)
+        endpoint = edge or self._nodes.best(busy)
         if endpoint is None:
             self._failure = self._nodes.unresolved()
             self._retry_after(self._backoff.after(self._failure) or 0)

@@ -200,7 +200,7 @@ def resume(
     idempotency_key: str | None = None,
     timeout: float | None = None,
 ) -> Flow[Resumed]:
-    """Ends the suspensions with this `origin` and `all_stores`. Retries and `idempotency_key` need feature level 16."""
+    """Ends the suspensions with this `origin` and `all_stores`."""
     fields = {"subjects": _subjects(self, subjects), "all_stores": all_stores, "origin": origin}
     # This takes no access away.
     wait = bool(self._wait) if wait is None else wait

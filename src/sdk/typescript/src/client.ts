@@ -294,7 +294,7 @@ export class Client {
     return { zookie, ...edges, unknownSubjects: spell(unknownSubjects), longerSuspended: spell(longerSuspended) };
   }
 
-  /** Ends suspensions. Below feature level 16, this takes no `idempotencyKey`, and is not retried after an unknown outcome. */
+  /** Ends suspensions. */
   async resume(subjects: ObjectName | readonly ObjectName[], options: ResumeOptions = {}): Promise<Resumed> {
     refuseSpareArguments(arguments, 2);
     requireOptions(options, [...WRITE_OPTIONS, 'allStores', 'origin']);
@@ -362,7 +362,7 @@ export class Client {
     if (hasRandomKey) metadata.set(IDEMPOTENCY_KEY, randomUUID());
     // A key alone would change what the caller's request means.
     if (hasRandomKey && method.name === 'Suspend') metadata.set(MAY_SHORTEN, 'true');
-    const call = { kind, hasRandomKey, ...session.awaiting(metadata, options, canRevoke) };
+    const call = { kind, ...session.awaiting(metadata, options, canRevoke) };
     const message: Record<string, unknown> = parse(method.input, requireObject('the request', request));
     // A point in time replaces the consistency.
     if (method.input.field.consistency?.message?.name === 'Consistency' && metadata.get('quorate-at').length === 0) {

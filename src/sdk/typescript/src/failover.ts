@@ -34,10 +34,6 @@ export interface Call {
   /** For a write that waits only if it revokes: its deadline without waiting, from which the first hedge follows. */
   usualTimeoutMs?: number | undefined;
   signal: AbortSignal | undefined;
-  /** Whether the client made up the idempotency key, and so may do without it. */
-  hasRandomKey?: boolean;
-  /** Whether a keyed write is first sent to a node that has just answered a probe. */
-  probesFirst?: boolean;
 }
 
 export interface Servers {
@@ -82,7 +78,6 @@ export class Failover<T> {
   /** The endpoints that get no further attempt. */
   readonly #excluded = new Set<Endpoint>();
   #prefersEdges = true;
-  #needsProbe: boolean;
   /** When the next attempt starts, and which attempt is slow by then. */
   #next: { at: number; slow?: Attempt } = { at: 0 };
   #hedgeMs: number;
@@ -99,7 +94,6 @@ export class Failover<T> {
     this.#end = performance.now() + call.timeoutMs;
     this.#hedgeMs = Math.min(call.timeoutMs, call.usualTimeoutMs ?? Infinity) * HEDGE_SHARE;
     this.#history = new History(call);
-    this.#needsProbe = call.kind === 'write' || call.probesFirst === true;
   }
 
   async run(): Promise<T> {
@@ -117,7 +111,6 @@ export class Failover<T> {
           if (attempt.action === 'send') return attempt.outcome.result as T;
           this.#cancelRunning();
           const sent = this.#start(attempt.endpoint, 'send');
-          this.#needsProbe = this.call.kind === 'write';
           this.#next = this.call.kind === 'write' ? { at: Infinity } : this.#hedgeOf(sent);
         }
       }
@@ -165,7 +158,7 @@ export class Failover<T> {
       // Behind a balancer of connections, the old one may lead to a leader that is cut off. Other hedges share the new one.
       const hasSlowConnection = slow?.endpoint === endpoint && slow.connectionNumber === endpoint.connectionNumber;
       if (hasSlowConnection && this.call.metadata.get(AWAIT).length > 0) endpoint.close();
-      this.#next = this.#hedgeOf(this.#start(endpoint, this.#needsProbe ? 'probe' : 'send'));
+      this.#next = this.#hedgeOf(this.#start(endpoint, this.call.kind === 'write' ? 'probe' : 'send'));
     } else {
       this.#next = { at: now + Math.max(this.#pauseMs * (0.5 + Math.random() / 2), this.#history.retryAfterMs) };
       this.#pauseMs = Math.min(2 * this.#pauseMs, MAX_PAUSE_MS);

@@ -25,7 +25,7 @@ const KEYED_WRITES = [
   'ExperimentalUnregisterRelationshipCounter',
 ];
 
-/** Nodes accept a key on these at every feature level, but remember it only from 16. The key guards against a proxy's retries. */
+/** `call` sends these once. Their key guards against a proxy's retries. */
 const KEYED_BUT_SENT_ONCE = ['Suspend', 'UndoRelationships'];
 
 /** The writes that can take access away, and obey `quorate-await`. */

@@ -122,8 +122,7 @@ export class Session {
     const metadata = this.#metadata.clone();
     metadata.set(IDEMPOTENCY_KEY, toHeader('idempotencyKey', idempotencyKey));
     if (reason !== undefined) metadata.set('quorate-reason', encodeURIComponent(requireText('reason', reason)));
-    const hasRandomKey = options.idempotencyKey === undefined;
-    return { kind: 'keyed write', hasRandomKey, ...this.awaiting(metadata, options, true) };
+    return { kind: 'keyed write', ...this.awaiting(metadata, options, true) };
   }
 
   /** Adds to `metadata` what the call waits for, unless it says so already, and chooses the deadline. */

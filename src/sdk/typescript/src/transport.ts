@@ -8,18 +8,13 @@ import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 import type { Metadata, ServiceError } from '@grpc/grpc-js';
 import type { Endpoint, Host } from './endpoint.js';
 import { InvalidRequest } from './errors.js';
-import { type Actions, type Call, Failover, IDEMPOTENCY_KEY, type Pending, type Servers } from './failover.js';
+import { type Actions, type Call, Failover, type Pending, type Servers } from './failover.js';
 import { Failure } from './failure.js';
 import { invalid } from './options.js';
 import type { Settings } from './settings.js';
 
 export const MAY_SHORTEN = 'quorate-may-shorten';
 
-/** The metadata that nodes may refuse below feature level 16, by method. The call is then sent once, without a key. */
-const NEW_METADATA = new Map([
-  ['Resume', IDEMPOTENCY_KEY],
-  ['Suspend', MAY_SHORTEN],
-]);
 const HEALTH_CHECK = '/grpc.health.v1.Health/Check';
 /** How long the connections wait for another call, in a program that closes a derived client after each request. */
 const IDLE_MS = 1_000;
@@ -96,18 +91,7 @@ export class Transport implements Servers {
     call: Call,
   ): Promise<Response<MessageShape<Output>>> {
     const bytes = encode(method.input, request);
-    const end = performance.now() + call.timeoutMs;
-    // An outage then has the effect `none`. Below feature level 16, the caller could not repeat the call with our key.
-    if (method.name === 'Resume' && call.hasRandomKey) call = { ...call, probesFirst: true };
-    try {
-      return await this.retry(method, call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call, timeoutMs));
-    } catch (error) {
-      const refused = error instanceof InvalidRequest && error.details.metadata;
-      if (!call.hasRandomKey || !refused || refused !== NEW_METADATA.get(method.name)) throw error;
-      const metadata = call.metadata.clone();
-      for (const name of NEW_METADATA.values()) metadata.remove(name);
-      return this.send(method, request, { kind: 'write', metadata, timeoutMs: end - performance.now(), signal: call.signal });
-    }
+    return this.retry(method, call, (endpoint, timeoutMs) => attempt(endpoint, method, bytes, call, timeoutMs));
   }
 
   /** Runs `send` until it succeeds, or the call is over. */
