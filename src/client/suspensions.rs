@@ -7,14 +7,12 @@
 use std::time::SystemTime;
 
 use quorate_wire::authzed::v1::ObjectReference;
-use quorate_wire::metadata;
 use quorate_wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
 use quorate_wire::quorate::v1::{ResumeRequest, SuspendRequest};
-use tokio::time::Instant;
 
 use crate::client::{Client, Wait, unawaited_edges};
 use crate::error::Error;
-use crate::internal::{CallError, CallKind, NodeChannel};
+use crate::internal::NodeChannel;
 use crate::requests::Object;
 
 /// The request of [`Client::suspend`].
@@ -143,7 +141,7 @@ impl Client {
         })
     }
 
-    /// Ends suspensions, without waiting for enforcement. Below feature level 16, the call is not retried after an unknown outcome.
+    /// Ends suspensions, without waiting for enforcement.
     ///
     /// ```no_run
     /// use quorate_client::Object;
@@ -162,16 +160,8 @@ impl Client {
             let request = request.clone();
             async move { SuspensionServiceClient::new(channel).resume(request).await }
         };
-        let (mut call, begun) = (self.keyed_write(Wait::Never), Instant::now());
-        let mut response = self.send(&call, &send).await;
-        // A caller who has chosen the key relies on it.
-        let has_random_key = !self.metadata.contains_key(metadata::IDEMPOTENCY_KEY);
-        if has_random_key && response.as_ref().is_err_and(CallError::refuses_idempotency_key) {
-            call.metadata.remove(metadata::IDEMPOTENCY_KEY);
-            (call.kind, call.timeout) = (CallKind::Write, call.timeout.saturating_sub(begun.elapsed()));
-            response = self.send(&call, &send).await;
-        }
-        let answer = response.map_err(|error| call.error(error))?.into_inner();
+        let call = self.keyed_write(Wait::Never);
+        let answer = self.send(&call, send).await.map_err(|error| call.error(error))?.into_inner();
         Ok(Resumed { zookie: answer.zookie, ended: answer.ended, remaining: answer.remaining.len() })
     }
 }

@@ -299,33 +299,6 @@ def an_idle_watch_outlasts_the_resets_of_a_proxy(store: Store) -> None:
         succeeds_once(resumes)
 
 
-def a_resume_is_sent_once_if_its_key_is_refused(store: Store) -> None:
-    below_level_16 = refusal(grpc.StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT", metadata=KEY_HEADER, effect="none")
-    with Relay(store.cluster.clients[0]) as relay:
-        client = store.connect(relay.port)
-        client.suspend("user:ann", reason="leave")
-        relay.script("Resume", lose_request, below_level_16)
-        assert client.resume("user:ann")["ended"] == 1
-        relay.script("Resume", below_level_16, lose_response())
-        with raises("Unavailable", effect="unknown"):
-            client.resume("user:ann")
-        assert relay.sent("Resume", KEY_HEADER)[1:] == [None]
-        relay.script("Resume", below_level_16)
-        with raises("InvalidRequest", effect="none"):
-            client.resume("user:ann", idempotency_key="job-7")
-
-
-def a_refused_resume_beside_a_dead_node_has_no_effect(store: Store) -> None:
-    with Relay(store.cluster.clients[0]) as alive, Relay(store.cluster.clients[0]) as dead:
-        alive.script("Resume", then=refusal(grpc.StatusCode.PERMISSION_DENIED, "SCOPE_MISSING", effect="none"))
-        clients = [store.connect(*ports) for ports in [(alive.port, dead.port), (dead.port, alive.port)] * 4]
-        assert not any(client.check(*ANN) for client in clients * 2)
-        dead.server.stop(None).wait()
-        for client in clients:
-            with raises("KeyRefused", effect="none"):
-                client.resume("user:ann")
-
-
 def a_repeated_suspend_or_resume_changes_nothing(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
@@ -356,7 +329,5 @@ SCENARIOS = [
     a_write_that_may_wait_leaves_a_frozen_node_as_early_as_a_check,
     a_node_answers_what_the_key_of_an_edge_may_not_read,
     an_idle_watch_outlasts_the_resets_of_a_proxy,
-    a_resume_is_sent_once_if_its_key_is_refused,
-    a_refused_resume_beside_a_dead_node_has_no_effect,
     a_repeated_suspend_or_resume_changes_nothing,
 ]

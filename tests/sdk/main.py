@@ -33,7 +33,6 @@ ALSO_FOR_RUST = [
     calls.suspensions_and_deletions_say_what_they_did,
     calls.a_watch_resumes_without_gaps_or_raises,
     failover.an_idle_watch_outlasts_the_resets_of_a_proxy,
-    failover.a_resume_is_sent_once_if_its_key_is_refused,
     failover.a_repeated_suspend_or_resume_changes_nothing,
 ]
 # What each driver runs besides the table of failures.

@@ -28,15 +28,13 @@ pub const NOTHING_WRITTEN: &str = "nothing was written: ";
 /// The same for one attempt of a write with an idempotency key.
 pub const NOTHING_WRITTEN_NOW: &str = "nothing was written by this attempt: ";
 
-/// What the idempotency key of a suspension, a resumption or an undo is for.
+/// What the idempotency key of a suspension or a resumption is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyUse {
     /// The command retries the call. A `Suspend` then shortens no suspension.
     Retries,
     /// The command retries a `Suspend` that may shorten suspensions.
     RetriesThatMayShorten,
-    /// The command sends the call once, since a cluster may accept the key without remembering it. A proxy may still retry.
-    ProxyRetries,
 }
 
 /// The failure of a write whose idempotency key no earlier command can have sent.

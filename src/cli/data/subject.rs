@@ -264,7 +264,7 @@ async fn suspend(
             explain_new_write(error)
         }
     };
-    // A suspension without an end shortens none, and can keep its key below feature level 16.
+    // A suspension without an end shortens none.
     let key_use = if until.is_some() { KeyUse::RetriesThatMayShorten } else { KeyUse::Retries };
     let mut answer = SuspendResponse::default();
     let mut warned_of = BTreeSet::new();
@@ -272,7 +272,7 @@ async fn suspend(
         let (all_stores, origin) = (target.is_in_all_stores(), target.origin_name());
         let request = SuspendRequest { subjects, reason: reason.clone(), until: end, all_stores, origin };
         let sent = cluster
-            .write_with_optional_key(&WriteKey::random(), key_use, async |node| {
+            .write_suspensions(&WriteKey::random(), key_use, async |node| {
                 node.suspensions().suspend(request.clone()).await
             })
             .await
@@ -358,9 +358,7 @@ async fn resume(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Exit, 
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
         let request = ResumeRequest { subjects, all_stores: target.is_in_all_stores(), origin: target.origin_name() };
         let sent = cluster
-            .write_with_optional_key(&WriteKey::random(), KeyUse::Retries, async |node| {
-                node.suspensions().resume(request.clone()).await
-            })
+            .write_once(&WriteKey::random(), async |node| node.suspensions().resume(request.clone()).await)
             .await
             .map_err(explain_new_write)?;
         answer.ended += sent.ended;

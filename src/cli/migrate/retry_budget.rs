@@ -81,7 +81,7 @@ where
 {
     let (key, mut budget) = (WriteKey::random(), RetryBudget::new(limit));
     loop {
-        match side.write_with_optional_key(&key, key_use, &call).await {
+        match side.write_suspensions(&key, key_use, &call).await {
             Ok(answer) => return Ok(answer),
             Err(error) => budget.wait(error).await?,
         }

@@ -318,9 +318,9 @@ impl CallError {
             || self.status.metadata().get(metadata::ENFORCED).is_some_and(|enforced| enforced == "false")
     }
 
-    /// Whether the cluster does not take an idempotency key with this call, for example below some feature level.
-    pub fn refuses_idempotency_key(&self) -> bool {
-        matches!(self.detail("metadata").as_deref(), Some(metadata::IDEMPOTENCY_KEY | metadata::MAY_SHORTEN))
+    /// Whether the cluster does not take an idempotency key with this call.
+    pub(super) fn refuses_idempotency_key(&self) -> bool {
+        self.detail("metadata").as_deref() == Some(metadata::IDEMPOTENCY_KEY)
     }
 
     /// Whether the requested thing does not exist, such as a schema before the first one is written.

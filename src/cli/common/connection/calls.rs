@@ -95,9 +95,8 @@ impl Connection {
         self.send(CallKind::KeyedWrite, Some(key), call).await
     }
 
-    /// Makes a write whose idempotency key clusters remember only from feature level 16 on. If the cluster refuses the key,
-    /// sends the write once without the key.
-    pub async fn write_with_optional_key<T, F, Answer>(
+    /// Like [`Connection::write_once`], for a change of suspensions.
+    pub async fn write_suspensions<T, F, Answer>(
         &self,
         key: &WriteKey,
         key_use: KeyUse,
@@ -111,26 +110,16 @@ impl Connection {
         if key_use == KeyUse::RetriesThatMayShorten {
             keyed.metadata.insert(metadata::MAY_SHORTEN, MetadataValue::from_static("true"));
         }
-        let kind = if key_use == KeyUse::ProxyRetries { CallKind::Write } else { CallKind::KeyedWrite };
-        match keyed.send(kind, Some(key), &call).await {
-            Err(error) if error.refuses_idempotency_key() => {}
-            answer => return answer,
-        }
-        self.send(CallKind::Write, None, &call).await
+        keyed.write_once(key, call).await
     }
 
-    /// Makes a write that is retried like a read, since the caller repairs what a late repetition does. Sends a new idempotency
-    /// key, unless the cluster refuses the key.
+    /// Makes a write with a new idempotency key. It is retried like a read, since the caller repairs what a late repetition does.
     pub async fn write_repeatable<T, F, Answer>(&self, call: F) -> Result<T, CallError>
     where
         F: Fn(NodeClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        match self.send(CallKind::Read, Some(&WriteKey::random()), &call).await {
-            Err(error) if error.refuses_idempotency_key() => {}
-            answer => return answer,
-        }
-        self.send(CallKind::Read, None, &call).await
+        self.send(CallKind::Read, Some(&WriteKey::random()), call).await
     }
 
     /// Makes a call whose `kind` decides when another node is asked.

@@ -8,7 +8,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, NodeClient};
 use quorate_cli_common::consistency::{fully_consistent, parse_zookie};
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::idempotency_key::{KeyUse, NOTHING_WRITTEN, WriteKey, explain_new_write};
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey, explain_new_write};
 use quorate_cli_common::output::{Output, confirm, counted, note, print_answer, print_line};
 use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
 use quorate_core::model::Author;
@@ -169,7 +169,7 @@ async fn undo(
         let part = if request.dry_run {
             cluster.read(call).await
         } else {
-            cluster.write_with_optional_key(&WriteKey::random(), KeyUse::ProxyRetries, call).await
+            cluster.write_once(&WriteKey::random(), call).await
         };
         let changed = tally.restored + tally.deleted;
         let part = part.map_err(|error| explain(error, if request.dry_run { 0 } else { changed }))?;
