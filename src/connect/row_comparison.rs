@@ -45,7 +45,7 @@ impl RowMatch {
             Some(Change::Gives(gives)) => !gives.failure.is_empty(),
             other => matches!(other, Some(Change::Fails(_))),
         };
-        // The nodes decide what a failed row still gives, by their schema and their feature level: so they get it again.
+        // The nodes decide what a failed row still gives, by their schema: so they get it again.
         if has_failed && (relationships_of(wanted).next().is_some() || !stored.relationships.is_empty()) {
             let gives_all = text_of(relationships_of(wanted)) == text_of(stored.relationships.iter());
             return match stored.state() {

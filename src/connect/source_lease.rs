@@ -353,7 +353,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     pub(crate) async fn is_confirmed(&self) -> Result<bool, ConnectorError> {
         match self.cluster.list(wire::ListSourcesRequest { source: self.source.clone() }).await {
             Ok(listed) => Ok(listed.sources.iter().any(|source| source.confirmed)),
-            // The key has only the scope `connect`. Nodes before 1.4 do not tell such a key.
+            // The key has only the scope `connect`.
             Err(error) if error.is_denied => {
                 let request = wire::ReadSourceRowsRequest { only_unapplied: true, limit: 1, ..Default::default() };
                 Ok(self.rows(request).await?.confirmed)

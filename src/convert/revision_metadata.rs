@@ -35,12 +35,12 @@ fn put(entries: &mut Vec<Struct>, position: usize, entry: Struct) {
     entries.push(entry);
 }
 
-/// A field of the write's record. Earlier nodes send no record.
+/// A field of the write's record. Old writes have no record.
 pub fn record_field<'m>(message: &'m WatchResponse, field: &str) -> Option<&'m str> {
     text_field(message.full_revision_metadata.get(RECORD_POSITION)?, field)
 }
 
-/// The hash of the history up to the message's zookie. Earlier nodes send no hash.
+/// The hash of the history up to the message's zookie.
 pub fn history_hash(message: &WatchResponse) -> Option<&str> {
     text_field(message.full_revision_metadata.get(HISTORY_HASH_POSITION)?, HISTORY_HASH_FIELD)
 }

@@ -187,7 +187,6 @@ impl DiskCopy {
         });
         written?;
         writer.message(Message::Relationships(page))?;
-        // An earlier build takes a copy with these for damaged, and so does not answer from it.
         if !state.suspended.is_none() {
             for page in SuspensionUpdate::pages(state.revision(), &state.suspended) {
                 writer.message(Message::Suspensions(from_suspension_update(&page)))?;

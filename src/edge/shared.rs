@@ -37,7 +37,7 @@ const LOG_TARGET: &str = "quorate_edge::edge";
 const INLINE_MAX_DEPTH: u32 = 64;
 const INLINE_MAX_STEPS: u64 = 256;
 const INLINE_MAX_CAVEAT_STEPS: u64 = 5_000;
-/// The maximum staleness until a node sends its own. Nodes of earlier versions never do, and this is their default.
+/// The maximum staleness until a node sends its own.
 const DEFAULT_CEILING_MS: u64 = 10_000;
 /// A state up to this age does not make the edge unready. With a lower ceiling, nodes answer between two renewals.
 const MIN_OUTDATED_AGE: Duration = Duration::from_secs(3);

@@ -401,7 +401,7 @@ impl Upstream {
             }
             Some(Message::Schema(schema)) => {
                 let index = schema.index;
-                // Nodes of earlier builds do not say so, but no source loads an older state than the one that it was offered.
+                // No source loads an older state than the one that it was offered.
                 if schema.reloads && self.builder.held().is_some_and(|(_, held)| index < held.index()) {
                     tracing::warn!(index, "the cluster has gone back behind the state of this edge");
                     return Err(StreamEnd::Reload);
@@ -523,8 +523,7 @@ impl Upstream {
         let max_staleness = Some(registered.max_staleness_ms).filter(|age| *age > 0).map(Duration::from_millis);
         if shared.settings.max_staleness.is_some() && max_staleness.is_none() {
             tracing::warn!(
-                "this edge may not answer without the cluster: an edge that it follows needs --max-staleness, too, \
-                 and a cluster its newest feature level (`quorate cluster upgrade`)"
+                "this edge may not answer without the cluster: an edge that it follows needs --max-staleness, too"
             );
         }
         shared.set_agreed_staleness(max_staleness);

@@ -56,7 +56,7 @@ pub(super) struct Restrictions {
     floors_version: u64,
     /// `None` if there may be some, and the key cannot list them.
     suspensions: Option<Vec<Suspension>>,
-    /// Whether there certainly are some. Earlier builds do not say.
+    /// Whether there certainly are some.
     has_suspensions: bool,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct ChangeLine {
     name: String,
     /// The changed part; empty if the whole element was added or removed.
     detail: String,
-    /// The expression of a permission or a caveat before and after, if it changed. Earlier nodes do not send it.
+    /// The expression of a permission or a caveat before and after, if it changed.
     expressions: Option<(String, String)>,
 }
 

@@ -44,7 +44,7 @@ impl RelationEffects {
         self.reported = reported.collect();
     }
 
-    /// Nodes before 1.4 report no effects, so any relation may be a ban.
+    /// A relation whose effect was not reported may be a ban.
     fn of(&self, relation: &Relation) -> AccessEffect {
         self.reported.get(relation).copied().unwrap_or(AccessEffect { grants: true, restricts: true })
     }

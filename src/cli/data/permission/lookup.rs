@@ -238,7 +238,7 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
     let cluster = connection.open(SUBJECTS_TIMEOUT)?;
     let stream = cluster
         .read(async |node| match node.clone().permissions().lookup_subjects(request.clone()).await {
-            // Earlier versions have no pages, and neither has SpiceDB, or an edge that asks no node.
+            // SpiceDB has no pages, and neither has an edge that asks no node.
             Err(status) if is_first_page && matches!(status.code(), Code::Unimplemented | Code::Unavailable) => {
                 node.permissions()
                     .lookup_subjects(LookupSubjectsRequest { optional_concrete_limit: 0, ..request.clone() })

@@ -47,7 +47,7 @@ fn operation(update: &RelationshipUpdate) -> &'static str {
     }
 }
 
-/// The record of the write. Earlier nodes send none.
+/// The record of the write. Old writes have none.
 fn record(message: &WatchResponse) -> Option<WriteRecord> {
     let text = |name: &str| record_field(message, name).map(str::to_owned);
     let time = Some(text("time")?.parse().ok()?);
