@@ -231,7 +231,6 @@ fn version(metadata: &MetadataMap) -> Result<Option<SchemaVersionId>, Error> {
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{Language, StoreName};
-    use quorate_service::FeatureLevel;
     use quorate_service::testing::{TestNode, call};
 
     use super::*;
@@ -249,8 +248,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_bound_key_reaches_only_its_stores_and_an_unbound_key_all() {
-        let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::new(4));
+        let (_, services) = TestNode::start();
         let mut ids = Vec::new();
         for name in ["one", "two"] {
             let name = StoreName::new(name).expect("valid");

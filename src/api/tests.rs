@@ -472,7 +472,7 @@ async fn a_node_that_waits_says_so_and_serves_once_it_is_a_member() {
     assert!(status.message().contains("quorate cluster init"), "{}", status.message());
     assert_eq!(server.health(ready).await, ServingStatus::NotServing);
 
-    let node = Arc::new(TestNode::default());
+    let node = Arc::new(TestNode::at_newest_level());
     services.attach(node.clone(), node.clone(), node);
     services.set_ready(true);
     server.schema().write_schema(wire::WriteSchemaRequest { schema: SCHEMA.to_owned() }).await.expect("a member");

@@ -88,7 +88,7 @@ pub(crate) enum StreamPosition {
         walked_at: TimestampMs,
         count: u64,
     },
-    /// A deletion, if the cluster's feature level records no position: the filter finds what is left.
+    /// A deletion whose outcome has no position: the filter finds what is left.
     Deletion,
     /// All changes up to the state of the cursor, and some updates of the next transaction.
     Changes {

@@ -24,7 +24,7 @@ use self::orphans::{SearchBounds, search};
 use crate::backend::{Backend, Precheck, ReadContext, keyed};
 use crate::openfga::OpenfgaService;
 use crate::request_digest::RepeatableWrite;
-use crate::schema_text::{read_written, shown, unreadable_at};
+use crate::schema_text::{read_written, shown};
 use crate::sources::unmarked_value;
 use crate::tuples::prescan::advance_scan;
 use crate::{Call, Consistency, WriteReceipt, openfga};
@@ -180,13 +180,8 @@ impl SchemaService {
         };
         let new = Arc::clone(new);
         let views = Arc::clone(self.backend.views()?);
-        let level = views.level();
         let changes = self.backend.changes()?;
         let validate = move || {
-            if let Some(reason) = unreadable_at(level, &new) {
-                let message = format!("the schema was not changed: {reason}");
-                return Ok(Precheck::Refused(Error::new(ErrorCode::SchemaParse, message)));
-            }
             if let Some((rollout, _)) = read_context.rollout() {
                 return Ok(Precheck::Refused(under_way(rollout.version)));
             }
@@ -322,7 +317,6 @@ fn in_use(message: String, details: Vec<(&'static str, String)>) -> Error {
 mod tests {
     use quorate_core::model::UpdateKind;
     use quorate_runtime::clock::wall_clock;
-    use quorate_state_machine::FeatureLevel;
 
     use super::*;
     use crate::WriteTuples;
@@ -396,19 +390,6 @@ mod tests {
             let changed = services.schemas.write_schema(call(), schema("user")).await;
             assert_eq!(changed.err().map(|error| error.code), expected);
         }
-    }
-
-    #[tokio::test]
-    async fn an_annotation_names_a_type_with_a_prefix_from_its_level_on() {
-        const TEXT: &str = "use typechecking\ndefinition org/user {}\ndefinition document {\nrelation owner: org/user\n\
-                            permission view: org/user = owner\n}";
-        let (node, services) = TestNode::start();
-        let error = services.schemas.write_schema(call(), TEXT.to_owned()).await.expect_err("not all could read it");
-        assert!(error.code == ErrorCode::SchemaParse && error.message.contains("feature level 4"), "{error:?}");
-        let plan = services.schemas.plan_schema(call(), TEXT.to_owned()).await.expect("valid");
-        assert!(plan.obstacles[0].reason.contains("`org/user`"), "{plan:?}");
-        node.raise(FeatureLevel::PREFIXED_ANNOTATIONS);
-        services.schemas.write_schema(call(), TEXT.to_owned()).await.expect("valid");
     }
 
     #[tokio::test]

@@ -11,14 +11,12 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, Language, Revision, Rollout, RolloutBy, RolloutShare, SchemaVersionId, limits,
 };
-use quorate_state_machine::{
-    ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout,
-};
+use quorate_state_machine::{ChangeReleases, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout};
 
 use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
 use crate::schema::{ExpirationClock, Predecessor, ValidSchemaChange, under_way, would_orphan};
-use crate::schema_text::{read_written, to_stored, unreadable_at};
+use crate::schema_text::{read_written, to_stored};
 use crate::sources::unmarked_value;
 use crate::{Call, SchemaService, VersionService, WriteReceipt, WriteSchema};
 
@@ -55,26 +53,17 @@ impl ReleaseService {
     fn keep_schema_boxed(&self, call: Call, new: WriteSchema) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
         Box::pin(async move {
             let WriteSchema { text, key } = new;
-            self.require_releases(call).await?;
-            if call.language == Language::Openfga {
-                let what = "the model was not stored: candidates of OpenFGA models need";
-                self.backend.require_level(call.deadline, FeatureLevel::KEYED_MODELS, what).await?;
-            }
-            let level = self.backend.views()?.level();
             if text.len() > limits::SCHEMA_BYTES {
                 let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
                 return Err(Error::new(ErrorCode::InvalidArgument, message));
             }
-            // Below that level the key is not remembered, but the id of a schema that is kept already is the same
-            // anyway.
-            let request =
-                keyed(key, RepeatableWrite::Candidate { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
-            let validate = move || match (unreadable_at(level, &read_written(call.language, &text)?), call.language) {
-                (Some(reason), _) => {
-                    Err(Error::new(ErrorCode::SchemaParse, format!("the schema was not stored: {reason}")))
+            let request = keyed(key, RepeatableWrite::Candidate { text: &text });
+            let validate = move || {
+                read_written(call.language, &text)?;
+                match call.language {
+                    Language::Spicedb => Ok(text),
+                    Language::Openfga => Ok(to_stored(text)?),
                 }
-                (None, Language::Spicedb) => Ok(text),
-                (None, Language::Openfga) => Ok(to_stored(text)?),
             };
             let text = self.backend.pool.run(call.deadline, validate).await?;
             let change = match request {
@@ -91,7 +80,6 @@ impl ReleaseService {
     /// Allows clients to name a version, from one index on.
     pub fn release_schema(&self, call: Call, id: SchemaVersionId) -> BoxFuture<'_, Result<ReleasedSchema, Error>> {
         Box::pin(async move {
-            self.require_releases(call).await?;
             refuse_models(call)?;
             // A version that is or was in force expires from history some day, so its text is kept.
             let latest = self.latest(call).await?;
@@ -202,7 +190,6 @@ impl ReleaseService {
     }
 
     async fn rollout_version(&self, call: Call) -> Result<SchemaVersionId, Error> {
-        self.require_releases(call).await?;
         let (rollout, _) = self.rollout(call).await?;
         rollout.map(|rollout| rollout.version).ok_or_else(no_rollout)
     }
@@ -238,13 +225,7 @@ impl ReleaseService {
         call: Call,
         change: ReleaseChange,
     ) -> Result<ProposalResult<ChangeReleases>, Error> {
-        self.require_releases(call).await?;
         proposal_result(self.backend.propose(call, ChangeReleases { store: call.store, change }.into()).await?)
-    }
-
-    async fn require_releases(&self, call: Call) -> Result<(), Error> {
-        let what = "nothing was changed: candidates, released versions and rollouts need";
-        self.backend.require_level(call.deadline, FeatureLevel::SCHEMA_VERSIONS, what).await
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_core::schema::{self, Schema, SchemaError, openfga};
-use quorate_state_machine::FeatureLevel;
 
 /// Reads a schema that a client wrote for a store of this language. If it is in the other language, the error says so.
 pub(crate) fn read_written(language: Language, text: &str) -> Result<Schema, Error> {
@@ -30,29 +29,6 @@ pub(crate) fn shown(language: Language, text: Arc<str>) -> Arc<str> {
         Language::Spicedb => text,
         Language::Openfga => in_words(&text).map_or(text, Arc::from),
     }
-}
-
-/// Why some nodes of a cluster at this feature level may be unable to read the schema; `None` if all can.
-pub(crate) fn unreadable_at(level: FeatureLevel, new: &Schema) -> Option<String> {
-    if new.outline.uses_attributes && level < FeatureLevel::ATTRIBUTES {
-        let needed = FeatureLevel::ATTRIBUTES;
-        return Some(format!(
-            "`use attributes` needs feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
-        ));
-    }
-    if new.outline.uses_defaults && level < FeatureLevel::ATTRIBUTE_DEFAULTS {
-        let needed = FeatureLevel::ATTRIBUTE_DEFAULTS;
-        return Some(format!(
-            "a default of an attribute, or `has`, needs feature level {needed}, but the cluster is at {level}; see `quorate \
-             cluster upgrade`"
-        ));
-    }
-    let needed = FeatureLevel::PREFIXED_ANNOTATIONS;
-    let name = new.outline.prefixed_annotation.as_ref().filter(|_| level < needed)?;
-    Some(format!(
-        "the annotation of a permission names a type with a prefix, `{name}`, which needs feature level {needed}, but the \
-         cluster is at {level}; see `quorate cluster upgrade`"
-    ))
 }
 
 /// Converts a valid model to its stored form: JSON stays as it is, and the text of the language becomes JSON.

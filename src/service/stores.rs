@@ -13,8 +13,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
 use quorate_state_machine::{
-    AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, OpenfgaChange, Refusal, StoreAlteration,
-    StoreSize,
+    AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, OpenfgaChange, Refusal, StoreAlteration, StoreSize,
 };
 pub use records::{StoreReader, StoreRecords};
 pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
@@ -131,11 +130,6 @@ impl StoreService {
         label: String,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
         Box::pin(async move {
-            self.require_language(call, language).await?;
-            if name.is_none() {
-                let needed = FeatureLevel::CONTINUOUS_BACKUP;
-                self.backend.require_level(call.deadline, needed, "no store was created: a restore needs").await?;
-            }
             let ulid = id.unwrap_or(StoreUlid::new(self.backend.views()?.now(), rand::random()));
             let name = name.unwrap_or_else(|| StoreRecord::name_while_incomplete(ulid));
             let create = CreateStore { ulid, name: name.clone(), language };
@@ -186,7 +180,6 @@ impl StoreService {
         called: &StoreRef,
         change: StoreAlteration,
     ) -> Result<(StoreRecord, Zookie, Option<Refusal>), Error> {
-        self.backend.require_level(call.deadline, FeatureLevel::STORE_SIZES, "nothing was changed: that needs").await?;
         let store = if called.is_default() {
             StoreRecord::of_default()
         } else {
@@ -197,15 +190,6 @@ impl StoreService {
             Some(Refusal::UnknownStore) => Err(unknown(called)),
             refusal => Ok((store.clone(), self.backend.zookie(store.id, applied.revision)?, refusal.cloned())),
         }
-    }
-
-    /// Refuses a new store if the cluster does not support this language yet.
-    pub(crate) async fn require_language(&self, call: Call, language: Language) -> Result<(), Error> {
-        let needed = match language {
-            Language::Spicedb => FeatureLevel::STORES,
-            Language::Openfga => FeatureLevel::LANGUAGES,
-        };
-        self.backend.require_level(call.deadline, needed, "no store was created: that needs").await
     }
 
     /// Deletes a store with all its content. The zookie names the first state without it.
@@ -281,12 +265,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stores_are_created_at_their_level_found_and_listed() {
+    async fn stores_are_created_found_and_listed() {
         let (node, services) = TestNode::start();
         let create = |text| services.stores.create_store(call(), name(text), Language::Spicedb);
-        let early = create("acme").await.expect_err("not all could apply it");
-        assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 4"), "{early:?}");
-        node.raise(FeatureLevel::STORES);
         let acme = create("acme").await.expect("a new name");
         for (taken, code) in [("acme", ErrorCode::StoreExists), ("default", ErrorCode::StoreExists)] {
             assert_eq!(create(taken).await.expect_err(taken).code, code);
@@ -311,8 +292,7 @@ mod tests {
     #[tokio::test]
     async fn stores_are_isolated_from_each_other() {
         const TUPLE: &str = "document:a#viewer@user:b";
-        let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::STORES);
+        let (_, services) = TestNode::start();
         let one = created(&services, "one").await;
         let other = created(&services, "other").await;
         for store in [one, other, call()] {
@@ -359,8 +339,7 @@ mod tests {
     #[tokio::test]
     async fn a_store_that_is_deleted_is_gone_for_everybody() {
         const TUPLE: &str = "document:a#viewer@user:b";
-        let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::STORES);
+        let (_, services) = TestNode::start();
         let store = created(&services, "acme").await;
         services.schemas.write_schema(store, SCHEMA.to_owned()).await.expect("valid");
         let before = touch(&services, store, TUPLE).await.expect("valid");

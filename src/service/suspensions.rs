@@ -17,9 +17,7 @@ use quorate_core::model::{
 };
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{
-    ChangeSuspensions, CommandBody, FeatureLevel, KeyedRequest, SuspensionChange, TooManySuspensions,
-};
+use quorate_state_machine::{ChangeSuspensions, CommandBody, KeyedRequest, SuspensionChange, TooManySuspensions};
 
 use self::sorted_list::{PagedList, SortedList};
 use crate::Call;
@@ -71,11 +69,6 @@ impl SuspensionService {
         Self { backend: Arc::clone(backend), paged_list: Arc::default() }
     }
 
-    /// Whether the cluster's feature level lets a change have an idempotency key.
-    pub async fn remembers_keys(&self, call: Call) -> Result<bool, Error> {
-        self.backend.has_level(call.deadline, FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS).await
-    }
-
     /// Suspends `subjects` in the store of the call, or in all stores.
     pub fn suspend(
         &self,
@@ -112,29 +105,16 @@ impl SuspensionService {
             self.check_terms(call, &terms, request.as_ref()).await?;
             let subjects = in_all_forms(all_stores, subjects)?;
             let terms = Arc::new(terms);
-            let latest = self.backend.read_context(call, Requirement::FullyConsistent).await?.zookie;
-            let views = self.backend.views()?;
-            let history = views.suspensions();
+            self.backend.read_context(call, Requirement::FullyConsistent).await?;
+            let history = self.backend.views()?.suspensions();
             let scope = scope_of(call, all_stores);
             let lasts =
                 |subject: &ObjectRef| history.in_force(scope, subject).iter().any(|it| it.terms.outlasts(&terms));
-            let (longer, others): (BTreeSet<ObjectRef>, BTreeSet<ObjectRef>) =
-                subjects.iter().cloned().partition(lasts);
-            let receipt = if views.level() >= FeatureLevel::SUSPENSION_EXTENSIONS {
-                let change = SuspensionChange::Extend(Arc::clone(&terms));
-                self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?.0
-            } else if others.is_empty() {
-                // The suspensions may be newer than the state that was read, and an awaited call must wait for them.
-                let in_force = longer.iter().flat_map(|subject| history.in_force(scope, subject));
-                let revision = in_force.map(|it| it.from).fold(latest.revision, Revision::max);
-                WriteReceipt { zookie: Zookie { revision, ..latest }, replayed: false }
-            } else {
-                // Apply cannot compare yet, so a suspension that is made at this very moment can be replaced.
-                let change = SuspensionChange::Suspend(Arc::clone(&terms));
-                self.change_suspensions(call, all_stores, others, change, request).await?.0
-            };
+            let longer: Vec<ObjectRef> = subjects.iter().filter(|subject| lasts(subject)).cloned().collect();
+            let change = SuspensionChange::Extend(Arc::clone(&terms));
+            let (receipt, _) = self.change_suspensions(call, all_stores, subjects.clone(), change, request).await?;
             let answer = self.answer(call, all_stores, subjects, receipt).await;
-            Ok(SuspendAnswer { longer: longer.into_iter().collect(), ..answer })
+            Ok(SuspendAnswer { longer, ..answer })
         })
     }
 
@@ -323,7 +303,6 @@ impl SuspensionService {
             Some(request) => CommandBody::KeyedSuspensions { change, request },
             None => change.into(),
         };
-        self.backend.require_level(call.deadline, command.level(), "nothing was changed: suspensions need").await?;
         let applied = self.backend.propose(call, command).await?;
         let result = proposal_result::<ChangeSuspensions>(applied)?;
         let ended = result.outcome.map_err(|TooManySuspensions { limit }| {

@@ -16,8 +16,8 @@ use quorate_core::model::{
 use quorate_raft::{DiskShortage, Propose, ProposeError};
 use quorate_runtime::clock::wall_clock;
 use quorate_state_machine::{
-    Applied, CommandBody, FeatureLevel, RaiseLevel, Shadow, WriteSchema, apply_alone, floors_of, level_of, log_time_of,
-    shadow_of, suspensions_of,
+    Applied, CommandBody, FeatureLevel, RaiseLevel, Shadow, WriteSchema, apply_alone, apply_at, floors_of, level_of,
+    log_time_of, shadow_of, suspensions_of,
 };
 use quorate_storage::recent_changes::{RecentChanges, TrackedView};
 use quorate_storage::store::{ExpiredChanges, KeyValues, MemoryStore, ReadView, StateBatch, StateStore, StoreCatalog};
@@ -90,9 +90,26 @@ impl TestNode {
         Self::start_with(Services::with_backend(backend))
     }
 
+    /// A member at the first feature level, for tests that need the data of a lower level. See [`Self::raise`].
+    pub fn start_at_first_level() -> (Arc<Self>, Arc<Services>) {
+        Self::default().attach(Services::new(limits()))
+    }
+
     /// A member that `services` are attached to.
     pub fn start_with(services: Services) -> (Arc<Self>, Arc<Services>) {
-        let node = Arc::new(Self::default());
+        Self::at_newest_level().attach(services)
+    }
+
+    /// A member without services. Its level was raised at index 0, so the first entry of a test has the index 1.
+    pub fn at_newest_level() -> Self {
+        let node = Self::default();
+        let raise = CommandBody::RaiseLevel(RaiseLevel { to: FeatureLevel::NEWEST, members: BTreeSet::new() });
+        apply_at(&node.store, 0, TimestampMs(0), raise);
+        node
+    }
+
+    fn attach(self, services: Services) -> (Arc<Self>, Arc<Services>) {
+        let node = Arc::new(self);
         let services = Arc::new(services);
         services.attach(node.clone(), node.clone(), node.clone());
         services.set_ready(true);
@@ -112,7 +129,7 @@ impl TestNode {
         batch.commit(revision).expect("commits");
     }
 
-    /// Raises the feature level, which is the first one at the start.
+    /// Raises the feature level, as the next entry of the log.
     pub fn raise(&self, to: FeatureLevel) {
         self.apply(CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() }));
     }

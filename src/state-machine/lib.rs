@@ -53,7 +53,7 @@ pub use sources::{
     tombstones, unapplied_rows, unsent_rows, visit_row_data,
 };
 #[cfg(any(test, feature = "testing"))]
-pub use testing::{apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of};
+pub use testing::{apply_alone, apply_at, floors_of, level_of, log_time_of, shadow_of, suspensions_of};
 pub use trail::{
     Founding, FoundingKind, MemberAnnouncement, SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord,
     TrailStore,

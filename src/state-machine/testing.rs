@@ -11,7 +11,11 @@ use crate::{Applied, Command, CommandBody, FeatureLevel};
 
 /// Applies `body` to `store` as the next entry of a log, as every node would.
 pub fn apply_alone<S: StateStore>(store: &Arc<S>, proposed_at: TimestampMs, body: CommandBody) -> Applied {
-    let index = store.applied().index() + 1;
+    apply_at(store, store.applied().index() + 1, proposed_at, body)
+}
+
+/// Applies `body` to `store` as the entry with this index. An empty store accepts any index.
+pub fn apply_at<S: StateStore>(store: &Arc<S>, index: u64, proposed_at: TimestampMs, body: CommandBody) -> Applied {
     let command = Command::new(u128::from(index), proposed_at, Arc::new(body));
     let entry = Entry { position: LogPosition { term: 1, index }, payload: Payload::Command(command) };
     let mut applier = Applier::open(Arc::clone(store)).expect("readable");

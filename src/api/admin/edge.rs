@@ -318,7 +318,6 @@ fn from_schema(history_hash: u64, schema: FollowedSchema) -> wire::FollowedSchem
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{Language, StoreName};
-    use quorate_service::FeatureLevel;
     use quorate_service::testing::{self, TestNode};
     use tonic::Code;
 
@@ -326,8 +325,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_mode_is_for_a_type_as_the_language_of_its_store_has_it() {
-        let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::LANGUAGES);
+        let (_, services) = TestNode::start();
         let name = StoreName::new("wiki").expect("valid");
         services.stores.create_store(testing::call(), name, Language::Openfga).await.expect("a new name");
         let edge = Handlers { services };

@@ -142,12 +142,13 @@ impl StoreService for Handlers {
         let name = to_name(&name).map_err(to_status)?;
         note_request(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
         let original = original.as_ref().map(to_original).transpose().map_err(to_status)?;
-        let CompletedStore { zookie, refuses_earlier_states, missing } =
+        let CompletedStore { zookie, missing } =
             self.services.stores.complete_store(call, &called, name, original).await.map_err(to_status)?;
         let deleted_copies = missing.into_iter().map(from_missing).collect();
         Ok(Response::new(wire::CompleteStoreResponse {
             zookie: zookie.encode(),
-            refuses_earlier_states,
+            // The command line of 1.7.0 warns without this.
+            refuses_earlier_states: true,
             deleted_copies,
         }))
     }

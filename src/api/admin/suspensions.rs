@@ -6,13 +6,10 @@ use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary, SuspensionSummary};
 use quorate_convert::{from_object, from_timestamp, to_timestamp};
-use quorate_core::model::{
-    Error, ErrorCode, IdempotencyKey, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits,
-};
+use quorate_core::model::{Error, ErrorCode, Language, ObjectRef, Revision, SourceName, SuspensionTerms, limits};
 use quorate_runtime::request_attributes::{note_answer, note_request};
-use quorate_service::{Call, FeatureLevel, ListedSuspension, Services, SuspensionPosition};
+use quorate_service::{Call, ListedSuspension, Services, SuspensionPosition};
 use quorate_wire::authzed::v1::ObjectReference;
-use quorate_wire::metadata;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
 use tonic::{Request, Response, Status};
@@ -33,26 +30,6 @@ pub(crate) struct Suspensions {
 impl Suspensions {
     pub(crate) fn new(services: Arc<Services>) -> Self {
         Self { services }
-    }
-
-    /// `key`, if the cluster's feature level remembers the key. Below that level, a late retry could end or shorten a newer
-    /// suspension; so the metadata `refused_below` is refused, with the same detail as by nodes that lack the level.
-    async fn remembered_key(
-        &self,
-        call: Call,
-        key: Option<IdempotencyKey>,
-        refused_below: Option<&'static str>,
-    ) -> Result<Option<IdempotencyKey>, Status> {
-        if key.is_none() || self.services.suspensions.remembers_keys(call).await.map_err(to_status)? {
-            return Ok(key);
-        }
-        let Some(name) = refused_below else { return Ok(None) };
-        let message = format!(
-            "{name} is not supported by this call below feature level {}, where the call is not safe to retry: send the call \
-             once without an idempotency key, or see `quorate cluster upgrade`",
-            FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS
-        );
-        Err(to_status(Error::new(ErrorCode::InvalidArgument, message).with("metadata", name)))
     }
 
     /// The call of a request about its store, or about all.
@@ -79,8 +56,7 @@ impl SuspensionService for Suspensions {
         let call = self.call(&request, asked.all_stores).await?;
         let subject_ids = || asked.subjects.iter().map(|subject| subject.object_id.as_str());
         // A caller that sends `quorate-may-shorten` relies on the key: a late retry must not shorten a newer suspension.
-        let given_key = given_key.filter(|key| may_shorten || is_single_use(key, subject_ids()));
-        let remembered_key = self.remembered_key(call, given_key, may_shorten.then_some(metadata::MAY_SHORTEN)).await?;
+        let remembered_key = given_key.filter(|key| may_shorten || is_single_use(key, subject_ids()));
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
             let message = "`until` is after the year 9999; leave it out if the suspension is not to end by itself";
@@ -129,7 +105,6 @@ impl SuspensionService for Suspensions {
         let awaits = awaits(request.metadata())?;
         let key = idempotency_key(request.metadata())?;
         let call = self.call(&request, asked.all_stores).await?;
-        let key = self.remembered_key(call, key, Some(metadata::IDEMPOTENCY_KEY)).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let origin = to_origin(&request, &asked.origin).map_err(to_status)?;
         note_request(|| summary(&subjects, asked.all_stores, origin.as_ref(), None));

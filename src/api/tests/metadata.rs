@@ -97,8 +97,7 @@ fn with<T>(message: T, name: &'static str, value: &str) -> Request<T> {
 
 #[tokio::test]
 async fn a_request_of_openfga_names_one_store_and_a_new_store_is_enforced_at_once() {
-    let (node, server) = Server::member().await;
-    node.raise(quorate_service::FeatureLevel::NEWEST);
+    let (_, server) = Server::member().await;
     let mut client = OpenFgaServiceClient::with_interceptor(server.channel.clone(), WithKey(Some(KEY)));
     let mut ids = Vec::new();
     for name in ["one", "two"] {

@@ -169,8 +169,7 @@ struct Answer {
 
 impl Node {
     async fn start(audit_file: PathBuf, timeout: &'static str) -> Self {
-        let (node, services) = TestNode::start();
-        node.raise(quorate_service::FeatureLevel::NEWEST);
+        let (_, services) = TestNode::start();
         let policy = AuditPolicy { reads_sampled: 1, denied_per_second: 100_000, ..AuditPolicy::default() };
         let options = AuditOptions { policy, ..AuditOptions::of_file(audit_file.clone()) };
         let audit_log = Arc::new(AuditLog::open(options).expect("the directory is writable"));

@@ -1,23 +1,18 @@
-//! Checks before a move that both clusters and both keys can finish it, so that no copy is wasted and no write is paused in vain.
+//! Checks before a move that the store and both keys allow it, so that no copy is wasted and no write is paused in vain.
 
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{Language, StoreName};
 use quorate_wire::metadata;
-use quorate_wire::quorate::v1::{FillStoreRequest, ListSuspensionsRequest, ReadRelationshipLogRequest, StatusRequest};
+use quorate_wire::quorate::v1::{FillStoreRequest, ListSuspensionsRequest, ReadRelationshipLogRequest};
 use tonic::Code;
 
 use crate::destination::Destination;
 use crate::moved_state;
-use crate::retry_budget::retry;
-use crate::store_parts::{self, CopyKind};
+use crate::store_parts;
 use crate::store_restore::{PATIENCE, language_of};
 use crate::store_state::StoreHandle;
-
-/// The feature levels at which a store moves, and at which all of it moves.
-const MOVE_LEVEL: u32 = 14;
-const WHOLE_MOVE_LEVEL: u32 = 15;
 
 /// Fails if a key lacks a scope. Each scope is tried by a call that changes nothing, and whose other errors do not matter.
 pub(super) async fn require_scopes(source: &StoreHandle, target: &ConnectionArgs) -> Result<(), Failure> {
@@ -47,28 +42,14 @@ pub(super) async fn require_scopes(source: &StoreHandle, target: &ConnectionArgs
     allowed("target", open(target)?.read(async |node| node.stores().fill_store(request.clone()).await).await.map(drop))
 }
 
-async fn feature_level(side: &str, cluster: &Connection) -> Result<u32, Failure> {
-    let status = retry(cluster, PATIENCE, async |node| node.cluster().status(StatusRequest::default()).await).await?;
-    if status.feature_level < MOVE_LEVEL {
-        let message = format!("a move needs feature level {MOVE_LEVEL}, but the {side} is at {}", status.feature_level);
-        return Err(Failure::new(message).hint("see `quorate cluster upgrade`"));
-    }
-    Ok(status.feature_level)
-}
-
-/// Fails if the store cannot move to that cluster. Returns how much of the store the two clusters can move.
-pub(super) async fn require_movable(source: &StoreHandle, target: &ConnectionArgs) -> Result<CopyKind, Failure> {
-    let target = target.without_store().open(DEFAULT_TIMEOUT)?;
-    let level = feature_level("source", &source.calls).await?.min(feature_level("target", &target).await?);
-    let kind = if level >= WHOLE_MOVE_LEVEL { CopyKind::Move } else { CopyKind::PartialMove };
-    store_parts::require_movable(kind, &source.calls).await?;
-    if kind == CopyKind::Move {
-        moved_state::require_exportable(source).await?;
-    }
+/// Fails if the store cannot move.
+pub(super) async fn require_movable(source: &StoreHandle) -> Result<(), Failure> {
+    store_parts::require_movable(&source.calls).await?;
+    moved_state::require_exportable(source).await?;
     if language_of(&source.store) == Language::Spicedb
         && Destination::open(&source.flags, PATIENCE)?.reader().head().await?.is_none()
     {
         return Err(Failure::new("the store cannot move, since it has no schema"));
     }
-    Ok(kind)
+    Ok(())
 }

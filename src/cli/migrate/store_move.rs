@@ -34,10 +34,9 @@ use crate::from_spicedb::{ReplicationArgs, replicate};
 use crate::moved_state::MovedStateCopy;
 use crate::restrictions::RestrictionCopy;
 use crate::retry_budget::retry;
-use crate::store_parts::{self, CopyKind};
 use crate::store_restore::{PATIENCE, language_of};
 use crate::store_state::{StoreHandle, latest_zookie, state_name};
-use crate::{move_checks, openfga, order, verify};
+use crate::{move_checks, openfga, order, store_parts, verify};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -138,8 +137,8 @@ impl MoveArgs {
         {
             return Err(Failure::new(format!("the target already has a store {name}")).hint("check --to"));
         }
-        let kind = move_checks::require_movable(source, cluster).await?;
-        store_parts::report_move(kind, &source.calls).await?;
+        move_checks::require_movable(source).await?;
+        store_parts::report_move(&source.calls).await?;
         if !(self.yes || io::stdin().is_terminal() && confirm(&format!("Move the store {name}?"))?) {
             return Err(Failure::new("the store was not moved").hint("add --yes to start without asking"));
         }
@@ -253,12 +252,11 @@ impl StoreMove {
 
     /// Makes the target equal to the source, which is paused afterwards. Returns when the pause began.
     async fn copy_and_pause(&mut self) -> Result<Instant, Failure> {
-        let kind = move_checks::require_movable(&self.source, &self.target.flags).await?;
+        move_checks::require_movable(&self.source).await?;
         note("copying the store");
         // These come first, since the target has limits for them.
         self.copy_restrictions().await?;
-        let mut state =
-            if kind == CopyKind::Move { Some(MovedStateCopy::begin(&self.source, &self.target).await?) } else { None };
+        let mut state = MovedStateCopy::begin(&self.source, &self.target).await?;
         // A store may be above its limit.
         self.set_limit(None).await?;
         let rest = if language_of(&self.source.store) == Language::Openfga {
@@ -266,19 +264,15 @@ impl StoreMove {
         } else {
             self.copy_relationships().await.map_err(|failure| failure.hint(REPEAT))?
         };
-        if let Some(state) = &mut state {
-            state.catch_up().await?;
-        }
+        state.catch_up().await?;
         note("pausing writes");
         let paused_at = Instant::now();
         self.source.set(Paused, &self.target.identity).await?;
         note("copying the last changes");
         let drain = async {
-            store_parts::require_movable(kind, &self.source.calls).await?;
+            store_parts::require_movable(&self.source.calls).await?;
             rest.await?;
-            if let Some(state) = &mut state {
-                state.finish().await?;
-            }
+            state.finish().await?;
             self.copy_settings().await
         };
         let late = |_| Err(Failure::new("the last changes were not copied in time").hint(REPEAT));

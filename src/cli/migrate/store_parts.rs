@@ -51,8 +51,6 @@ pub enum StorePart {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyKind {
     Move,
-    /// A move while one of the clusters is below feature level 15.
-    PartialMove,
     Restore,
     Migration,
 }
@@ -71,21 +69,19 @@ enum Verdict {
 impl StorePart {
     fn verdict(self, kind: CopyKind) -> Verdict {
         use Verdict::{Copied, Harmless, Named, Refused};
-        let (whole_move, partial_move, restore, migration) = match self {
-            Self::Schema | Self::Relationships | Self::Suspensions | Self::Floors => (Copied, Copied, Copied, Copied),
-            Self::History | Self::Shadow => (Named, Named, Named, Named),
-            Self::SchemaVersions | Self::Counters => (Copied, Named, Copied, Named),
-            Self::Rollout => (Refused, Refused, Copied, Refused),
-            Self::Sources | Self::IdempotencyKeys => (Copied, Named, Named, Named),
-            Self::ScimSources => (Copied, Refused, Named, Named),
-            Self::Limit => (Copied, Copied, Copied, Named),
-            Self::EnforcementModes => (Copied, Copied, Named, Named),
-            Self::EnforcementPoints | Self::State => (Harmless, Harmless, Harmless, Harmless),
-            Self::ReadOnlyMark => (Refused, Refused, Harmless, Harmless),
+        let (of_move, restore, migration) = match self {
+            Self::Schema | Self::Relationships | Self::Suspensions | Self::Floors => (Copied, Copied, Copied),
+            Self::History | Self::Shadow => (Named, Named, Named),
+            Self::SchemaVersions | Self::Counters | Self::Limit => (Copied, Copied, Named),
+            Self::Rollout => (Refused, Copied, Refused),
+            Self::Sources | Self::ScimSources | Self::IdempotencyKeys | Self::EnforcementModes => {
+                (Copied, Named, Named)
+            }
+            Self::EnforcementPoints | Self::State => (Harmless, Harmless, Harmless),
+            Self::ReadOnlyMark => (Refused, Harmless, Harmless),
         };
         match kind {
-            CopyKind::Move => whole_move,
-            CopyKind::PartialMove => partial_move,
+            CopyKind::Move => of_move,
             CopyKind::Restore => restore,
             CopyKind::Migration => migration,
         }
@@ -170,26 +166,19 @@ async fn properties(store: &Connection) -> Result<Store, CallError> {
 }
 
 /// Fails if the store has a part that stops a move.
-pub(super) async fn require_movable(kind: CopyKind, store: &Connection) -> Result<(), Failure> {
-    for part in StorePart::with_verdict(kind, Verdict::Refused) {
-        let Some(line) = part.describe(store).await?.into_iter().next() else { continue };
-        let failure = Failure::new(format!("the store cannot move, since it has {line}"));
-        return Err(if part.verdict(CopyKind::Move) == Verdict::Copied {
-            failure.hint("raise both clusters to feature level 15; see `quorate cluster upgrade`")
-        } else {
-            failure
-        });
+pub(super) async fn require_movable(store: &Connection) -> Result<(), Failure> {
+    for part in StorePart::with_verdict(CopyKind::Move, Verdict::Refused) {
+        if let Some(line) = part.describe(store).await?.into_iter().next() {
+            return Err(Failure::new(format!("the store cannot move, since it has {line}")));
+        }
     }
     Ok(())
 }
 
 /// Notes what a move leaves behind.
-pub(super) async fn report_move(kind: CopyKind, store: &Connection) -> Result<(), Failure> {
-    for part in StorePart::with_verdict(kind, Verdict::Named) {
+pub(super) async fn report_move(store: &Connection) -> Result<(), Failure> {
+    for part in StorePart::with_verdict(CopyKind::Move, Verdict::Named) {
         part.describe(store).await?.iter().for_each(|line| note(format_args!("stays behind: {line}")));
-    }
-    if kind == CopyKind::PartialMove {
-        note("at feature level 15, sources, schema versions, counters and idempotency keys move too");
     }
     Ok(())
 }

@@ -65,16 +65,11 @@ pub struct SchemaLayout {
     pub definitions: BTreeMap<TypeName, DefinitionLayout>,
     /// The comment before each caveat; empty for none.
     pub caveats: BTreeMap<CaveatName, String>,
-    /// The first type with a prefix in the annotation of a permission, including those of unused partials. Earlier
-    /// versions cannot read such a text.
-    pub prefixed_annotation: Option<String>,
     /// Whether it is a model of OpenFGA, whose messages say *type*, *condition* and *tuple*.
     pub is_model: bool,
-    /// Whether the text says `use attributes`, without which it has no attributes and no calls. Earlier versions cannot
-    /// read such a text.
+    /// Whether the text says `use attributes`, without which it has no attributes and no calls.
     pub uses_attributes: bool,
-    /// Whether the text has a default, also in an unused partial, or a permission asks `has`. Earlier versions cannot read
-    /// such a text.
+    /// Whether the text has a default, also in an unused partial, or a permission asks `has`.
     pub uses_defaults: bool,
 }
 

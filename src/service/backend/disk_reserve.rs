@@ -179,7 +179,6 @@ fn may_revoke(ready: &ReadySchema, tuples: &[Tuple]) -> bool {
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{IdempotencyKey, Language, NodeId, Qualifiers, TimestampMs, limits};
-    use quorate_state_machine::FeatureLevel;
 
     use super::*;
     use crate::testing::{TestNode, call, key, update};
@@ -220,7 +219,6 @@ mod tests {
     #[tokio::test]
     async fn below_the_reserve_only_grants_are_refused() {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::ATTRIBUTES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let write = async |updates: Vec<TupleUpdate>, name: Option<&str>| {
             let key = name.map(|name| IdempotencyKey::new(name).expect("valid"));
@@ -256,7 +254,6 @@ mod tests {
     #[tokio::test]
     async fn an_undo_or_import_goes_on_to_the_parts_that_take_access_away() {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::ATTRIBUTES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let write = async |updates: Vec<TupleUpdate>| {
             services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await

@@ -25,8 +25,8 @@ pub struct WriteReceipt {
 pub(crate) fn keyed(key: Option<IdempotencyKey>, asked: RepeatableWrite<'_>) -> Option<KeyedRequest> {
     let mut key = key?;
     let digest = *blake3::hash(&asked.to_json()).as_bytes();
-    // Clusters below feature level 16 accept any key on these calls, so programs may send one key with several requests. A refusal
-    // would leave their revocations undone. So each different request is remembered by itself.
+    // Programs may send one key with several of these requests, and a refusal would leave their revocations undone. So each
+    // different request is remembered by itself.
     if matches!(asked, RepeatableWrite::Suspend { .. } | RepeatableWrite::Undo(_)) {
         let hash = blake3::keyed_hash(&digest, key.as_str().as_bytes());
         key = IdempotencyKey::new(&hash.to_hex()).expect("hexadecimal digits are printable");

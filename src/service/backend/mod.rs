@@ -55,6 +55,8 @@ pub struct ServiceLimits {
 /// The parts of a node that the services work through.
 pub(crate) struct Backend {
     member: OnceLock<Member>,
+    /// Why a node that is a member has not attached its parts yet.
+    pub(crate) absence: OnceLock<Explanation>,
     /// Only set in a cluster.
     points: OnceLock<Arc<EnforcementPoints>>,
     pub(crate) stopping: CancellationToken,
@@ -63,6 +65,8 @@ pub(crate) struct Backend {
     pub(crate) limits: ServiceLimits,
     pub(crate) reader_timeout: Duration,
 }
+
+type Explanation = Box<dyn Fn() -> String + Send + Sync>;
 
 /// The parts that a node has once it is a member.
 struct Member {
@@ -80,6 +84,7 @@ impl Backend {
     pub(crate) fn with_pool(limits: ServiceLimits, pool: EvaluationPool) -> Self {
         Self {
             member: OnceLock::new(),
+            absence: OnceLock::new(),
             points: OnceLock::new(),
             stopping: CancellationToken::new(),
             schemas: Arc::default(),
@@ -116,7 +121,8 @@ impl Backend {
     fn member(&self) -> Result<&Member, Error> {
         const MESSAGE: &str = "this node is not a member of a cluster yet: run `quorate cluster init` or \
                                `quorate cluster join`";
-        self.member.get().ok_or_else(|| Error::new(ErrorCode::Unavailable, MESSAGE))
+        let why = || self.absence.get().map_or_else(|| MESSAGE.to_owned(), |explain| explain());
+        self.member.get().ok_or_else(|| Error::new(ErrorCode::Unavailable, why()))
     }
 
     pub(crate) fn views(&self) -> Result<&Arc<dyn ViewSource>, Error> {
@@ -134,7 +140,7 @@ impl Backend {
         {
             return Ok(earlier);
         }
-        let body = self.authored(call, body).await?;
+        let body = authors::authored(body);
         let applied = self.member()?.log.propose(body, call.deadline).await?;
         METRICS.writes.inc();
         read_only_error(&applied).map_or(Ok(applied), Err)
@@ -153,23 +159,18 @@ impl Backend {
         Ok(Zookie { lineage: self.lineage()?, shard: 0, revision, store })
     }
 
-    /// Whether the cluster has a feature level. A node below the level may only lack the entry that raised it: so the node
-    /// first applies all that was acknowledged before this call, and looks again.
-    pub(crate) async fn has_level(&self, deadline: Instant, needed: FeatureLevel) -> Result<bool, Error> {
+    /// Refuses a call if the state is below the feature level that the call needs, as that of an old backup can be. `what`
+    /// begins the refusal, as in `queries by time need`.
+    pub(crate) async fn require_level(&self, deadline: Instant, needed: FeatureLevel, what: &str) -> Result<(), Error> {
         let views = self.views()?;
         if views.level() < needed {
+            // This node may only lack the entry that raised the level.
             views.view(StoreId::DEFAULT, Requirement::FullyConsistent, deadline).await?;
         }
-        Ok(views.level() >= needed)
-    }
-
-    /// Refuses a command if the cluster is below the feature level that it needs. `what` begins the refusal, as in
-    /// `sources need`.
-    pub(crate) async fn require_level(&self, deadline: Instant, needed: FeatureLevel, what: &str) -> Result<(), Error> {
-        if self.has_level(deadline, needed).await? {
+        let level = views.level();
+        if level >= needed {
             return Ok(());
         }
-        let level = self.views()?.level();
         let message =
             format!("{what} feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`");
         Err(Error::new(ErrorCode::WrongState, message))
@@ -226,7 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_cluster_below_the_level_is_refused_and_no_node_that_is_behind() {
-        let (node, services) = TestNode::start();
+        let (node, services) = TestNode::start_at_first_level();
         let require = |needed| services.backend.require_level(call().deadline, needed, "sources need");
         let refused = require(FeatureLevel::INGESTION).await.expect_err("the cluster is at the first level");
         assert_eq!(refused.code, ErrorCode::WrongState);

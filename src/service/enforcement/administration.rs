@@ -26,7 +26,7 @@ use quorate_wire::quorate::v1 as wire;
 
 use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
-use super::session::{LEASE, require_points};
+use super::session::LEASE;
 use crate::Call;
 use crate::backend::{proposal_result, unknown_outcome};
 use crate::consistency::lost;
@@ -183,7 +183,6 @@ impl EnforcementService {
         setting: Option<TypeEnforcementMode>,
     ) -> BoxFuture<'_, Result<Zookie, Error>> {
         Box::pin(async move {
-            require_points(&self.backend, call).await?;
             let change = PointChange::SetMode { resource_type, setting };
             let applied = self.backend.propose(call, ChangePoints { store: call.store, change }.into()).await?;
             let result = proposal_result::<ChangePoints>(applied)?;

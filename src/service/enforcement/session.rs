@@ -15,7 +15,7 @@ use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits, millis};
 use quorate_core::mutant::Mutant;
 use quorate_raft::{EnforcementPoints, PointConnection, RenewalResult, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{ChangePoints, FeatureLevel, PointChange, PointRefusal, PointTable, RegisterPoint};
+use quorate_state_machine::{ChangePoints, PointChange, PointRefusal, PointTable, RegisterPoint};
 use tokio::sync::watch;
 
 use super::messages::{Follow, NewPoint, PointEvent, PointMessage};
@@ -200,7 +200,6 @@ impl PointSession {
         const ALONE: &str = "this server is not a cluster, so it cannot register enforcement points";
         let points = &self.points.clone().ok_or_else(|| Error::new(ErrorCode::WrongState, ALONE))?;
         let call = Call { deadline: monotonic() + self.backend.limits.request_timeout, ..self.call };
-        require_points(&self.backend, call).await?;
         if point.version.len() > limits::POINT_VERSION_BYTES {
             let message = format!("the version of a point has at most {} bytes", limits::POINT_VERSION_BYTES);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
@@ -220,8 +219,6 @@ impl PointSession {
             max_points_of_key: bounds.most.map_or(max_points, NonZeroU32::get),
         };
         let store = self.call.store;
-        let has_unawaited = self.backend.views()?.level() >= FeatureLevel::UNAWAITED_POINTS;
-        let max_staleness = max_staleness.filter(|_| has_unawaited);
         self.max_staleness = max_staleness;
         let known = (!self.is_refused).then(|| registered(&points.table(), store, &register, max_staleness)).flatten();
         if let Some(at) = known {
@@ -324,11 +321,6 @@ fn registered(
     let is_same = (known.store, &known.key, &known.questions) == (store, &register.key, &register.questions)
         && table.max_staleness(register.instance) == max_staleness;
     is_same.then_some(known.registered_at)
-}
-
-/// Refuses enforcement points in a cluster below their feature level.
-pub(super) async fn require_points(backend: &Backend, call: Call) -> Result<(), Error> {
-    backend.require_level(call.deadline, FeatureLevel::POINTS, "enforcement points need").await
 }
 
 fn refused(refusal: PointRefusal) -> Error {

@@ -101,8 +101,7 @@ type Document
     define Viewer: [user]
     define Editor: [user]
     define can-view: Viewer";
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::LANGUAGES);
+    let (_, services) = TestNode::start();
     let store = services.openfga.create_store(call(), "wiki".to_owned(), None).await.expect("new");
     let call = Call { store: store.id, language: Language::Openfga, ..call() };
     services.openfga.write_model(call, MODEL.to_owned(), None).await.expect("valid");
@@ -191,10 +190,10 @@ async fn a_point_resumes_from_its_state_of_this_cluster() {
 
 #[tokio::test]
 async fn a_point_discards_a_state_of_another_history() {
-    let (node, services) = TestNode::start();
+    let (node, services) = TestNode::start_at_first_level();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let below_the_level = write(&services, UpdateKind::Touch, MEMBER).await;
-    node.raise(FeatureLevel::HISTORY_HASHES);
+    node.raise(FeatureLevel::NEWEST);
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
     let hash = services.watches.history_hash(index).expect("readable");
     for (index, history_hash, is_lost) in [

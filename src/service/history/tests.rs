@@ -54,8 +54,13 @@ fn payments() -> TupleFilter {
 }
 
 impl World {
+    async fn new() -> Self {
+        Self::at(FeatureLevel::NEWEST).await
+    }
+
+    /// A world whose writes keep only the records of `level`, as older writes do.
     async fn at(level: FeatureLevel) -> Self {
-        let (node, services) = TestNode::start();
+        let (node, services) = TestNode::start_at_first_level();
         let world = Self { node, services, start: wall_clock().0 + 86_400_000 };
         world.set_clock(0);
         world.node.raise(level);
@@ -84,6 +89,12 @@ impl World {
 
     async fn write(&self, updates: impl IntoIterator<Item = TupleUpdate>) -> Zookie {
         self.write_as(Author::default(), updates.into_iter().collect()).await.expect("valid")
+    }
+
+    /// Writes without an author, as a cluster below [`FeatureLevel::PROVENANCE`] did.
+    async fn write_unrecorded(&self, update: TupleUpdate) -> Zookie {
+        let write = WriteTuples { updates: vec![update], ..WriteTuples::default() };
+        self.services.tuples.write_tuples(call(), write).await.expect("valid").zookie
     }
 
     fn call_at(&self, millis: u64, is_declared: bool) -> Call {
@@ -184,7 +195,7 @@ fn results<const N: usize>(expected: [(&str, UndoResult); N]) -> Result<Vec<(Str
 
 #[tokio::test]
 async fn a_query_by_time_sees_the_state_and_the_expirations_at_that_time() {
-    let world = World::at(FeatureLevel::PROVENANCE).await;
+    let world = World::new().await;
     for (millis, updates) in [
         (10, vec![touch("ada")]),
         (20, vec![world.until("bob", 35)]),
@@ -224,7 +235,7 @@ async fn a_query_by_time_sees_the_state_and_the_expirations_at_that_time() {
 async fn a_time_whose_state_is_unknown_gets_no_other_state() {
     let world = World::at(FeatureLevel::WRITE_TIMES).await;
     let check = async |millis| world.check(world.call_at(millis, false), &Consistency::default(), "ada").await;
-    world.write([touch("ada")]).await;
+    world.write_unrecorded(touch("ada")).await;
     assert_eq!(check(0).await, Err(ErrorCode::WrongState));
     world.set_clock(10);
     world.node.raise(FeatureLevel::PROVENANCE);
@@ -245,7 +256,7 @@ async fn a_time_whose_state_is_unknown_gets_no_other_state() {
 
 #[tokio::test]
 async fn only_a_declared_query_about_one_state_is_exempt_from_floors() {
-    let world = World::at(FeatureLevel::PROVENANCE).await;
+    let world = World::new().await;
     let floors = [(TypeName::new("payment").expect("valid"), Floor::FullyConsistent)].into();
     world.services.floors.set_floors(call(), Revision::ZERO, floors).await.expect("the first");
     let granted = world.write([touch("ada")]).await.encode();
@@ -272,10 +283,7 @@ async fn only_a_declared_query_about_one_state_is_exempt_from_floors() {
 async fn writes_have_records_from_their_level_on() {
     let world = World::at(FeatureLevel::WRITE_TIMES).await;
     let hr = |reason: &str| Author { key: "hr".into(), reason: reason.into(), operation: 0 };
-    let refused = world.write_as(hr("ticket 7"), vec![touch("ada")]).await.expect_err("no reason is kept yet");
-    assert!(refused.message.contains("a reason needs feature level 9"), "{refused}");
-    let old = world.write_as(hr(""), vec![touch("ada")]).await.expect("valid");
-    assert_eq!(world.undo(undo_of(old)).await, Err(ErrorCode::WrongState));
+    let old = world.write_unrecorded(touch("ada")).await;
     world.node.raise(FeatureLevel::PROVENANCE);
     world.set_clock(10);
     world.write_as(hr("ticket 7"), vec![touch("ada"), touch("bob"), touch("cy")]).await.expect("valid");
@@ -364,7 +372,7 @@ async fn a_change_between_plan_and_apply_is_not_overwritten() {
 
 #[tokio::test]
 async fn an_undo_restores_nothing_that_the_schema_refuses() {
-    let world = World::at(FeatureLevel::PROVENANCE).await;
+    let world = World::new().await;
     world.write([world.until("ada", 900), touch("bob")]).await;
     let wrong = world.write([delete("ada"), delete("bob")]).await;
     world.services.schemas.write_schema(call(), SCHEMA.replace(" | user with expiration", "")).await.expect("unused");
@@ -395,7 +403,7 @@ async fn the_writes_of_an_operation_are_taken_back_as_one_and_no_others() {
 
 #[tokio::test]
 async fn a_query_by_time_sees_the_suspensions_at_that_time() {
-    let world = World::at(FeatureLevel::PROVENANCE).await;
+    let world = World::new().await;
     let check = async |millis| world.check(world.call_at(millis, true), &Consistency::default(), "ada").await;
     world.write([touch("ada")]).await;
     let ada = || [key(&tuple("ada")).subject.object].into();
@@ -411,7 +419,7 @@ async fn a_query_by_time_sees_the_suspensions_at_that_time() {
 
 #[tokio::test]
 async fn an_undo_skips_relations_that_a_source_owns() {
-    let world = World::at(FeatureLevel::PROVENANCE).await;
+    let world = World::new().await;
     let wrong = world.write([touch("ada"), update(UpdateKind::Touch, "payment:5#clerk@user:bob")]).await;
     let source = SourceName::new("crm").expect("valid");
     let clerk = key("payment:5#clerk@user:bob");

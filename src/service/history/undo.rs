@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::mutant::Mutant;
-use quorate_state_machine::{Applied, CommandBody, FeatureLevel, KeyedRequest, Outcome, ProposalResult, UndoTuples};
+use quorate_state_machine::{Applied, CommandBody, Outcome, ProposalResult, UndoTuples};
 
 use super::HistoryService;
 use super::later_writes::{UndoRange, previous};
@@ -29,12 +29,10 @@ impl HistoryService {
     /// Takes back the next part of a write.
     pub fn undo(&self, call: Call, request: Undo) -> BoxFuture<'_, Result<UndoAnswer, Error>> {
         Box::pin(async move {
-            self.backend
-                .require_level(call.deadline, FeatureLevel::PROVENANCE, "nothing was written: undo needs")
-                .await?;
             let range = self.undo_range(call, &request)?;
             let from = UndoCursor::decode(range, request.cursor.as_deref())?;
-            let keyed = self.keyed_part(call, &request).await?;
+            let key = request.key.clone().filter(|_| !request.dry_run && !Mutant::UndoKeysForgotten.is_on());
+            let keyed = keyed(key, RepeatableWrite::Undo(&request));
             if let Some(applied) = self.backend.recall(call, keyed.as_ref()).await? {
                 return self.replay(call, &request, range, from, applied).await;
             }
@@ -75,16 +73,6 @@ impl HistoryService {
             const MESSAGE: &str = "nothing was written: the relationships kept changing during the undo; try again";
             Err(Error::new(ErrorCode::Conflict, MESSAGE))
         })
-    }
-
-    /// The request with its idempotency key, if the cluster is to remember the key.
-    async fn keyed_part(&self, call: Call, request: &Undo) -> Result<Option<KeyedRequest>, Error> {
-        let key = request.key.clone().filter(|_| !request.dry_run && !Mutant::UndoKeysForgotten.is_on());
-        let Some(key) = key else { return Ok(None) };
-        if !self.backend.has_level(call.deadline, FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS).await? {
-            return Ok(None);
-        }
-        Ok(keyed(Some(key), RepeatableWrite::Undo(request)))
     }
 
     /// Answers the repetition of a part, by planning the part again in the state of its first plan. A plan in the latest

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ModelUlid, Revision};
 use quorate_core::schema::SchemaError;
-use quorate_state_machine::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, WriteModel};
+use quorate_state_machine::{OpenfgaChange, OpenfgaRefusal, WriteModel};
 use quorate_storage::store::StoredModel;
 use rand::random;
 
@@ -43,15 +43,8 @@ impl OpenfgaService {
         key: Option<IdempotencyKey>,
     ) -> BoxFuture<'_, Result<ModelAnswer<bool>, OpenfgaError>> {
         Box::pin(async move {
-            self.backend
-                .require_level(call.deadline, FeatureLevel::LANGUAGES, "no model was written: that needs")
-                .await?;
             let views = self.backend.views()?;
-            let level = views.level();
-            // Below that level the key is not remembered, and repeating the write adds another model with the same
-            // content.
-            let request =
-                keyed(key, RepeatableWrite::Schema { text: &text }).filter(|_| level >= FeatureLevel::KEYED_MODELS);
+            let request = keyed(key, RepeatableWrite::Schema { text: &text });
             // A client that sent a message has not seen its JSON, so a position in that would mislead.
             let is_json = text.trim_start().starts_with('{');
             let describe = move |error: SchemaError| if is_json { error.message } else { error.to_string() };
@@ -82,8 +75,6 @@ impl OpenfgaService {
         key: Option<IdempotencyKey>,
         precheck: Precheck<ValidSchemaChange>,
     ) -> Result<Option<(WriteReceipt, ModelUlid)>, Error> {
-        let what = "no model was written: a write that replaces a certain version needs";
-        self.backend.require_level(call.deadline, FeatureLevel::MODEL_REPLACEMENTS, what).await?;
         let request = keyed(key, RepeatableWrite::Schema { text: &text });
         let text = self.backend.pool.run(call.deadline, move || Ok(to_stored(text)?)).await?;
         let id = ModelUlid::new(self.backend.views()?.now(), random());

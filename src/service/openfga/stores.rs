@@ -56,7 +56,6 @@ impl OpenfgaService {
         id: Option<StoreUlid>,
     ) -> BoxFuture<'_, Result<Store, OpenfgaError>> {
         Box::pin(async move {
-            self.stores.require_language(call, Language::Openfga).await?;
             let ulid = id.unwrap_or(StoreUlid::new(self.backend.views()?.now(), random()));
             let own = StoreName::new(&format!("fga-{}", ulid.to_string().to_lowercase())).map_err(Error::from)?;
             let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];

@@ -10,7 +10,7 @@ use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, StoreUlid, SubjectRef,
     TimestampMs, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
-use quorate_state_machine::{CommandBody, FeatureLevel, OpenfgaChange, OpenfgaWrite};
+use quorate_state_machine::{CommandBody, OpenfgaChange, OpenfgaWrite};
 
 use super::*;
 use crate::testing::{TestNode, call};
@@ -66,7 +66,6 @@ struct World {
 impl World {
     async fn new(model: &str) -> Self {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::LANGUAGES);
         let store = services.openfga.create_store(call(), "Acme & Co".to_owned(), None).await.unwrap();
         let call = Call { store: store.id, language: Language::Openfga, ..call() };
         let model = services.openfga.write_model(call, model.to_owned(), None).await.unwrap().model;
@@ -450,7 +449,6 @@ async fn read_changes_has_no_gaps_from_any_start() {
 #[tokio::test]
 async fn changes_since_a_time_do_not_reach_across_a_repair_of_the_time() {
     let world = World::new(MODEL).await;
-    world.node.raise(FeatureLevel::TIME_REPAIR);
     let since = |start: u64| {
         let asked = ReadChanges { start: Some(TimestampMs(start)), limit: 9, ..ReadChanges::default() };
         world.fga().read_changes(world.call, asked)
@@ -472,7 +470,6 @@ async fn changes_since_a_time_do_not_reach_across_a_repair_of_the_time() {
 #[tokio::test]
 async fn changes_since_a_time_are_all_there_or_refused() {
     let world = World::new(MODEL).await;
-    world.node.raise(FeatureLevel::WRITE_TIMES);
     let since = |start: u64| {
         let asked = ReadChanges { start: Some(TimestampMs(start)), limit: 9, ..ReadChanges::default() };
         world.fga().read_changes(world.call, asked)
@@ -507,9 +504,6 @@ async fn a_tuple_keeps_the_time_of_its_write() {
     let writes = vec![tuple("doc:1#viewer@user:b"), tuple("doc:1#viewer@user:c")];
     let dated = |times| Write { writes: writes.clone(), times, ..Write::default() };
     let times = vec![Some(TimestampMs(77)), None];
-    world.fga().write(world.call, dated(times.clone())).await.expect("earlier levels leave the times out");
-    world.change(&["doc:1#viewer@user:b", "doc:1#viewer@user:c"], &[], false).await.unwrap();
-    world.node.raise(FeatureLevel::WRITE_TIMES);
     world.fga().write(world.call, dated(times)).await.unwrap();
     let update = TupleUpdate { kind: UpdateKind::Touch, tuple: tuple("doc:1#viewer@user:d") };
     let write = WriteTuples { updates: vec![update], metadata_json: "{\"by\":1}".into(), ..WriteTuples::default() };

@@ -11,7 +11,7 @@ use quorate_core::caveat::{CaveatContext, to_stored_form};
 use quorate_core::model::{
     Error, ErrorCode, IdempotencyKey, ModelUlid, Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
 };
-use quorate_state_machine::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
+use quorate_state_machine::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
 
 use super::error::{FAILED, shown};
 use super::{OpenfgaError, OpenfgaService, validation};
@@ -52,10 +52,7 @@ impl OpenfgaService {
         Box::pin(async move {
             write.writes.iter_mut().for_each(in_one_form);
             let request = keyed(write.key.clone(), asked(&write).write());
-            // Below that level, nothing keeps them.
             let times = Some(&write.times).filter(|times| !times.is_empty());
-            let times =
-                times.filter(|_| self.backend.views().is_ok_and(|views| views.level() >= FeatureLevel::WRITE_TIMES));
             let mut requirement = Requirement::MinimizeLatency;
             for _ in 0..ATTEMPTS {
                 let validated = self.validate(call, requirement, &write).await;

@@ -14,7 +14,7 @@ use super::orphans::{GuardMatches, SearchBounds, search};
 use super::{SchemaService, excess_values, under_way};
 use crate::Call;
 use crate::backend::ReadContext;
-use crate::schema_text::{read_written, to_stored, unreadable_at};
+use crate::schema_text::{read_written, to_stored};
 use crate::sources::unmarked_value;
 
 /// Something that prevents a schema from being written, or relationships from counting.
@@ -29,7 +29,6 @@ impl SchemaService {
         Box::pin(async move {
             let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
-            let level = views.level();
             let plan = move || {
                 let new = read_written(call.language, &text)?;
                 if call.language == Language::Openfga {
@@ -63,7 +62,6 @@ impl SchemaService {
                 let refused = never_allowed(old, &new)
                     .into_iter()
                     .map(|it| it.what)
-                    .chain(unreadable_at(level, &new))
                     .chain(unmarked_value(views.key_values(), call.store, old, &new)?)
                     .chain(rollout);
                 let refused = refused.map(|reason| obstacle(reason, GuardMatches::default()));

@@ -14,7 +14,6 @@ fn strict() -> String {
 async fn started() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
-    node.raise(FeatureLevel::SCHEMA_VERSIONS);
     (node, services)
 }
 
@@ -196,14 +195,4 @@ async fn writes_during_a_rollout_are_good_under_both() {
     assert_eq!(touch(&services, "document:a#viewer@user:b").await, Ok(()));
     services.releases.finish_rollout(call()).await.expect("nothing is in the way");
     assert_eq!(touch(&services, "document:a#viewer@user:*").await, Err(ErrorCode::InvalidSubjectType));
-}
-
-#[tokio::test]
-async fn below_its_level_nothing_is_kept() {
-    let (node, services) = TestNode::start();
-    services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
-    node.raise(FeatureLevel::new(4));
-    let error = services.releases.keep_schema(call(), strict()).await.expect_err("too early");
-    assert!(error.code == ErrorCode::WrongState && error.message.contains("feature level 5"), "{error}");
-    assert_eq!(services.releases.rollout(call()).await.expect("there").0, None);
 }

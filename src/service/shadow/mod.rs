@@ -23,14 +23,14 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, Error, ErrorCode, Revision, RolloutShare, limits};
-use quorate_state_machine::{FeatureLevel, SetShadow, ShadowDefinition, ShadowRefusal};
+use quorate_state_machine::{SetShadow, ShadowDefinition, ShadowRefusal};
 pub use stats::DifferenceCount;
 use stats::ShadowStats;
 use worker::{ShadowJob, ShadowWorker};
 
 use crate::backend::{Backend, ReadContext, proposal_result};
 use crate::schema_cache::ReadySchema;
-use crate::schema_text::{read_written, unreadable_at};
+use crate::schema_text::read_written;
 use crate::{Call, ItemAnswer, SchemaVersionId, VersionService};
 
 /// Limit for the name of a schema that is not a version.
@@ -103,9 +103,6 @@ impl ShadowService {
         share: RolloutShare,
     ) -> BoxFuture<'_, Result<ShadowSchema, Error>> {
         Box::pin(async move {
-            self.backend
-                .require_level(call.deadline, FeatureLevel::SHADOWS, "no shadow was started: that needs")
-                .await?;
             if share == RolloutShare::NONE {
                 const NOTHING: &str = "a shadow needs a share above 0%; `quorate schema shadow stop` stops it";
                 return Err(Error::new(ErrorCode::InvalidArgument, NOTHING));
@@ -184,13 +181,9 @@ impl ShadowService {
             let message = format!("the schema has {} bytes; the limit is {}", text.len(), limits::SCHEMA_BYTES);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
-        let level = self.backend.views()?.level();
         let read = move || {
             let schema = read_written(call.language, &text)?;
-            match unreadable_at(level, &schema) {
-                Some(reason) => Err(Error::new(ErrorCode::SchemaParse, reason)),
-                None => Ok(Arc::new(ReadySchema::new(None, Arc::clone(&text), schema))),
-            }
+            Ok(Arc::new(ReadySchema::new(None, Arc::clone(&text), schema)))
         };
         Ok((name, self.backend.pool.run(call.deadline, read).await?))
     }

@@ -35,7 +35,6 @@ fn mistaken() -> OtherSchema {
 
 async fn started() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::SHADOWS);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let updates = ["document:a#viewer@user:tom", "document:a#owner@user:amy"].map(|it| update(UpdateKind::Touch, it));
     let write = WriteTuples { updates: updates.to_vec(), ..WriteTuples::default() };
@@ -131,11 +130,8 @@ async fn another_shadow_begins_anew_and_a_version_can_be_one() {
 
 #[tokio::test]
 async fn an_invalid_shadow_is_refused_with_the_reason() {
-    let (node, services) = TestNode::start();
+    let (_, services) = TestNode::start();
     let start = |other, share| services.shadows.start_shadow(call(), other, share);
-    let early = start(mistaken(), RolloutShare::WHOLE).await.expect_err("not all could apply it");
-    assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 5"), "{early:?}");
-    node.raise(FeatureLevel::SHADOWS);
     assert_eq!(start(mistaken(), RolloutShare::NONE).await.expect_err("nothing").code, ErrorCode::InvalidArgument);
     let broken = OtherSchema::Text { name: String::new(), text: "definition".to_owned() };
     assert_eq!(start(broken, RolloutShare::WHOLE).await.expect_err("no schema").code, ErrorCode::SchemaParse);

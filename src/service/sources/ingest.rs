@@ -9,12 +9,11 @@ use std::sync::Arc;
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, TypeRelation, limits};
+use quorate_core::model::{Error, ErrorCode, Revision, RowName, Tuple, TypeRelation, limits};
 use quorate_core::schema::Schema;
-use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
 use quorate_state_machine::{
-    ChangeRefusal, FeatureLevel, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
+    ChangeRefusal, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
 };
 
 use super::marks::{MarkedAttributes, with_marks};
@@ -130,7 +129,6 @@ impl SourceService {
         mut ingest: Ingest,
         mut remainders: RowRemainders,
     ) -> Result<IngestResult, Error> {
-        self.require_sources(call).await?;
         check_shape(&mut ingest, &mut remainders)?;
         let owned = self.recall_rows(call, &ingest, &mut remainders).await?;
         let mut rows = EntryRows::from_ingest(&ingest, &remainders);
@@ -138,8 +136,7 @@ impl SourceService {
         let mut requirement = Requirement::MinimizeLatency;
         let sent = Arc::new(SentRows { changes: std::mem::take(&mut ingest.changes), remainders, owned });
         for _ in 0..ATTEMPTS {
-            let (mut changes, schema_revision) = self.validate_rows(call, requirement, &sent).await?;
-            self.fit_to_level(call, &ingest.source, &mut changes).await?;
+            let (changes, schema_revision) = self.validate_rows(call, requirement, &sent).await?;
             if let Some(rows) = &mut rows {
                 rows.add_marks(&changes);
             }
@@ -240,43 +237,14 @@ impl SourceService {
         {
             return Ok((sent.changes.clone(), Some(revision)));
         }
-        let (sent, level) = (Arc::clone(sent), self.backend.views()?.level());
+        let sent = Arc::clone(sent);
         let validate = move || {
-            let schemas = ActiveSchemas::from_read_context(&read_context, level)?;
+            let schemas = ActiveSchemas::from_read_context(&read_context)?;
             let attributes = MarkedAttributes::of_all_versions(&read_context)?;
             let changes = sent.changes.iter().map(|change| sent.validate(change, &schemas, &attributes));
             Ok((changes.collect::<Result<Vec<_>, Error>>()?, schemas.revision))
         };
         self.backend.pool.run(call.deadline, validate).await
-    }
-
-    /// Below the level for it, a row either gives or fails. It then gives the same, and only the log says that it failed.
-    async fn fit_to_level(&self, call: Call, source: &SourceName, changes: &mut [RowChange]) -> Result<(), Error> {
-        if !changes.iter().any(|change| change.state.is_partial()) {
-            return Ok(());
-        }
-        match self.backend.require_level(call.deadline, FeatureLevel::PARTIAL_ROWS, "such rows need").await {
-            Err(error) if error.code == ErrorCode::WrongState => {}
-            other => return other,
-        }
-        let mut first = None;
-        let mut rows = 0_u64;
-        for change in changes {
-            if let RowUpdate::FailsInPart { given, reason } | RowUpdate::UnacceptedInPart { given, reason, .. } =
-                &mut change.state
-            {
-                first.get_or_insert_with(|| format!("{}: {reason}", change.row));
-                rows += 1;
-                change.state = RowUpdate::Gives(std::mem::take(given));
-            }
-        }
-        let first = first.unwrap_or_default();
-        log_warn!(
-            %source, rows, %first,
-            "rows failed in part; below feature level 10, they are not listed, and a later schema completes them only \
-             when they are read again: `connect run --reconcile`, or `--full` for a file"
-        );
-        Ok(())
     }
 
     async fn stored(

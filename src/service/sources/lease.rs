@@ -81,7 +81,6 @@ impl SourceService {
         relations: BTreeSet<TypeRelation>,
     ) -> BoxFuture<'_, Result<SourceRegistration, Error>> {
         Box::pin(async move {
-            self.require_sources(call).await?;
             let max_allowed = limits::RELATIONS_PER_SOURCE;
             if !(1..=max_allowed).contains(&relations.len()) {
                 return Err(invalid(format!("a source owns 1 to {max_allowed} relations, not {}", relations.len())));
@@ -199,7 +198,6 @@ impl SourceService {
         session: SourceLeaseToken,
     ) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            self.require_sources(call).await?;
             let (outcome, done) = self.change_source(call, &source, SourceChange::Release(session)).await?;
             match outcome {
                 Ok(_) => self.changed(call.store, &done).map(|_| true),

@@ -28,9 +28,7 @@ pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TypeRelation};
-use quorate_state_machine::{
-    ChangeRefusal, ChangeSource, FeatureLevel, ProposalResult, SourceChange, SourceRefusal, SourceReport,
-};
+use quorate_state_machine::{ChangeRefusal, ChangeSource, ProposalResult, SourceChange, SourceRefusal, SourceReport};
 pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
     SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
@@ -93,11 +91,6 @@ impl SourceService {
         Self { backend: Arc::clone(backend) }
     }
 
-    /// Refuses sources if not every member of the cluster could apply their changes.
-    async fn require_sources(&self, call: Call) -> Result<(), Error> {
-        self.backend.require_level(call.deadline, FeatureLevel::INGESTION, "sources need").await
-    }
-
     /// Finds a source in a state that satisfies `requirement`.
     async fn find_source(
         &self,
@@ -105,7 +98,6 @@ impl SourceService {
         requirement: Requirement,
         source: &SourceName,
     ) -> Result<SourceState, Error> {
-        self.require_sources(call).await?;
         self.backend.read_context(call, requirement).await?;
         let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
@@ -153,7 +145,6 @@ impl SourceService {
         only: Option<SourceName>,
     ) -> BoxFuture<'_, Result<Vec<ListedSource>, Error>> {
         Box::pin(async move {
-            self.require_sources(call).await?;
             self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
             let list = move || Ok(quorate_state_machine::sources(views.key_values(), call.store)?);

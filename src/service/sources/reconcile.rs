@@ -122,7 +122,6 @@ impl SourceService {
         position: Vec<u8>,
     ) -> BoxFuture<'_, Result<Result<u64, SourceLeaseToken>, Error>> {
         Box::pin(async move {
-            self.require_sources(call).await?;
             let max_allowed = limits::SOURCE_POSITION_BYTES;
             if position.len() > max_allowed {
                 let message = format!("position has {} bytes; the limit is {max_allowed}", position.len());
@@ -141,7 +140,6 @@ impl SourceService {
     /// Allows the current reconcile to remove whatever it finds; `false` if there is none.
     pub fn confirm_sweep(&self, call: Call, source: SourceName) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            self.require_sources(call).await?;
             let (outcome, done) = self.change_source(call, &source, SourceChange::ConfirmSweep).await?;
             match outcome {
                 Ok(_) => self.changed(call.store, &done).map(|_| true),

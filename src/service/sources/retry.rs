@@ -1,13 +1,13 @@
 //! Maintains the stored rows of a source (a database, topic or file that a connector reads): retries rows that wait
-//! for a schema that accepts them, hands failed rows back to the connector to resend, and forgets rows that were
-//! deleted long ago.
+//! for a schema that accepts them, hands failed rows back to the connector to resend, and forgets deleted rows that
+//! the source no longer repeats.
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
-use quorate_state_machine::{FeatureLevel, SourceChange};
+use quorate_state_machine::SourceChange;
 
 use super::row_validation::ActiveSchemas;
 use super::{Row, RowState, SourceCounts, SourceService, SourceState, unexpected};
@@ -84,11 +84,10 @@ impl SourceService {
         validated_under: Option<Revision>,
     ) -> Result<Option<SourceCounts>, Error> {
         let read_context = self.backend.read_context(call, Requirement::MinimizeLatency).await?;
-        let level = self.backend.views()?.level();
         let current = self
             .backend
             .pool
-            .run(call.deadline, move || Ok(ActiveSchemas::from_read_context(&read_context, level)?.revision))
+            .run(call.deadline, move || Ok(ActiveSchemas::from_read_context(&read_context)?.revision))
             .await?;
         if current == validated_under {
             return Ok(None);
@@ -118,7 +117,7 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = state.number;
         let look = move || {
-            let schemas = ActiveSchemas::from_read_context(&read_context, views.level())?;
+            let schemas = ActiveSchemas::from_read_context(&read_context)?;
             let mut tried = RetryBatch { revision: schemas.revision, all: true, ..RetryBatch::default() };
             let key_values = views.key_values();
             let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
@@ -161,9 +160,6 @@ impl SourceService {
     pub(super) async fn forget_deleted(&self, call: Call, source: &SourceName) -> Result<(), Error> {
         let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
-        // Below this level, they must also have been deleted long ago.
-        let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
-        let until = if by_age { views.log_time().0.saturating_sub(limits::DELETED_ROW_MS) } else { u64::MAX };
         let find = move || {
             let Some(state) = quorate_state_machine::find_source(views.key_values(), call.store, &name)? else {
                 return Ok(Vec::new());
@@ -174,13 +170,13 @@ impl SourceService {
                 number: state.number,
             };
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
-            for name in quorate_state_machine::tombstones(source_rows, TimestampMs(until), 1)? {
+            for name in quorate_state_machine::tombstones(source_rows, TimestampMs(u64::MAX), 1)? {
                 let row = quorate_state_machine::find_row(views.key_values(), call.store, state.number, &name)?;
-                if !by_age && row.is_some_and(|row| !state.is_settled(&row)) {
+                if row.is_some_and(|row| !state.is_settled(&row)) {
                     return Ok(Vec::new());
                 }
             }
-            Ok(quorate_state_machine::tombstones(source_rows, TimestampMs(until), FORGOTTEN)?)
+            Ok(quorate_state_machine::tombstones(source_rows, TimestampMs(u64::MAX), FORGOTTEN)?)
         };
         let rows = self.backend.pool.run(call.deadline, find).await?;
         if !rows.is_empty() {

@@ -13,7 +13,6 @@ use quorate_core::model::{
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AccessEffect, AttributeType, DependencyGraph, Member};
-use quorate_state_machine::FeatureLevel;
 
 use super::RowUpdate;
 use crate::backend::ReadContext;
@@ -58,8 +57,6 @@ pub(super) struct ActiveSchemas {
     schemas: Vec<Arc<ReadySchema>>,
     /// The revision by which apply knows them; `None` if there is no schema.
     pub(super) revision: Option<Revision>,
-    /// Whether all nodes understand the mark of an unknown value.
-    has_marks: bool,
     /// All schemas that may evaluate a check, and their graphs.
     in_use: Vec<Arc<ReadySchema>>,
     graphs: OnceCell<Vec<DependencyGraph>>,
@@ -67,18 +64,12 @@ pub(super) struct ActiveSchemas {
 
 impl ActiveSchemas {
     /// The schemas of a state. Reads storage and may compile.
-    pub(super) fn from_read_context(read_context: &ReadContext, level: FeatureLevel) -> Result<Self, Error> {
+    pub(super) fn from_read_context(read_context: &ReadContext) -> Result<Self, Error> {
         let active = read_context.active_schema()?;
         let revision = read_context.validation_revision(active.revision);
         let next = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
         let schemas = std::iter::once(active).chain(next).collect();
-        Ok(Self {
-            schemas,
-            revision,
-            has_marks: level >= FeatureLevel::ATTRIBUTE_DEFAULTS,
-            in_use: read_context.versions_in_use()?,
-            graphs: OnceCell::new(),
-        })
+        Ok(Self { schemas, revision, in_use: read_context.versions_in_use()?, graphs: OnceCell::new() })
     }
 
     /// Why they do not accept these relationships, if they do not.
@@ -167,8 +158,8 @@ impl ActiveSchemas {
         for key in may_grant {
             match self.attribute(&key) {
                 Some(of) if !of.is_set => of.make_unknown(&key.resource, &key.relation, given),
-                Some(of) if self.has_marks => given.push(of.mark(&key.resource, &key.relation)),
-                Some(_) | None => {}
+                Some(of) => given.push(of.mark(&key.resource, &key.relation)),
+                None => {}
             }
         }
     }

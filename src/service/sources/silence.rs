@@ -5,7 +5,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TimestampMs, limits};
-use quorate_state_machine::{FeatureLevel, SourceChange};
+use quorate_state_machine::SourceChange;
 
 use super::{SourceLeaseToken, SourceService, unexpected};
 use crate::Call;
@@ -19,7 +19,6 @@ impl SourceService {
         max_silence_ms: u64,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.backend.require_level(call.deadline, FeatureLevel::MAX_SILENCE, "maximum silences need").await?;
             if max_silence_ms > 0 {
                 if !limits::MAX_SILENCE_MS.contains(&max_silence_ms) {
                     let message = format!("a maximum silence is 5 seconds to 24 hours, not {max_silence_ms} ms");

@@ -99,9 +99,6 @@ fn stored(ingested: IngestResult) -> (bool, SourceCounts) {
 #[tokio::test]
 async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
     let (node, services) = TestNode::start();
-    let early = services.sources.open_source(call(), open("one")).await.expect_err("not all could apply it");
-    assert!(early.code == ErrorCode::WrongState && early.message.contains("feature level 6"), "{early:?}");
-    node.raise(FeatureLevel::INGESTION);
     let unknown = services.sources.open_source(call(), open("one")).await.expect_err("it is not registered");
     assert_eq!(unknown.code, ErrorCode::UnknownSource);
     services.schemas.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
@@ -138,7 +135,6 @@ async fn rows_are_stored_once_and_wait_for_a_schema_that_accepts_them() {
 #[tokio::test]
 async fn a_wait_ends_only_when_the_commit_is_stable() {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     node.hold_stable_index();
@@ -153,8 +149,7 @@ async fn a_wait_ends_only_when_the_commit_is_stable() {
 
 #[tokio::test]
 async fn waiting_for_a_commit_includes_its_revocations() {
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let all = || (0..20).map(|at| row(&at.to_string(), 1, &[&format!("group:g#member@user:u{at}")]));
@@ -196,8 +191,7 @@ async fn waiting_for_a_commit_includes_its_revocations() {
 
 #[tokio::test]
 async fn only_a_source_writes_its_relations_and_the_refusal_names_it() {
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     begun(&services).await;
     let updates = vec![update(UpdateKind::Touch, "group:g#member@user:x")];
@@ -217,7 +211,6 @@ async fn only_a_source_writes_its_relations_and_the_refusal_names_it() {
 #[tokio::test]
 async fn one_connector_holds_a_source_until_it_is_silent_or_releases_it() {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
     let epoch = begun(&services).await;
     let held = services.sources.open_source(call(), open("two")).await.expect("an answer");
     assert!(
@@ -238,8 +231,7 @@ async fn one_connector_holds_a_source_until_it_is_silent_or_releases_it() {
 
 #[tokio::test]
 async fn a_reconcile_removes_stray_relationships_and_asks_before_removing_many() {
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     // Written before the source owned the relation.
     let old = ["a", "b"].map(|user| update(UpdateKind::Touch, &format!("group:g#member@user:{user}"))).to_vec();
@@ -289,8 +281,7 @@ async fn a_connector_learns_its_bans_and_a_stray_ban_outlasts_an_incomplete_read
             relation banned: group#member
             permission view = viewer - banned
         }";
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), BANS.to_owned()).await.expect("valid");
     let updates = vec![update(UpdateKind::Touch, "group:g#member@user:bob")];
     services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
@@ -312,7 +303,6 @@ async fn a_connector_learns_its_bans_and_a_stray_ban_outlasts_an_incomplete_read
 #[tokio::test]
 async fn a_removal_that_fails_after_its_first_step_has_a_partial_effect() {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     services.sources.register_source(call(), source(), BTreeSet::from([member()])).await.expect("new");
     // Another client is ahead at each step, so the second step finds no source.
@@ -326,8 +316,7 @@ async fn a_removal_that_fails_after_its_first_step_has_a_partial_effect() {
 
 #[tokio::test]
 async fn rows_that_failed_are_handed_back_to_their_connector() {
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let fails = RowChange { state: RowUpdate::Fails { reason: "é".repeat(400) }, ..row("a", 1, &[]) };
@@ -354,8 +343,7 @@ async fn a_row_that_cannot_be_read_keeps_the_restrictions_that_it_gave() {
             relation banned: group#member
             permission view = viewer - banned
         }";
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::PARTIAL_ROWS);
+    let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), BANS.to_owned()).await.expect("valid");
     let epoch = begun(&services).await;
     let first = rows(epoch, b"0", b"1", vec![row("a", 1, &["group:g#member@user:x"])]);
@@ -389,7 +377,6 @@ impl KeyValues for CountedReads<'_> {
 async fn a_page_of_unapplied_rows_reads_only_its_own_rows() {
     const LIMIT: usize = 10;
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.replace("member: user", "member: group")).await.expect("valid");
     let epoch = begun(&services).await;
     let name = |table, number: usize| RowName::new(table, &format!("{number:02}")).expect("valid");

@@ -18,8 +18,8 @@ use quorate_core::model::{
 };
 use quorate_core::schema;
 use quorate_state_machine::{
-    AlterStore, ChangeReleases, CommandBody, FeatureLevel, KeyedRequest, MovedSource, MovedState, Outcome, Refusal,
-    ReleaseChange, SourceRefusal, StoreAlteration, StoreState, codec, is_row_data, visit_row_data,
+    AlterStore, ChangeReleases, CommandBody, KeyedRequest, MovedSource, MovedState, Outcome, Refusal, ReleaseChange,
+    SourceRefusal, StoreAlteration, StoreState, codec, is_row_data, visit_row_data,
 };
 use quorate_storage::store::{ReadView, RequestPage};
 use quorate_wire::quorate::v1::export_store_request::Part;
@@ -140,7 +140,6 @@ impl StoreService {
     }
 
     async fn call_about(&self, call: Call, called: &StoreRef) -> Result<Call, Error> {
-        self.backend.require_level(call.deadline, FeatureLevel::MOVED_STATE, "moving all of a store needs").await?;
         let store = self.find_store(called, call.deadline).await?;
         Ok(Call { store: store.id, language: store.language, ..call })
     }

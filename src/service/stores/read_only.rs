@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, StoreRef};
-use quorate_state_machine::{FeatureLevel, MigrationTarget, StoreAlteration, StoreStatus};
+use quorate_state_machine::{MigrationTarget, StoreAlteration, StoreStatus};
 
 use super::StoreService;
 use crate::Call;
@@ -24,9 +24,6 @@ impl StoreService {
         status: StoreStatus,
     ) -> Result<(StoreRecord, Zookie), Error> {
         const CHANGED: &str = "the state of the store has changed meanwhile; is another `quorate store move` running?";
-        self.backend
-            .require_level(call.deadline, FeatureLevel::STORE_STATES, "moving or sealing a store needs")
-            .await?;
         let (store, zookie, refusal) = Box::pin(self.alter(call, called, StoreAlteration::SetState(status))).await?;
         if refusal.is_some() { Err(Error::new(ErrorCode::WrongState, CHANGED)) } else { Ok((store, zookie)) }
     }
@@ -46,8 +43,6 @@ impl StoreService {
         writer: Option<String>,
     ) -> BoxFuture<'a, Result<StoreRecord, Error>> {
         Box::pin(async move {
-            let needed = FeatureLevel::READ_ONLY_STORES;
-            self.backend.require_level(call.deadline, needed, "nothing was changed: read-only stores need").await?;
             let change = writer.map_or(StoreAlteration::Promote, |writer| StoreAlteration::MakeReadOnly { writer });
             let (store, _, refusal) = self.alter(call, called, change).await?;
             if refusal.is_some() {

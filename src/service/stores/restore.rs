@@ -18,15 +18,13 @@ use quorate_core::model::{
 };
 use quorate_core::schema;
 use quorate_state_machine::{
-    ChangeCounter, ChangeReleases, CommandBody, DeletedCopy, DeletedStore, FeatureLevel, KeyedRequest, OpenfgaChange,
-    OpenfgaWrite, Refusal, ReleaseChange, RestoredStore, StartRollout, StoreAlteration, WriteModel, WriteSchema,
-    WriteTuples,
+    ChangeCounter, ChangeReleases, CommandBody, DeletedCopy, DeletedStore, KeyedRequest, OpenfgaChange, OpenfgaWrite,
+    Refusal, ReleaseChange, RestoredStore, StartRollout, StoreAlteration, WriteModel, WriteTuples,
 };
 
 use super::{StoreRecords, StoreService, unknown};
 use crate::Call;
 use crate::backend::ReadContext;
-use crate::schema_text::unreadable_at;
 
 /// The most deleted copies in an answer, and the most subjects of each.
 const REPORTED: usize = 100;
@@ -45,8 +43,6 @@ pub struct OriginalStore {
 pub struct CompletedStore {
     /// A state in which the store has its name.
     pub zookie: Zookie,
-    /// Whether queries about earlier states are refused, which needs [`FeatureLevel::STORE_COPIES`].
-    pub refuses_earlier_states: bool,
     /// The suspensions that deleted copies of the original had, the newest copy first.
     pub missing: Vec<MissingSuspensions>,
 }
@@ -80,23 +76,12 @@ impl StoreService {
             }
             let call = Call { store: store.id, language: store.language, ..call };
             let state = self.backend.read_context(call, Requirement::FullyConsistent).await?;
-            let level = self.backend.views()?.level();
-            let command = move || command(&state, store.language, level, &records);
+            let command = move || command(&state, store.language, &records);
             let command = self.backend.pool.run(call.deadline, command).await?;
-            let is_first_schema = matches!(command, CommandBody::WriteSchema(_));
             match self.backend.propose(call, command).await?.outcome.refusal() {
                 // An earlier attempt has written these records.
                 None | Some(Refusal::ModelExists | Refusal::CounterExists | Refusal::RolloutUnderWay { .. }) => Ok(()),
-                Some(Refusal::SchemaChanged { .. }) if is_first_schema => Ok(()),
                 Some(Refusal::UnknownStore) => Err(unknown(called)),
-                Some(Refusal::UnknownVersion) if level < FeatureLevel::STORE_COPIES => {
-                    let message = format!(
-                        "the store had a rollout at that time, and restoring a rollout needs feature level {}, but the \
-                         cluster is at {level}; name a time before or after the rollout, or see `quorate cluster upgrade`",
-                        FeatureLevel::STORE_COPIES
-                    );
-                    Err(Error::new(ErrorCode::WrongState, message))
-                }
                 Some(refusal) => Err(invalid(format_args!("the records do not fit the store: {refusal:?}"))),
             }
         })
@@ -113,18 +98,13 @@ impl StoreService {
         Box::pin(async move {
             let StoreRecord { id, ulid, .. } = self.find_newest_store(called, call.deadline).await?;
             let views = Arc::clone(self.backend.views()?);
-            let refuses_earlier_states = views.level() >= FeatureLevel::STORE_COPIES;
-            let change = if refuses_earlier_states {
-                let origin = original.as_ref().map_or(ulid, |original| original.origin);
-                StoreAlteration::CompleteCopy { name: name.clone(), origin }
-            } else {
-                StoreAlteration::Complete { name: name.clone() }
-            };
+            let origin = original.as_ref().map_or(ulid, |original| original.origin);
+            let change = StoreAlteration::CompleteCopy { name: name.clone(), origin };
             let search =
                 move || original.map_or(Ok(Vec::new()), |original| missing_suspensions(&*views, &original, id));
             let missing = self.backend.pool.run(call.deadline, search).await?;
             let (store, zookie, refusal) = self.alter(call, called, change).await?;
-            let completed = CompletedStore { zookie, refuses_earlier_states, missing };
+            let completed = CompletedStore { zookie, missing };
             match refusal {
                 None => Ok(completed),
                 Some(Refusal::StoreExists) => {
@@ -145,28 +125,18 @@ impl StoreService {
 }
 
 /// The command that writes the `encoded` records into the store of `state`. Parses schemas: not for network threads.
-fn command(state: &ReadContext, language: Language, level: FeatureLevel, encoded: &[u8]) -> Result<CommandBody, Error> {
+fn command(state: &ReadContext, language: Language, encoded: &[u8]) -> Result<CommandBody, Error> {
     let store = state.store;
     let schema_revision = state.validation_revision(state.view.metadata().schema_revision()?);
-    let readable = |text: String| match unreadable_at(level, &schema::read(language, &text)?) {
-        Some(why) => Err(invalid(why)),
-        None => Ok::<_, Error>(text),
+    let readable = |text: String| {
+        schema::read(language, &text)?;
+        Ok::<_, Error>(text)
     };
     let release = |change| CommandBody::from(ChangeReleases { store, change });
-    let keeps_ids = level >= FeatureLevel::STORE_COPIES;
     Ok(match (StoreRecords::decode(encoded)?, language) {
-        (StoreRecords::Schema { written_at, text }, Language::Spicedb) if keeps_ids => {
+        (StoreRecords::Schema { written_at, text }, Language::Spicedb) => {
             release(ReleaseChange::Restore { written_at, text: readable(text)?, is_active: true })
         }
-        (StoreRecords::Schema { text, .. }, Language::Spicedb) => CommandBody::WriteSchema(WriteSchema {
-            store,
-            replaces: None,
-            orphan_guards: Vec::new(),
-            validated_at: Revision::ZERO,
-            expired_by: TimestampMs::default(),
-            text: readable(text)?,
-            request: None,
-        }),
         (StoreRecords::Model { id, text }, Language::Openfga) => {
             OpenfgaChange::WriteModel(WriteModel { store, id, text: readable(text)? }).into()
         }
@@ -181,10 +151,8 @@ fn command(state: &ReadContext, language: Language, level: FeatureLevel, encoded
             let text = readable(text)?;
             release(if is_released {
                 ReleaseChange::Release { version: SchemaVersionId::new(written_at, &text), text: Some(text) }
-            } else if keeps_ids {
-                ReleaseChange::Restore { written_at, text, is_active: false }
             } else {
-                ReleaseChange::Keep { text }
+                ReleaseChange::Restore { written_at, text, is_active: false }
             })
         }
         (StoreRecords::Rollout(Rollout { version, by, share, .. }), _) => {

@@ -14,7 +14,6 @@ use crate::{
 
 async fn start() -> (Arc<TestNode>, Arc<Services>) {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::SUSPENSIONS);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     write(&services, "document:a#viewer@user:tom").await;
     write(&services, "document:b#viewer@user:*").await;
@@ -98,12 +97,6 @@ async fn a_later_page_is_refused() {
 
 #[tokio::test]
 async fn suspend_refuses_invalid_requests_and_reports_unknown_subjects() {
-    let (node, old) = TestNode::start();
-    node.raise(FeatureLevel::WRITE_TIMES);
-    let refused =
-        old.suspensions.suspend(call(), false, users(&["tom"]), terms(), None).await.expect_err("the level is too low");
-    assert!(refused.message.contains("suspensions need feature level 9, but the cluster is at 8"), "{refused}");
-
     let (_, services) = start().await;
     let because = |reason: &str| SuspensionTerms { reason: reason.to_owned(), ..terms() };
     for (ids, terms, expected) in [
@@ -186,20 +179,16 @@ async fn a_point_receives_suspensions_in_the_order_of_the_log() {
 }
 
 #[tokio::test]
-async fn extend_shortens_no_suspension_at_any_feature_level() {
-    for level in [FeatureLevel::SUSPENSIONS, FeatureLevel::SUSPENSION_EXTENSIONS] {
-        let (node, services) = TestNode::start();
-        node.raise(level);
-        let suspensions = &services.suspensions;
-        suspensions.suspend(call(), false, users(&["tom"]), terms(), None).await.expect("valid");
-        let until = Some(TimestampMs(quorate_runtime::clock::wall_clock().0 + 3_600_000));
-        for ids in [&["tom"][..], &["eve", "tom"][..]] {
-            let answer =
-                suspensions.extend(call(), false, users(ids), SuspensionTerms { until, ..terms() }, None).await;
-            assert_eq!(answer.expect("valid").longer, Vec::from_iter(users(&["tom"])));
-        }
-        let listed = suspensions.list_suspensions(call(), false, None).await.expect("readable");
-        let ends: Vec<_> = listed.iter().map(|it| it.suspension.terms.until).collect();
-        assert_eq!(ends, [until, None], "at level {level}");
+async fn extend_shortens_no_suspension() {
+    let (_, services) = TestNode::start();
+    let suspensions = &services.suspensions;
+    suspensions.suspend(call(), false, users(&["tom"]), terms(), None).await.expect("valid");
+    let until = Some(TimestampMs(quorate_runtime::clock::wall_clock().0 + 3_600_000));
+    for ids in [&["tom"][..], &["eve", "tom"][..]] {
+        let answer = suspensions.extend(call(), false, users(ids), SuspensionTerms { until, ..terms() }, None).await;
+        assert_eq!(answer.expect("valid").longer, Vec::from_iter(users(&["tom"])));
     }
+    let listed = suspensions.list_suspensions(call(), false, None).await.expect("readable");
+    let ends: Vec<_> = listed.iter().map(|it| it.suspension.terms.until).collect();
+    assert_eq!(ends, [until, None]);
 }

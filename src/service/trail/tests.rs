@@ -20,7 +20,7 @@ use crate::testing::{TestNode, schema_change, update};
 
 /// A node at `level` with a schema, which is the second entry.
 fn node_at(level: FeatureLevel) -> Arc<TestNode> {
-    let (node, _) = TestNode::start();
+    let (node, _) = TestNode::start_at_first_level();
     node.raise(level);
     node.apply(schema_change(&node, "definition user {}"));
     node

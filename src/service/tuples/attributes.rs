@@ -117,7 +117,6 @@ mod tests {
 
     async fn start() -> (Arc<TestNode>, Arc<Services>) {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::ATTRIBUTES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         (node, services)
     }
@@ -221,11 +220,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_of_attributes_gets_into_the_log_below_their_level() {
-        let (node, services) = TestNode::start();
+    async fn apply_refuses_a_value_below_the_level_of_attributes() {
+        let (node, _) = TestNode::start_at_first_level();
         node.raise(FeatureLevel::WRITE_TIMES);
-        let error = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect_err("too early");
-        assert!(error.message.contains("`use attributes` needs feature level 9"), "{error}");
         let write = quorate_state_machine::WriteTuples {
             store: call().store,
             schema_revision: Revision::ZERO,
@@ -236,7 +233,5 @@ mod tests {
         };
         let refused = Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::WRITE_TIMES });
         assert_eq!(node.apply(CommandBody::WriteTuples(write)).outcome, refused);
-        node.raise(FeatureLevel::ATTRIBUTES);
-        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("now it can");
     }
 }

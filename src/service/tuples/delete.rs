@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Precondition, TupleFilter, TupleKey, limits};
 use quorate_state_machine::{
-    DeleteRefusal, DeleteStep, Deletion, DeletionResult, FeatureLevel, KeyedRequest, Prescanned, ProposalResult,
+    DeleteRefusal, DeleteStep, Deletion, DeletionResult, KeyedRequest, Prescanned, ProposalResult,
 };
 
 use super::prescan::FilterDeletion;
@@ -93,9 +93,6 @@ impl TupleService {
         keyed: Option<KeyedRequest>,
     ) -> Result<(WriteReceipt, DeletionResult), Error> {
         let may_stop = request.limit > 0 && request.allow_partial;
-        // A cursor with a position comes from a cluster at this level, though this node may not have applied that yet.
-        let in_steps =
-            may_stop && (after.is_some() || self.backend.views()?.level() >= FeatureLevel::DELETION_IN_STEPS);
         let limit = if request.limit == 0 { limits::DELETES_PER_ENTRY } else { request.limit };
         let mut requirement = Requirement::MinimizeLatency;
         for _ in 0..ATTEMPTS {
@@ -127,7 +124,7 @@ impl TupleService {
                     metadata_json: request.metadata_json.clone(),
                     request: keyed.clone(),
                 };
-                let change = if in_steps {
+                let change = if may_stop {
                     Deletion::Step(DeleteStep { delete, after: after.clone() })
                 } else {
                     Deletion::Whole(delete)

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ObjectRef, Revision, Tuple, TupleFilter, limits};
 use quorate_core::schema::DependencyGraph;
-use quorate_state_machine::{DeleteObject, DeleteRefusal, FeatureLevel, ProposalResult};
+use quorate_state_machine::{DeleteObject, DeleteRefusal, ProposalResult};
 
 use super::{TupleService, validation};
 use crate::backend::{Precheck, ReadContext, keyed};
@@ -34,8 +34,6 @@ impl TupleService {
         dry_run: bool,
     ) -> BoxFuture<'_, Result<DeletedObject, Error>> {
         Box::pin(async move {
-            const NEEDS: &str = "nothing was deleted: the deletion of an object needs";
-            self.backend.require_level(call.deadline, FeatureLevel::OBJECT_DELETION, NEEDS).await?;
             let request = keyed(key, RepeatableWrite::ObjectDeletion { object: &object.to_string() });
             let limit = limits::DELETES_PER_ENTRY as u64;
             let command = DeleteObject { store: call.store, object, limit, request: request.clone() };
@@ -148,8 +146,6 @@ mod tests {
         let object = ObjectRef::new("team", "a").expect("valid");
         let key = IdempotencyKey::new("k").ok();
         let delete = || services.tuples.delete_object(call(), object.clone(), key.clone(), false);
-        assert_eq!(delete().await.expect_err("the level is too low").code, ErrorCode::WrongState);
-        node.raise(FeatureLevel::OBJECT_DELETION);
         let schema = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let stored = touches(&["team:a#member@team:a#member", "doc:x#viewer@team:a#member", "doc:a#viewer@user:a"]);
         services.tuples.write_tuples(call(), stored).await.expect("valid");

@@ -18,7 +18,7 @@ use quorate_core::model::{
     UpdateKind,
 };
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::{DeleteTuples, FeatureLevel, FilterMatches, PrescanResult};
+use quorate_state_machine::{DeleteTuples, FilterMatches, PrescanResult};
 use quorate_storage::store::ReadView;
 
 use super::{TupleService, validation};
@@ -76,7 +76,7 @@ impl TupleService {
     ) -> Result<Option<PrescanResult>, Error> {
         let removal = removal.filter(FilterDeletion::is_wide);
         let none_is_wide = removal.is_none() && !preconditions.iter().any(|condition| is_wide(&condition.filter));
-        if none_is_wide || self.backend.views()?.level() < FeatureLevel::PRESCANNED_CHANGES {
+        if none_is_wide {
             return Ok(None);
         }
         let view = self.backend.read_context(call, requirement).await?.view;
@@ -303,8 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_prescan_keeps_fewer_witnesses_if_their_names_are_long() {
-        let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::PRESCANNED_CHANGES);
+        let (_, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let long = "d".repeat(1000);
         let mut names = vec!["document:a#viewer@user:u".to_owned(), "document:b#viewer@user:u".to_owned()];
@@ -322,7 +321,6 @@ mod tests {
     async fn a_deletion_of_too_many_tuples_is_refused_before_it_is_proposed() {
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::PRESCANNED_CHANGES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let owned = ["document:a#owner@user:u", "document:b#owner@user:u", "document:c#owner@user:u"];
         services.tuples.write_tuples(call(), write(Touch, &owned)).await.expect("valid");
@@ -356,7 +354,6 @@ mod tests {
         use PreconditionKind::{MustMatch, MustNotMatch};
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
-        node.raise(FeatureLevel::PRESCANNED_CHANGES);
         let schema = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
         let viewers = ["document:a#viewer@user:u", "document:b#viewer@user:u", "document:c#viewer@user:u"];
         services.tuples.write_tuples(call(), write(Touch, &viewers)).await.expect("valid");

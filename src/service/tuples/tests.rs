@@ -8,7 +8,6 @@ use quorate_core::model::{
     SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleUpdate, TypeName, UpdateKind, limits,
 };
 use quorate_raft::ProposeError;
-use quorate_state_machine::FeatureLevel;
 
 use super::{DeleteTuples, ExportPage, ExportTuples, ReadTuples, TupleWithCursor, WriteTuples};
 use crate::testing::{SCHEMA, TestNode, call, schema_change, update};
@@ -399,18 +398,14 @@ async fn a_delete_stops_at_its_limit_only_where_that_is_allowed() {
 
 #[tokio::test]
 async fn a_deletion_in_steps_continues_after_its_cursor() {
-    let (node, services) = with_schema().await;
-    write_documents(&services, 9).await;
+    let (_, services) = with_schema().await;
+    write_documents(&services, 8).await;
     let step = async |cursor| {
         let request = DeleteTuples { limit: 2, allow_partial: true, cursor, ..delete_all() };
         let answer = services.tuples.delete_tuples(call(), request).await.expect("valid");
         (answer.count, answer.partial, answer.cursor)
     };
-    let (_, _, of_before) = step(None).await;
-    write_documents(&services, 1).await;
-    node.raise(FeatureLevel::DELETION_IN_STEPS);
-    // A cursor from below the feature level has no position.
-    let (count, _, cursor) = step(of_before).await;
+    let (count, _, cursor) = step(None).await;
     assert_eq!((count, collect(&services, read_all()).await.expect("valid").1.len()), (2, 6));
     write_documents(&services, 1).await;
     let mut cursor = cursor;

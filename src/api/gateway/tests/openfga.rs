@@ -1,7 +1,6 @@
 //! Tests OpenFGA's HTTP API with the requests that its SDKs send, and the parts of the answers that they read.
 
 use http::{Method, StatusCode};
-use quorate_service::FeatureLevel;
 use serde_json::{Value, json};
 
 use super::{Answer, Site};
@@ -18,7 +17,6 @@ struct Store {
 impl Store {
     async fn create() -> Self {
         let site = Site::start().await;
-        site.node.raise(FeatureLevel::LANGUAGES);
         let mut store = Self { site, id: String::new(), model: String::new() };
         let created = store.ask(Method::POST, "/stores", json!({ "name": "My store" })).await;
         assert_eq!(created.code, StatusCode::CREATED, "{created:?}");

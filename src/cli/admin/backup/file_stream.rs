@@ -41,7 +41,7 @@ pub(super) fn note_old_version(node_id: NodeId) {
 /// What is known just before a single backup is taken.
 pub(super) struct Before {
     pub(super) listing: Listing,
-    /// `None` without a quorum, and below the feature level of continuous backups.
+    /// `None` without a quorum.
     pub(super) overview: Option<Overview>,
 }
 

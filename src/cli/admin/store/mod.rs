@@ -194,7 +194,7 @@ async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// The number of relationships, and the limit. The number is unknown below feature level 12, and for a while after the upgrade.
+/// The number of relationships, and the limit. The number is unknown for a while after the upgrade of data from below feature level 12.
 fn size_text(store: &Store) -> String {
     let count = store.relationships.map_or_else(|| "?".to_owned(), |count| count.to_string());
     store.relationship_limit.map_or_else(|| count.clone(), |limit| format!("{count} of {limit}"))

@@ -145,12 +145,6 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
             unowned.join(", ")
         ));
     }
-    if !completed.refuses_earlier_states {
-        note(
-            "warning: below feature level 13, the new store answers queries about earlier times from a partial copy. Do not \
-             rely on those answers; see `quorate cluster upgrade`",
-        );
-    }
     let deleted_copies = Vec::from_iter(completed.deleted_copies.iter().map(report_deleted_copy));
     let document = json!({
         "id": copy.id,
@@ -242,7 +236,6 @@ async fn fill(
     copy: &Store,
 ) -> Result<(u64, Vec<String>), Failure> {
     let target = cluster.clone().in_store(reference(copy)?);
-    // First, since a cluster below feature level 13 answers queries about the time of the copying.
     copy_restrictions(&original.connection, &target, copy).await?;
     let relationships = copy_records(cluster, original, copy).await?;
     let backup = original.connection.open(DEFAULT_TIMEOUT)?;

@@ -63,7 +63,7 @@ impl WrittenRelations {
     /// The conflicts with what the cluster has, in the order of the file.
     pub(super) async fn conflicts(self, connection: &ConnectionArgs) -> Result<Vec<Conflict>, Failure> {
         let cluster = connection.open(NO_TIME_LIMIT)?;
-        // A cluster of an early feature level has no sources, and a key may be limited to other calls.
+        // A key may be limited to other calls.
         let listed =
             cluster.read(async |node| node.connectors().list_sources(ListSourcesRequest::default()).await).await;
         let sources = listed.map(|listed| listed.sources).unwrap_or_default();

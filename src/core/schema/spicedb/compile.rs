@@ -113,7 +113,7 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
         let message = format!("the schema is {} bytes long, at most {} are allowed", text.len(), limits::SCHEMA_BYTES);
         return Err(SchemaError::parse(text, 0, message));
     }
-    let File { features, statements, prefixed_annotation, unterminated: _ } = parse_text(text)?;
+    let File { features, statements, prefixed_annotation: _, unterminated: _ } = parse_text(text)?;
     let has_default = statements.iter().any(has_default);
     let (partials, statements) = split(text, statements)?;
     let mut compiler = Compiler {
@@ -127,7 +127,6 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
         parameters: parameters(&statements),
     };
     compiler.schema.outline.uses_attributes = features.has(Feature::Attributes);
-    compiler.schema.outline.prefixed_annotation = prefixed_annotation;
     for statement in statements {
         match statement {
             Named::Definition(name, block, span) => compiler.define(name, block, span)?,

@@ -11,7 +11,7 @@ use quorate_core::model::{
     UpdateKind,
 };
 use quorate_core::mutant::Mutant;
-use quorate_state_machine::{CommandBody, FeatureLevel};
+use quorate_state_machine::CommandBody;
 
 use super::*;
 use crate::openfga::{CheckQuery, QueryOptions, Write};
@@ -26,9 +26,7 @@ const TOM: &str = "document:plan#view@user:tom";
 
 /// A node that evaluates on the thread of the test, where its deliberate bugs are.
 fn start() -> (Arc<TestNode>, Arc<Services>) {
-    let (node, services) = TestNode::start_with(Services::new(ServiceLimits { concurrent_evaluations: 0, ..limits() }));
-    node.raise(FeatureLevel::TRAIL);
-    (node, services)
+    TestNode::start_with(Services::new(ServiceLimits { concurrent_evaluations: 0, ..limits() }))
 }
 
 /// Tom views the plan through a group, and that is stable.

@@ -218,7 +218,7 @@ async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_t
 #[tokio::test]
 async fn an_undo_respects_intents_written_between_plan_and_apply() {
     for case @ [before, wrong, later, expected] in CASES.iter().filter(|case| !case[2].contains(',')) {
-        let world = World::with_rules(FeatureLevel::UNDO_INTENTS).await;
+        let world = World::with_rules(FeatureLevel::NEWEST).await;
         world.write(updates(before)).await;
         let wrong = world.write(updates(wrong)).await;
         world.write_meanwhile(updates(later)).await;
@@ -337,7 +337,7 @@ async fn the_steps_of_a_deletion_do_not_block_each_others_undo() {
 
 #[tokio::test]
 async fn an_undo_obeys_the_limits_of_attributes() {
-    let world = World::with_rules(FeatureLevel::UNDO_INTENTS).await;
+    let world = World::with_rules(FeatureLevel::NEWEST).await;
     let full: Vec<String> = (0..limits::VALUES_PER_SET).map(|n| format!("user:u#regions@string:r{n}")).collect();
     world.write(updates(&full.join(" "))).await;
     let swapped = world.write(updates("-user:u#regions@string:r0 user:u#regions@string:eu")).await;

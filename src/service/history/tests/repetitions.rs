@@ -18,7 +18,7 @@ impl World {
 
 #[tokio::test]
 async fn each_part_takes_effect_once_and_keeps_its_answer() {
-    let world = World::at(FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS).await;
+    let world = World::new().await;
     let revoked = ["a", "b", "c", "d", "e"];
     world.write(revoked.map(touch)).await;
     let wrong = world.write(revoked.map(delete).into_iter().chain(["x", "y", "z"].map(touch))).await;
@@ -53,14 +53,4 @@ async fn each_part_takes_effect_once_and_keeps_its_answer() {
     let other =
         world.part(&with_key(undo_of(world.write([touch("f")]).await))).await.expect("the key may be used again");
     assert_eq!((other.replayed, &other.tuples[0].result), (false, &UndoResult::Deleted));
-}
-
-#[tokio::test]
-async fn below_the_feature_level_a_repetition_runs_again() {
-    let world = World::at(FeatureLevel::MOVED_STATE).await;
-    let undo = with_key(undo_of(world.write([touch("a")]).await));
-    for expected in [UndoResult::Deleted, UndoResult::AsBefore] {
-        let answer = world.part(&undo).await.expect("valid");
-        assert_eq!((answer.replayed, &answer.tuples[0].result), (false, &expected));
-    }
 }

@@ -320,7 +320,7 @@ impl World {
     }
 
     async fn tell(story: &str, allows_new_access: bool) -> (Self, Vec<String>) {
-        let world = Self::at(FeatureLevel::ATTRIBUTE_DEFAULTS).await;
+        let world = Self::new().await;
         let mut zookie = world.services.schemas.write_schema(call(), RULES.to_owned()).await.expect("valid").zookie;
         let mut zookies: Vec<Zookie> = Vec::new();
         let mut remaining = Vec::new();
@@ -462,7 +462,7 @@ async fn a_refused_write_is_a_revocation_from_its_level_on() {
 
 #[tokio::test]
 async fn a_cursor_that_no_part_returned_is_refused() {
-    let world = World::at(FeatureLevel::UNDO_INTENTS).await;
+    let world = World::new().await;
     let wrong = world.write([touch("ada")]).await;
     let since = wrong.revision.index() - 1;
     for cursor in ["", "x", "0.0", &format!("{since}.0.3.0"), &format!("{since}.0.1"), &format!("{since}.0.1.0.0")] {

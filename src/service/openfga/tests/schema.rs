@@ -7,7 +7,7 @@ use quorate_core::model::{
     Decision, ErrorCode, IdempotencyKey, Language, ModelUlid, ObjectRef, RelationName, RolloutBy, RolloutShare,
     SubjectRef, TimestampMs, Tuple, TupleKey,
 };
-use quorate_state_machine::{FeatureLevel, OpenfgaChange, WriteModel};
+use quorate_state_machine::{OpenfgaChange, WriteModel};
 
 use crate::openfga::{OpenfgaService, QueryOptions, Write};
 use crate::testing::{TestNode, call};
@@ -33,7 +33,6 @@ struct World {
 impl World {
     async fn new() -> Self {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::KEYED_MODELS);
         let store = services.openfga.create_store(call(), "Acme & Co".to_owned(), None).await.expect("new");
         let call = Call { store: store.id, language: Language::Openfga, ..call() };
         Self { node, services, call }
@@ -91,8 +90,6 @@ async fn a_model_replaces_only_the_version_that_its_writer_saw() {
         let written = services.schemas.replace_schema(*call, new, version).await;
         written.map(|(receipt, model)| (model, receipt.replayed)).map_err(|error| error.code)
     };
-    assert_eq!(replace("first", None).await, Err(ErrorCode::WrongState), "not all nodes could apply it");
-    node.raise(FeatureLevel::MODEL_REPLACEMENTS);
     let (first, _) = replace("first", None).await.expect("there is no model yet");
     assert_eq!(replace("first", None).await, Ok((first, true)));
     assert_eq!(replace("second", None).await, Err(ErrorCode::PreconditionFailed));
@@ -119,22 +116,6 @@ async fn a_model_replaces_only_the_version_that_its_writer_saw() {
     services.releases.finish_rollout(*call).await.expect("under way");
     assert_eq!(replace("third", Some(seen)).await, Err(ErrorCode::PreconditionFailed));
     replace("third", Some(active().await)).await.expect("it is the active one");
-}
-
-/// Below the feature level that remembers keys, a write with a key is accepted.
-#[tokio::test]
-async fn an_idempotency_key_is_ignored_below_its_feature_level() {
-    let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::LANGUAGES);
-    let store = services.openfga.create_store(call(), "acme".to_owned(), None).await.expect("new");
-    let world = World { call: Call { store: store.id, language: Language::Openfga, ..call() }, node, services };
-    let first = world.write(MODEL, "k").await;
-    let second = world.write(MODEL, "k").await;
-    assert!(first.0 != second.0 && !second.1, "{first:?} {second:?}");
-    let error = world.services.releases.keep_schema(world.call, MODEL.to_owned()).await.expect_err("too early");
-    assert!(error.message.contains("feature level 7"), "{error}");
-    world.node.raise(FeatureLevel::KEYED_MODELS);
-    world.services.releases.keep_schema(world.call, MODEL.to_owned()).await.expect("valid");
 }
 
 #[tokio::test]

@@ -37,16 +37,14 @@ fn without_defaults() -> String {
 
 /// A node with a source of one row, which supplies the bans and attributes of `photo:a`, but not its viewer.
 struct Photos {
-    node: Arc<TestNode>,
     services: Arc<Services>,
     epoch: u64,
     position: u8,
 }
 
 impl Photos {
-    async fn begin(level: FeatureLevel, schema: &str) -> Self {
-        let (node, services) = TestNode::start();
-        node.raise(level);
+    async fn begin(schema: &str) -> Self {
+        let (_, services) = TestNode::start();
         services.schemas.write_schema(call(), schema.to_owned()).await.expect("valid");
         let updates = vec![update(UpdateKind::Touch, "photo:a#viewer@user:ann")];
         services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
@@ -60,7 +58,7 @@ impl Photos {
         let Ok(OpenResult::Yes { epoch, .. }) = opened else { panic!("nobody holds it") };
         let session = SourceLeaseToken { epoch, holder: "one".into() };
         services.sources.begin_reconcile(call(), source(), session, vec![0]).await.expect("open").expect("held");
-        Self { node, services, epoch, position: 0 }
+        Self { services, epoch, position: 0 }
     }
 
     /// Sends the only row again. Returns the relationships that the row gives, without the prefix `photo:a#`.
@@ -129,8 +127,8 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
             "deleted@int:=unknown labels@string:=unknown level@int:1",
         ),
     ];
-    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, PHOTOS).await;
-    let mut plain = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &without_defaults()).await;
+    let mut photos = Photos::begin(PHOTOS).await;
+    let mut plain = Photos::begin(&without_defaults()).await;
     let good = || RowUpdate::Gives(tuples("size@int:1"));
     for (state, remainder, expected) in cases {
         assert_eq!(photos.send(good(), None).await.as_deref(), Ok("size@int:1"));
@@ -151,19 +149,11 @@ async fn a_lost_value_is_marked_where_its_absence_would_count() {
 }
 
 #[tokio::test]
-async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark() {
-    let mut photos = Photos::begin(FeatureLevel::LOCAL_READS, &without_defaults()).await;
+async fn defaults_wait_for_rows_that_failed_without_a_mark() {
+    let mut photos = Photos::begin(&without_defaults()).await;
     let services = Arc::clone(&photos.services);
     assert_eq!(photos.send(fails(), Some(marking("labels@string:=unknown"))).await.as_deref(), Ok(""));
     let new = without_defaults().replace("set<string>", "set<string> = []");
-    for text in [new.clone(), without_defaults().replace("- banned", "- has(size)")] {
-        let written = services.schemas.write_schema(call(), text.clone()).await.map(drop);
-        for early in [written, services.releases.keep_schema(call(), text).await.map(drop)] {
-            assert!(early.expect_err("not all could read it").message.contains("feature level 12"));
-        }
-    }
-
-    photos.node.raise(FeatureLevel::ATTRIBUTE_DEFAULTS);
     let plan = services.schemas.plan_schema(call(), new.clone()).await.expect("valid");
     assert!(plan.obstacles[0].reason.contains("`photo#labels`"), "{plan:?}");
     // `keep_schema` only stores a version, which answers no checks, so it succeeds. Activating the version, releasing
@@ -189,22 +179,20 @@ async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark()
 async fn a_failed_row_keeps_a_ban_in_a_set_however_the_rule_is_spelled() {
     const KEPT: &str = "labels@string:private";
     const MARKED: &str = "labels@string:=unknown labels@string:private";
-    let (newest, older) = (FeatureLevel::ATTRIBUTE_DEFAULTS, FeatureLevel::PARTIAL_ROWS);
-    for (level, condition, rule, expected) in [
-        (newest, "\"private\" in labels", "viewer - rule(labels)", KEPT),
-        (newest, "!(\"private\" in labels)", "viewer & rule(labels)", KEPT),
-        (newest, "!(\"private\" in labels)", "viewer - rule(labels)", ""),
-        (newest, "labels.all(label, label != \"private\")", "viewer & rule(labels)", MARKED),
-        (older, "labels.all(label, label != \"private\")", "viewer & rule(labels)", KEPT),
+    for (condition, rule, expected) in [
+        ("\"private\" in labels", "viewer - rule(labels)", KEPT),
+        ("!(\"private\" in labels)", "viewer & rule(labels)", KEPT),
+        ("!(\"private\" in labels)", "viewer - rule(labels)", ""),
+        ("labels.all(label, label != \"private\")", "viewer & rule(labels)", MARKED),
         // The label grants here, and the lost relationship may be a ban.
-        (newest, "labels.exists(label, label == \"private\")", "(viewer & rule(labels)) - banned", MARKED),
+        ("labels.exists(label, label == \"private\")", "(viewer & rule(labels)) - banned", MARKED),
     ] {
         let schema = without_defaults().replace(
             "hidden(labels list<string>) { \"private\" in labels }",
             &format!("rule(labels list<string>) {{ {condition} }}"),
         );
         let schema = schema.replace("(viewer & low(level)) - banned - hidden(labels)", rule);
-        let mut photos = Photos::begin(level, &schema).await;
+        let mut photos = Photos::begin(&schema).await;
         let remainder = RowRemainder { made: tuples(KEPT), ..marking("") };
         assert_eq!(photos.send(fails(), Some(remainder)).await.expect("stored"), expected, "{rule} with {condition}");
         assert!(!photos.is_visible().await, "{rule} with {condition}");
@@ -216,12 +204,12 @@ async fn a_failed_row_keeps_a_ban_behind_a_permission_or_in_a_released_version()
     const BAN: &str = "banned@user:ann";
     let with_rule = |rule: &str| without_defaults().replace("(viewer & low(level)) - banned - hidden(labels)", rule);
     let behind_permission = with_rule("viewer - blocked\npermission blocked = banned");
-    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &behind_permission).await;
+    let mut photos = Photos::begin(&behind_permission).await;
     let uncertain = RowRemainder { uncertain: tuples(BAN), ..marking("") };
     assert_eq!(photos.send(fails(), Some(uncertain)).await.expect("stored"), BAN);
     assert!(!photos.is_visible().await);
 
-    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &with_rule("viewer")).await;
+    let mut photos = Photos::begin(&with_rule("viewer")).await;
     let made = || Some(RowRemainder { made: tuples(BAN), ..marking("") });
     assert_eq!(photos.send(fails(), made()).await.expect("stored"), "", "no permission reads the ban");
     let kept = photos.services.releases.keep_schema(call(), with_rule("viewer - banned")).await.expect("valid").version;

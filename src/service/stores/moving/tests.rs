@@ -54,7 +54,6 @@ fn all_rows() -> RowRange {
 impl Side {
     async fn start() -> Self {
         let (node, services) = TestNode::start();
-        node.raise(FeatureLevel::MOVED_STATE);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         Self { node, services }
     }
@@ -251,48 +250,42 @@ async fn below_the_reserve_a_copy_takes_only_deletions_until_it_is_complete() {
 async fn moved_versions_stay_readable_and_only_own_versions_have_authors() {
     let by = |key: &str| Author { key: key.into(), ..Author::default() };
     let text = |name: &str| format!("{SCHEMA} definition {name} {{}}");
-    for level in [FeatureLevel::MOVED_STATE, FeatureLevel::COPIED_SCHEMA_VERSIONS] {
-        let (node, services) = TestNode::start();
-        node.raise(level);
-        let target = Side { node, services };
-        let (node, services) = (&target.node, &target.services);
-        target.set_state(StoreState::Receiving).await;
-        let written_at = Revision::new(node.applied().index() + 20);
-        let moved = SchemaVersionId::new(written_at, SCHEMA);
-        for _ in 0..2 {
-            let schema = Records::Schema { written_at, text: SCHEMA.to_owned(), role: SchemaRole::Active };
-            target.import(schema.exported().records).await.expect("imported");
-        }
-        target.set_state(StoreState::Open).await;
-        let written = with_author(by("owner"), services.schemas.write_schema(call(), text("first"))).await;
-        let own = SchemaVersionId::new(written.expect("valid").zookie.revision, &text("first"));
-        let list = async |before: Option<SchemaVersionId>| {
-            services.versions.schema_versions(call(), before, 0).await.expect("listed")
-        };
-        assert_eq!(Vec::from_iter(list(None).await.versions.iter().map(|it| it.id)), [own, moved]);
-        assert!(list(Some(moved)).await.versions.is_empty());
-
-        // Another write gets the number of the moved version as its index.
-        while node.applied().index() + 1 < written_at.index() {
-            node.apply(CommandBody::AnnounceMemberChange);
-        }
-        with_author(by("stranger"), services.schemas.write_schema(call(), text("second"))).await.expect("valid");
-        for id in [own, moved] {
-            services.releases.release_schema(call(), id).await.expect("a listed version");
-        }
-        let author = async |id: SchemaVersionId| {
-            let version = list(None).await.kept.into_iter().find(|it| it.id == id).expect("released");
-            version.record.map(|record| record.author)
-        };
-        assert_eq!((author(own).await, author(moved).await), (Some(by("owner")), None));
-        assert_eq!(list(None).await.kept[0].id, own, "the newest comes first");
-        node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
-        assert_eq!(author(own).await, Some(by("owner")));
-        // Below that level, nothing tells these two versions apart any more.
-        if level == FeatureLevel::COPIED_SCHEMA_VERSIONS {
-            assert_eq!(author(moved).await, None);
-        }
+    let (node, services) = TestNode::start();
+    let target = Side { node, services };
+    let (node, services) = (&target.node, &target.services);
+    target.set_state(StoreState::Receiving).await;
+    let written_at = Revision::new(node.applied().index() + 20);
+    let moved = SchemaVersionId::new(written_at, SCHEMA);
+    for _ in 0..2 {
+        let schema = Records::Schema { written_at, text: SCHEMA.to_owned(), role: SchemaRole::Active };
+        target.import(schema.exported().records).await.expect("imported");
     }
+    target.set_state(StoreState::Open).await;
+    let written = with_author(by("owner"), services.schemas.write_schema(call(), text("first"))).await;
+    let own = SchemaVersionId::new(written.expect("valid").zookie.revision, &text("first"));
+    let list = async |before: Option<SchemaVersionId>| {
+        services.versions.schema_versions(call(), before, 0).await.expect("listed")
+    };
+    assert_eq!(Vec::from_iter(list(None).await.versions.iter().map(|it| it.id)), [own, moved]);
+    assert!(list(Some(moved)).await.versions.is_empty());
+
+    // Another write gets the number of the moved version as its index.
+    while node.applied().index() + 1 < written_at.index() {
+        node.apply(CommandBody::AnnounceMemberChange);
+    }
+    with_author(by("stranger"), services.schemas.write_schema(call(), text("second"))).await.expect("valid");
+    for id in [own, moved] {
+        services.releases.release_schema(call(), id).await.expect("a listed version");
+    }
+    let author = async |id: SchemaVersionId| {
+        let version = list(None).await.kept.into_iter().find(|it| it.id == id).expect("released");
+        version.record.map(|record| record.author)
+    };
+    assert_eq!((author(own).await, author(moved).await), (Some(by("owner")), None));
+    assert_eq!(list(None).await.kept[0].id, own, "the newest comes first");
+    node.apply(CommandBody::AdvanceWatermark { oldest: node.applied() });
+    assert_eq!(author(own).await, Some(by("owner")));
+    assert_eq!(author(moved).await, None);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests the restore of a store into a new one: every kind of record arrives, at both feature levels.
+//! Tests the restore of a store into a new one: every kind of record arrives.
 
 use quorate_core::model::{CaveatUse, CounterName, ModelUlid, RolloutBy, TupleFilter};
 
@@ -15,9 +15,8 @@ async fn incomplete(services: &Services, language: Language) -> (StoreRecord, St
 }
 
 /// Fills a new store, with each call made twice, and returns the records that are read from it.
-async fn round_trip(level: FeatureLevel, language: Language, all: &[StoreRecords]) -> Result<Vec<StoreRecords>, Error> {
+async fn round_trip(language: Language, all: &[StoreRecords]) -> Result<Vec<StoreRecords>, Error> {
     let (node, services) = TestNode::start();
-    node.raise(level);
     let (store, called) = incomplete(&services, language).await;
     for records in all.iter().flat_map(|records| [records, records]) {
         services.stores.fill_store(call(), &called, records.encode()).await?;
@@ -66,7 +65,7 @@ fn spicedb_records() -> Vec<StoreRecords> {
 #[tokio::test]
 async fn every_record_arrives_as_it_is() {
     let all = spicedb_records();
-    assert_eq!(round_trip(FeatureLevel::STORE_COPIES, Language::Spicedb, &all).await, Ok(all));
+    assert_eq!(round_trip(Language::Spicedb, &all).await, Ok(all));
     // The later model has the smaller id.
     let [first, second] = [9, 3].map(|time| ModelUlid::new(TimestampMs(time), 0));
     let mut all = vec![
@@ -75,25 +74,12 @@ async fn every_record_arrives_as_it_is() {
         StoreRecords::Model { id: second, text: MODEL.to_owned() },
     ];
     all.extend(pages(Some(TimestampMs(7))));
-    for level in [FeatureLevel::CONTINUOUS_BACKUP, FeatureLevel::STORE_COPIES] {
-        assert_eq!(round_trip(level, Language::Openfga, &all).await.as_ref(), Ok(&all));
-    }
-}
-
-#[tokio::test]
-async fn the_earlier_level_gives_new_ids_to_unreleased_versions_and_refuses_their_rollout() {
-    let mut all = spicedb_records();
-    let refused = round_trip(FeatureLevel::CONTINUOUS_BACKUP, Language::Spicedb, &all).await.expect_err("a rollout");
-    assert!(refused.message.contains("needs feature level 13"), "{refused}");
-    all.retain(|records| !matches!(records, StoreRecords::Rollout(_)));
-    let read = round_trip(FeatureLevel::CONTINUOUS_BACKUP, Language::Spicedb, &all).await.expect("no rollout");
-    assert_eq!(Vec::from_iter(all.iter().zip(&read).map(|(a, b)| a == b)), [false, true, false, true, true, true]);
+    assert_eq!(round_trip(Language::Openfga, &all).await, Ok(all));
 }
 
 #[tokio::test]
 async fn records_that_would_harm_a_node_are_refused_and_so_is_a_complete_store() {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::STORE_COPIES);
     let (_, called) = incomplete(&services, Language::Spicedb).await;
     let fill = async |bytes: Vec<u8>| services.stores.fill_store(call(), &called, bytes).await.map_err(|it| it.code);
     let schema = |text: &str| StoreRecords::Schema { written_at: Revision::new(1), text: text.to_owned() }.encode();
@@ -120,7 +106,6 @@ async fn records_that_would_harm_a_node_are_refused_and_so_is_a_complete_store()
 #[tokio::test]
 async fn below_the_reserve_no_record_is_restored() {
     let (node, services) = TestNode::start();
-    node.raise(FeatureLevel::STORE_COPIES);
     let (_, called) = incomplete(&services, Language::Spicedb).await;
     for records in spicedb_records() {
         *node.shortage.lock() = Some(quorate_raft::DiskShortage { nodes: [quorate_core::model::NodeId(1)].into() });
