@@ -388,7 +388,8 @@ pub mod caveat_eval_info {
         }
     }
 }
-/// How fresh an answer must be. Absent means minimize_latency; one that is present needs a requirement, and "false" is none.
+/// How fresh an answer must be. Absent means fully_consistent at a node, and minimize_latency at an edge. One that is present
+/// needs a requirement, and "false" is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Consistency {
     #[prost(oneof = "consistency::Requirement", tags = "1, 2, 3, 4")]

@@ -8552,7 +8552,7 @@ pub mod object_service_client {
         }
         /// Deletes, in one atomic write, every relationship that has the object as its resource or as its subject, including usersets
         /// of the object and its attributes. Deletes nothing if there are more than 100,000, or if a source owns one of them.
-        /// Suspensions stay. Needs feature level 13, and a key that is not limited to types.
+        /// Suspensions stay. Needs a key that is not limited to types.
         pub async fn delete_object(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteObjectRequest>,
@@ -8595,7 +8595,7 @@ pub mod object_service_server {
     pub trait ObjectService: std::marker::Send + std::marker::Sync + 'static {
         /// Deletes, in one atomic write, every relationship that has the object as its resource or as its subject, including usersets
         /// of the object and its attributes. Deletes nothing if there are more than 100,000, or if a source owns one of them.
-        /// Suspensions stay. Needs feature level 13, and a key that is not limited to types.
+        /// Suspensions stay. Needs a key that is not limited to types.
         fn delete_object(
             &self,
             request: tonic::Request<super::DeleteObjectRequest>,
@@ -11875,7 +11875,7 @@ pub struct CompleteStoreResponse {
     /// The first state in which the store has the name.
     #[prost(string, tag = "1")]
     pub zookie: ::prost::alloc::string::String,
-    /// Whether the store refuses queries about earlier states. This needs feature level 13.
+    /// Whether the store refuses queries about earlier states.
     #[prost(bool, tag = "2")]
     pub refuses_earlier_states: bool,
     /// The deleted copies of `original` that had suspensions which this store lacks: the newest 100.
@@ -12336,7 +12336,7 @@ pub mod store_service_client {
                 .insert(GrpcMethod::new("quorate.v1.StoreService", "SetStoreLimit"));
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
-        /// Makes the target of a migration read-only for everybody else, or promotes it. Needs feature level 13.
+        /// Makes the target of a migration read-only for everybody else, or promotes it.
         pub async fn set_store_read_only(
             &mut self,
             request: impl tonic::IntoRequest<super::SetStoreReadOnlyRequest>,
@@ -12362,7 +12362,7 @@ pub mod store_service_client {
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
         /// Seals or unseals a store, or takes a step of its move. Pass the response's zookie to WaitEnforced, to wait for all nodes and
-        /// edges. Needs feature level 14.
+        /// edges.
         pub async fn set_store_state(
             &mut self,
             request: impl tonic::IntoRequest<super::SetStoreStateRequest>,
@@ -12388,7 +12388,7 @@ pub mod store_service_client {
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
         /// Reads a part of a store that moves: its sources with their rows, schema versions, counters, or idempotency keys. Only
-        /// `quorate store move` calls this. Needs feature level 15.
+        /// `quorate store move` calls this.
         pub async fn export_store(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportStoreRequest>,
@@ -12413,8 +12413,7 @@ pub mod store_service_client {
                 .insert(GrpcMethod::new("quorate.v1.StoreService", "ExportStore"));
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
-        /// Writes such a part into a store that is receiving. Only `quorate store move` calls this. The call can be repeated. Needs
-        /// feature level 15.
+        /// Writes such a part into a store that is receiving. Only `quorate store move` calls this. The call can be repeated.
         pub async fn import_store(
             &mut self,
             request: impl tonic::IntoRequest<super::ImportStoreRequest>,
@@ -12513,7 +12512,7 @@ pub mod store_service_server {
             tonic::Response<super::SetStoreLimitResponse>,
             tonic::Status,
         >> + Send;
-        /// Makes the target of a migration read-only for everybody else, or promotes it. Needs feature level 13.
+        /// Makes the target of a migration read-only for everybody else, or promotes it.
         fn set_store_read_only(
             &self,
             request: tonic::Request<super::SetStoreReadOnlyRequest>,
@@ -12522,7 +12521,7 @@ pub mod store_service_server {
             tonic::Status,
         >> + Send;
         /// Seals or unseals a store, or takes a step of its move. Pass the response's zookie to WaitEnforced, to wait for all nodes and
-        /// edges. Needs feature level 14.
+        /// edges.
         fn set_store_state(
             &self,
             request: tonic::Request<super::SetStoreStateRequest>,
@@ -12531,7 +12530,7 @@ pub mod store_service_server {
             tonic::Status,
         >> + Send;
         /// Reads a part of a store that moves: its sources with their rows, schema versions, counters, or idempotency keys. Only
-        /// `quorate store move` calls this. Needs feature level 15.
+        /// `quorate store move` calls this.
         fn export_store(
             &self,
             request: tonic::Request<super::ExportStoreRequest>,
@@ -12539,8 +12538,7 @@ pub mod store_service_server {
             tonic::Response<super::ExportStoreResponse>,
             tonic::Status,
         >> + Send;
-        /// Writes such a part into a store that is receiving. Only `quorate store move` calls this. The call can be repeated. Needs
-        /// feature level 15.
+        /// Writes such a part into a store that is receiving. Only `quorate store move` calls this. The call can be repeated.
         fn import_store(
             &self,
             request: tonic::Request<super::ImportStoreRequest>,
