@@ -194,9 +194,10 @@ def test_checks_go_on_under_a_floor():
     floors = [{"object_type": "pydoc", "fully_consistent": True}]
     floored = service.call("SetFloors", {"expected_version": str(version), "floors": floors})
     seen = Consistency(at_least_as_fresh=ZedToken(token=floored.set_at.token))
+    fast, by_floor = Consistency(minimize_latency=True), "fully_consistent (pydoc)"
     for node in range(len(ENDPOINTS)):
         # Whoever has seen the change of the floors is held to them; from then on so is everybody on this node.
-        for consistency, raised in ((seen, "fully_consistent (pydoc)"), (None, "fully_consistent (pydoc)"), (FULLY, None)):
+        for consistency, raised in ((seen, by_floor), (fast, by_floor), (None, None), (FULLY, None)):
             request = check("pydoc:one", "edit", "pyuser:emilia", consistency)
             answer, call = client(node).CheckPermission.with_call(request)
             assert answer.permissionship == ALLOWED, (node, consistency, answer)
