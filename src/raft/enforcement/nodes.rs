@@ -188,7 +188,7 @@ impl EnforcementPoints {
         let waited = async {
             sleep(SILENT_AFTER).await;
             loop {
-                if self.leader.current().is_some_and(|(leader, _)| !self.lacks_reports(leader)) {
+                if self.leader.current().is_some() {
                     let asked = PointRequest::Silence { node_id, at };
                     if let Some(Ok(silence)) = self.ask_leader::<NodeSilence>(&asked, latest).await {
                         return sleep(max_wait.saturating_sub(silence)).await;
