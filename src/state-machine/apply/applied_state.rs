@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 
 use quorate_core::model::{NodeId, Revision, TimestampMs};
+use quorate_storage::store::{MetaKey, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
+use crate::codec;
 use crate::entry::{LogPosition, Members};
 
 /// The applied state, written in the same batch as the effects of the entries that it covers.
@@ -29,6 +31,11 @@ pub struct AppliedState {
 }
 
 impl AppliedState {
+    pub(super) fn read<S: StateStore + ?Sized>(store: &S) -> Result<Self, StoreError> {
+        let Some(record) = store.meta(MetaKey::Applied)? else { return Ok(Self::default()) };
+        codec::decode(&record).map_err(|e| StoreError::Corrupt { location: "applied state", what: e.to_string() })
+    }
+
     /// The revision of the last applied entry.
     pub fn revision(&self) -> Revision {
         self.last.as_ref().map_or(Revision::ZERO, |id| Revision::new(id.index))

@@ -21,6 +21,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) level: FeatureLevel,
     /// The term of the leader that appended the command.
     pub(super) term: u64,
+    /// Whether no command came before this one, so that all stores are empty.
+    pub(super) is_first_command: bool,
     /// The relations that sources owned before the command.
     pub(super) sources: &'a SourceTable,
     /// Whether the command has made a record for the changelog.

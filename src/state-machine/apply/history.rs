@@ -11,7 +11,7 @@
 
 use std::ops::ControlFlow;
 
-use quorate_core::model::{Author, Revision, StoreId, TimestampMs, TupleUpdate, WriteRecord};
+use quorate_core::model::{Author, Language, Revision, StoreId, TimestampMs, TupleUpdate, WriteRecord};
 use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
 
@@ -28,19 +28,42 @@ pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author>
     (level >= FeatureLevel::PROVENANCE).then(|| body.author().unwrap_or(&THE_CLUSTER))
 }
 
+/// Whether the time of a command about the store `id` is kept at this level. Below [`FeatureLevel::PROVENANCE`], only a
+/// store whose language shows when relationships were written keeps it.
+pub(super) fn keeps_write_time<S: StateStore>(
+    store: &S,
+    id: Option<StoreId>,
+    level: FeatureLevel,
+) -> Result<bool, StoreError> {
+    if level >= FeatureLevel::PROVENANCE {
+        return Ok(true);
+    }
+    let Some(id) = id.filter(|_| level >= FeatureLevel::WRITE_TIMES) else { return Ok(false) };
+    Ok(store.store(id)?.is_some_and(|record| record.language == Language::Openfga))
+}
+
 /// Records that the time of every change after this command is kept, and that these times never decrease.
 pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
     batch.put_value(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
 }
 
-/// Records that the writes after this command leave intents.
-pub(super) fn begin_intents<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
-    intents::begin(batch, context.at)
-}
-
-/// Records that the undos and the refused writes after this command leave intents.
-pub(super) fn begin_undo_intents<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
-    intents::begin_undos(batch, context.at)
+/// Begins each kind of history whose feature level the command has reached. `level_after` is the level after the command.
+pub(super) fn begin_at_raise<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    level_after: FeatureLevel,
+) -> Result<(), StoreError> {
+    let has_reached = |level: FeatureLevel| context.level < level && level <= level_after;
+    if has_reached(FeatureLevel::PROVENANCE) {
+        begin(batch, context)?;
+    }
+    if has_reached(FeatureLevel::INTENTS) {
+        intents::begin(batch, context.at)?;
+    }
+    if has_reached(FeatureLevel::UNDO_INTENTS) {
+        intents::begin_undos(batch, context.at)?;
+    }
+    Ok(())
 }
 
 /// The entry after which the changes of all stores have their times, and that entry's time; `None` below

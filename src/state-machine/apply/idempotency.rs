@@ -6,12 +6,34 @@
 //! second old. Refused requests are not remembered: they had no effect that a repetition could double.
 
 use quorate_core::model::{Revision, StoreId, TimestampMs, limits};
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{RequestRecord, StateBatch, StoreError};
 
 use super::applied_state::AppliedState;
+use super::cached_state::CachedState;
 use super::command_context::CommandContext;
 use super::history;
 use crate::{Applied, KeyedRequest, Outcome, Refusal, codec};
+
+/// Runs `execute`, unless the command's idempotency key is remembered: then the record of the key gives the result.
+pub(super) fn once<B: StateBatch>(
+    batch: &mut B,
+    state: &mut CachedState,
+    context: CommandContext<'_>,
+    keyed: Option<(StoreId, &KeyedRequest)>,
+    execute: impl FnOnce(&mut B, &mut CachedState) -> Result<Outcome, StoreError>,
+) -> Result<Applied, StoreError> {
+    let Some((store, request)) = keyed else { return Ok(Applied::first(context.at, execute(batch, state)?)) };
+    match batch.request(store, &request.key)? {
+        Some(_) if Mutant::DedupeInMemory.is_on() => Ok(Applied::first(context.at, execute(batch, state)?)),
+        Some(record) => recall(&record, request, context.at),
+        None => {
+            let outcome = execute(batch, state)?;
+            remember(batch, &mut state.applied, context, store, request, &outcome)?;
+            Ok(Applied::first(context.at, outcome))
+        }
+    }
+}
 
 /// Remembers `request` if `outcome` says that it took effect.
 pub(super) fn remember<B: StateBatch>(

@@ -21,7 +21,8 @@ use quorate_storage::store::{KeyValues, ScanOrder, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
-use crate::{CommandBody, DeleteTuples, FeatureLevel, PrescannedChange, Refusal, TupleChange, WriteTuples, codec};
+use crate::commands::descriptor::{Descriptor, IntentRule};
+use crate::{DeleteTuples, FeatureLevel, Refusal, WriteTuples, codec};
 
 /// The tuples that a write named, whether or not it changed them. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,59 +123,21 @@ pub(super) fn record_refused_filter<B: StateBatch>(
     Ok(())
 }
 
-/// Leaves the intent of a command that was not refused. A command that can revoke what is already absent must leave one:
-/// otherwise the undo of an earlier revocation restores the access.
+/// Leaves the intent of a command that was not refused.
 pub(super) fn record_command<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
-    body: &CommandBody,
+    descriptor: &Descriptor<'_>,
 ) -> Result<(), StoreError> {
-    match body {
-        CommandBody::DeleteTuples(delete)
-        | CommandBody::Prescanned(PrescannedChange { change: TupleChange::Delete(delete), .. }) => {
-            record_filter(batch, context, delete.store, &delete.filter, None)
+    let Some(store) = descriptor.store else { return Ok(()) };
+    match descriptor.intent {
+        IntentRule::Nothing | IntentRule::IdleUpdates => Ok(()),
+        IntentRule::Filter { filter, after } => record_filter(batch, context, store, filter, after),
+        IntentRule::Object(object) => {
+            record(batch, context, store, IntentKind::Deletion, Intent::Object(object.clone()))
         }
-        CommandBody::DeleteStep(step)
-        | CommandBody::Prescanned(PrescannedChange { change: TupleChange::DeleteStep(step), .. }) => {
-            record_filter(batch, context, step.delete.store, &step.delete.filter, step.after.as_ref())
-        }
-        CommandBody::DeleteObject(delete) => {
-            record(batch, context, delete.store, IntentKind::Deletion, Intent::Object(delete.object.clone()))
-        }
-        CommandBody::GuardedUndo(_) if context.level < FeatureLevel::UNDO_INTENTS => Ok(()),
-        CommandBody::GuardedUndo(guarded) => {
-            record(batch, context, guarded.undo.write.store, IntentKind::Undo, Intent::Undo(guarded.undo.of))
-        }
-        // These name single tuples, and leave their `IdleUpdates` while they are applied.
-        CommandBody::WriteTuples(_)
-        | CommandBody::Prescanned(PrescannedChange { change: TupleChange::Write(_), .. })
-        | CommandBody::UndoTuples(_)
-        | CommandBody::Modelled(_) => Ok(()),
-        // An undo writes no tuple that a source owns.
-        CommandBody::Ingest(_) | CommandBody::ChangeSource(_) => Ok(()),
-        // The applier unwraps the first of these, and the others ask for the revocation of no tuple.
-        CommandBody::Authored(_)
-        | CommandBody::RemoveExpired(_)
-        | CommandBody::WriteSchema(_)
-        | CommandBody::ChangeReleases(_)
-        | CommandBody::SetShadow(_)
-        | CommandBody::ChangeCounter(_)
-        | CommandBody::ChangeSuspensions(_)
-        | CommandBody::KeyedSuspensions { .. }
-        | CommandBody::SetFloors(_)
-        | CommandBody::ChangePoints(_)
-        | CommandBody::CreateStore(_)
-        | CommandBody::AlterStore(_)
-        | CommandBody::DeleteStore(_)
-        | CommandBody::AdmitNode(_)
-        | CommandBody::AdvanceWatermark { .. }
-        | CommandBody::RaiseLevel(_)
-        | CommandBody::SetLocality { .. }
-        | CommandBody::SetHomeRegion { .. }
-        | CommandBody::RepairTime(_)
-        | CommandBody::AnnounceMemberChange
-        | CommandBody::ChangeReadLeases(_)
-        | CommandBody::ChangeBackups(_) => Ok(()),
+        IntentRule::Undo(_) if context.level < FeatureLevel::UNDO_INTENTS => Ok(()),
+        IntentRule::Undo(of) => record(batch, context, store, IntentKind::Undo, Intent::Undo(of)),
     }
 }
 

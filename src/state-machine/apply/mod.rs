@@ -4,15 +4,20 @@
 //! Uses no clock, no randomness, no configuration and no map in hash order; compiles no schema and evaluates nothing.
 //! The same log gives the same bytes on every node, whatever the storage implementation and however the entries were
 //! batched.
+//!
+//! Read downward: `applier` (batches, members, the hash chain) → `steps` (what all commands share) → `execution` → the
+//! file of each command's subject.
 
 mod applied_state;
 mod applier;
 mod backups;
+mod cached_state;
 mod cluster_settings;
 mod command_context;
 mod counters;
 mod deleted_stores;
 mod enforcement_points;
+mod execution;
 mod floors;
 mod history;
 mod idempotency;
@@ -28,6 +33,7 @@ mod restored_stores;
 mod schema_versions;
 mod shadows;
 mod sources;
+mod steps;
 mod store_sizes;
 mod store_states;
 mod stores;

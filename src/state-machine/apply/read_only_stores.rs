@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
 use super::store_states::{self, StoreState, StoreStatus};
-use crate::{CommandBody, FeatureLevel, Outcome, PointChange, Refusal, SourceChange, SuspensionChange, codec};
+use crate::commands::descriptor::Exemption;
+use crate::{FeatureLevel, Outcome, Refusal, codec};
 
 const KEY: u8 = b'M';
 
@@ -59,47 +60,14 @@ pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Ou
     Ok(Outcome::Done)
 }
 
-/// Whether a store that refuses ordinary writes takes `change` from everybody. A read-only store that is open takes
-/// restrictions, administration, and the cluster's own work. A store that is not open is part of a move, and also refuses
-/// restrictions: the other side of the move would not enforce them.
-fn stays_possible(state: StoreState, change: &CommandBody) -> bool {
-    let is_open = state == StoreState::Open;
-    match change {
-        CommandBody::AlterStore(_) | CommandBody::RemoveExpired(_) => true,
-        CommandBody::SetFloors(_) | CommandBody::SetShadow(_) => is_open,
-        CommandBody::ChangePoints(points) => is_open || !matches!(points.change, PointChange::SetMode { .. }),
-        CommandBody::ChangeSuspensions(suspensions) | CommandBody::KeyedSuspensions { change: suspensions, .. } => {
-            is_open || matches!(suspensions.change, SuspensionChange::Expire { .. })
-        }
-        CommandBody::ChangeSource(source) => {
-            state == StoreState::Sealed
-                && matches!(source.change, SourceChange::Remove { .. } | SourceChange::RemoveStep { .. })
-        }
-        CommandBody::DeleteObject(_) => is_open && Mutant::ReadOnlyDeletesObjects.is_on(),
-        CommandBody::WriteTuples(_)
-        | CommandBody::DeleteTuples(_)
-        | CommandBody::DeleteStep(_)
-        | CommandBody::Prescanned(_)
-        | CommandBody::UndoTuples(_)
-        | CommandBody::GuardedUndo(_)
-        | CommandBody::Ingest(_)
-        | CommandBody::Modelled(_)
-        | CommandBody::WriteSchema(_)
-        | CommandBody::ChangeReleases(_)
-        | CommandBody::ChangeCounter(_)
-        | CommandBody::DeleteStore(_) => false,
-        // The applier unwraps the first of these, and the others change the content of no store.
-        CommandBody::Authored(_)
-        | CommandBody::CreateStore(_)
-        | CommandBody::AdmitNode(_)
-        | CommandBody::AdvanceWatermark { .. }
-        | CommandBody::RaiseLevel(_)
-        | CommandBody::SetLocality { .. }
-        | CommandBody::SetHomeRegion { .. }
-        | CommandBody::RepairTime(_)
-        | CommandBody::AnnounceMemberChange
-        | CommandBody::ChangeReadLeases(_)
-        | CommandBody::ChangeBackups(_) => false,
+/// Whether a store that refuses ordinary writes takes a command with this exemption from everybody.
+fn is_exempt(state: StoreState, exemption: Exemption) -> bool {
+    match exemption {
+        Exemption::Never => false,
+        Exemption::Always => true,
+        Exemption::WhileOpen => state == StoreState::Open,
+        Exemption::WhileSealed => state == StoreState::Sealed,
+        Exemption::WhileOutOfService => !state.decides(),
     }
 }
 
@@ -108,7 +76,7 @@ pub(super) fn refuse<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
     store: StoreId,
-    change: &CommandBody,
+    exemption: Exemption,
 ) -> Result<Option<Refusal>, StoreError> {
     if context.level < FeatureLevel::READ_ONLY_STORES {
         return Ok(None);
@@ -123,9 +91,9 @@ pub(super) fn refuse<B: StateBatch>(
     }
     match state {
         StoreState::Open => {}
-        StoreState::Receiving | StoreState::Sealed if matches!(change, CommandBody::DeleteStore(_)) => return Ok(None),
+        StoreState::Receiving | StoreState::Sealed if exemption == Exemption::WhileOutOfService => return Ok(None),
         StoreState::Receiving | StoreState::Paused if is_migration => {}
-        state => return Ok((!stays_possible(state, change)).then_some(Refusal::StoreNotOpen(state))),
+        state => return Ok((!is_exempt(state, exemption)).then_some(Refusal::StoreNotOpen(state))),
     }
     let Some(MigrationTarget { writer, is_promoted }) = target else { return Ok(None) };
     if Mutant::PromotedTakesMigration.is_on() && is_promoted {
@@ -134,6 +102,6 @@ pub(super) fn refuse<B: StateBatch>(
     Ok(if is_promoted {
         is_migration.then_some(Refusal::StorePromoted)
     } else {
-        (!is_migration && !stays_possible(state, change)).then_some(Refusal::StoreReadOnly { writer })
+        (!is_migration && !is_exempt(state, exemption)).then_some(Refusal::StoreReadOnly { writer })
     })
 }

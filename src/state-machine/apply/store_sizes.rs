@@ -1,15 +1,15 @@
 //! Tracks the number of relationships in each store, and the limit on that number. Both are a record in the store's
 //! key-value table, under the key `N`.
 //!
-//! The state machine must not scan a store. So for a store that is older than
-//! [`FeatureLevel::STORE_SIZES`](crate::FeatureLevel::STORE_SIZES), it counts the changes since, and the leader adds
-//! what was there before.
+//! The state machine must not scan a store. So for a store that is older than [`FeatureLevel::STORE_SIZES`], it counts
+//! the changes since, and the leader adds what was there before.
 
 use quorate_core::model::StoreId;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
+use super::command_context::CommandContext;
+use crate::{FeatureLevel, codec};
 
 const KEY: u8 = b'N';
 
@@ -45,6 +45,22 @@ impl StoreSize {
     pub fn relationships(self) -> Option<u64> {
         u64::try_from(self.counted).ok().filter(|_| self.is_complete)
     }
+}
+
+/// Adds the growth of a command to the size of its store. `level_after` is the feature level after the command.
+pub(super) fn count<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    store: Option<StoreId>,
+    level_after: FeatureLevel,
+) -> Result<(), StoreError> {
+    if context.level < FeatureLevel::STORE_SIZES {
+        let counts_from_the_start = context.is_first_command && level_after >= FeatureLevel::STORE_SIZES;
+        return if counts_from_the_start { begin(batch, StoreId::DEFAULT) } else { Ok(()) };
+    }
+    let growth = context.growth.get();
+    let Some(store) = store.filter(|_| growth != 0) else { return Ok(()) };
+    update(batch, store, |size| size.counted = size.counted.saturating_add(growth))
 }
 
 /// Changes the record of `store`.

@@ -6,20 +6,21 @@
 
 use std::sync::Arc;
 
-use quorate_core::model::{StoreId, StoreName, StoreRecord, StoreRef, SuspensionHistory, limits};
+use quorate_core::model::{StoreId, StoreName, StoreRecord, StoreRef, limits};
 use quorate_storage::store::{ChangeRecord, MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::applied_state::AppliedState;
+use super::cached_state::CachedState;
 use super::command_context::CommandContext;
-use super::enforcement_points::{self, PointTable};
-use super::floors::{self, FloorTable};
-use super::shadows::{self, ShadowTable};
 use super::sources::{self, SourceTable};
 use super::{
-    DeletedCopy, DeletedStore, RestoredStore, read_only_stores, received, store_sizes, store_states, suspensions,
+    DeletedCopy, DeletedStore, RestoredStore, enforcement_points, floors, read_only_stores, received, shadows,
+    store_sizes, store_states, suspensions,
 };
-use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec};
+use crate::{
+    AlterStore, CommandBody, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec,
+};
 
 /// Counts of the stores other than the default one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,16 @@ impl StoreCounters {
     fn write<B: StateBatch>(self, batch: &mut B) -> Result<(), StoreError> {
         batch.put_meta(MetaKey::Stores, &codec::encode(&self))
     }
+}
+
+/// Whether a command names a store that does not exist. Below [`FeatureLevel::STORES`], only the default store exists.
+pub(super) fn is_unknown<S: StateStore>(
+    store: &S,
+    id: Option<StoreId>,
+    level: FeatureLevel,
+) -> Result<bool, StoreError> {
+    let Some(id) = id.filter(|_| level >= FeatureLevel::STORES) else { return Ok(false) };
+    Ok(!store.has_store(id)?)
 }
 
 pub(super) fn create<S: StateStore>(
@@ -114,26 +125,18 @@ pub(super) fn alter<S: StateStore>(
     Ok(Outcome::Done)
 }
 
-/// The in-memory tables of all stores.
-type Tables<'a> = (
-    &'a mut Arc<FloorTable>,
-    &'a mut Arc<ShadowTable>,
-    &'a mut Arc<PointTable>,
-    &'a mut Arc<SourceTable>,
-    &'a mut Arc<SuspensionHistory>,
-);
-
 pub(super) fn delete<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    (floors, shadows, points, sources, suspended): Tables<'_>,
+    CachedState { floors, shadows, points, sources, suspensions: suspended, .. }: &mut CachedState,
     context: CommandContext<'_>,
     delete: DeleteStore,
 ) -> Result<Outcome, StoreError> {
     let Some(gone) = store.find_store(&StoreRef::Ulid(delete.ulid))? else {
         return Ok(Outcome::Refused(Refusal::UnknownStore));
     };
-    if let Some(refusal) = read_only_stores::refuse(batch, context, gone.id, &delete.into())? {
+    let exemption = CommandBody::from(delete).descriptor().exemption;
+    if let Some(refusal) = read_only_stores::refuse(batch, context, gone.id, exemption)? {
         return Ok(Outcome::Refused(refusal));
     }
     batch.delete_store(context.at, &gone)?;

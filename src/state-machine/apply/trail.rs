@@ -1,55 +1,54 @@
 //! Writes a record for the *trail* (the cluster's change log, for audits) for each change that took effect, in the same
 //! write batch as the change.
-//!
-//! Invariant: the match on commands has no `_`, so a new command does not compile until its record in the trail is
-//! defined.
 
 use quorate_core::model::{Revision, StoreId, StoreRecord, StoreRef, SuspensionHistory, TimestampMs};
 use quorate_storage::store::{StateBatch, StateStore, StoreError, trail};
 
+use super::cached_state::CachedState;
 use super::command_context::CommandContext;
+use crate::commands::descriptor::{Descriptor, TrailRule, TupleCause};
 use crate::entry::{LogPosition, Members};
 use crate::trail::MemberAnnouncement;
 use crate::{
-    AlterStore, ChangeBackups, ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore,
-    DeleteObject, DeleteStep, GuardedUndo, OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest,
-    SourceChange, StoreAlteration, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
+    Applied, ChangeReleases, ChangeSuspensions, CommandBody, DeleteObject, FeatureLevel, Outcome, ReleaseChange,
+    SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
 };
 
-/// The head of a trail that begins with the entry at `at`. If no command came before it, the trail lacks nothing.
-pub(super) fn begin(at: Revision, is_first_command: bool) -> TrailHead {
-    let since = if is_first_command { Revision::ZERO } else { Revision::new(at.index().saturating_sub(1)) };
+/// The head of a trail that begins with this command. If no command came before it, the trail lacks nothing.
+fn begin(context: CommandContext<'_>) -> TrailHead {
+    let since =
+        if context.is_first_command { Revision::ZERO } else { Revision::new(context.at.index().saturating_sub(1)) };
     TrailHead { since, newest: since, ..TrailHead::default() }
 }
 
-/// A command that was applied, and neither refused nor a repetition.
-pub(super) struct AppliedCommand<'a> {
-    /// The command, without its author.
-    pub(super) change: &'a CommandBody,
-    pub(super) outcome: &'a Outcome,
-    /// The suspensions after it.
-    pub(super) suspensions: &'a SuspensionHistory,
-}
-
-/// Records a command, if it has changed anything. `store` has the committed state, in which a store that the command deletes
-/// still exists.
+/// Records a command, if it has changed anything. `change` is the command without its author. `store` has the committed
+/// state, in which a store that the command deletes still exists.
 pub(super) fn record_command<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    head: &mut TrailHead,
+    state: &mut CachedState,
     context: CommandContext<'_>,
-    command: &AppliedCommand<'_>,
+    descriptor: &Descriptor<'_>,
+    change: &CommandBody,
+    applied: &Applied,
 ) -> Result<(), StoreError> {
+    if state.trail.is_none() && state.settings.level >= FeatureLevel::TRAIL {
+        state.trail = Some(begin(context));
+    }
+    let took_effect = !applied.repeated && applied.outcome.refusal().is_none();
+    let Some(head) = state.trail.as_mut().filter(|_| took_effect) else { return Ok(()) };
     let author = || context.author.cloned().unwrap_or_default();
-    if matches!(command.change, CommandBody::AnnounceMemberChange) {
+    if matches!(descriptor.trail, TrailRule::AuthorOfMemberChange) {
         head.announcement = Some(MemberAnnouncement { author: author(), term: context.term });
     }
-    let Some(action) = action(context, command) else { return Ok(()) };
+    let Some(action) = action(context, descriptor.trail, change, &applied.outcome, &state.suspensions) else {
+        return Ok(());
+    };
     let record = TrailRecord {
         previous: head.newest,
         time: context.now,
         author: author(),
-        store: store_of(store, command)?,
+        store: store_of(store, descriptor, &applied.outcome)?,
         is_in_changelog: context.is_in_changelog.get(),
         action,
     };
@@ -94,16 +93,18 @@ fn append<B: StateBatch>(
     trail::put(batch, at, &codec::encode(record))
 }
 
-fn store_of<S: StateStore>(store: &S, command: &AppliedCommand<'_>) -> Result<Option<TrailStore>, StoreError> {
+fn store_of<S: StateStore>(
+    store: &S,
+    descriptor: &Descriptor<'_>,
+    outcome: &Outcome,
+) -> Result<Option<TrailStore>, StoreError> {
     let of_record = |record: StoreRecord| TrailStore { id: record.id, names: Some((record.ulid, record.name)) };
-    Ok(match (command.change, command.outcome) {
-        (
-            CommandBody::CreateStore(CreateStore { ulid, name, .. })
-            | CommandBody::Modelled(OpenfgaChange::CreateStore { create: CreateStore { ulid, name, .. }, .. }),
-            Outcome::StoreCreated { store: id },
-        ) => Some(TrailStore { id: *id, names: Some((*ulid, name.clone())) }),
-        (CommandBody::DeleteStore(delete), _) => store.find_store(&StoreRef::Ulid(delete.ulid))?.map(of_record),
-        (change, _) => match change.store() {
+    Ok(match (descriptor.trail, outcome) {
+        (TrailRule::CreateStore(create), Outcome::StoreCreated { store: id }) => {
+            Some(TrailStore { id: *id, names: Some((create.ulid, create.name.clone())) })
+        }
+        (TrailRule::DeleteStore(ulid), _) => store.find_store(&StoreRef::Ulid(ulid))?.map(of_record),
+        _ => match descriptor.store {
             Some(id) if id == StoreId::DEFAULT => Some(TrailStore { id, names: None }),
             Some(id) => store.store(id)?.map(of_record),
             None => None,
@@ -111,125 +112,62 @@ fn store_of<S: StateStore>(store: &S, command: &AppliedCommand<'_>) -> Result<Op
     })
 }
 
-/// What the trail gets of a command; `None` if it changed nothing, or only what the cluster keeps for its own work.
-fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<TrailAction> {
-    let as_it_is = |change: CommandBody| Some(TrailAction::Command(Box::new(change)));
-    let if_tuples_changed = |action: TrailAction| context.is_in_changelog.get().then_some(action);
-    match command.change {
-        CommandBody::WriteTuples(_)
-        | CommandBody::Modelled(OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. }) => {
-            if_tuples_changed(TrailAction::Write)
+/// What the trail gets of a command, by its rule; `None` if the command changed nothing. `suspensions` are those after it.
+fn action(
+    context: CommandContext<'_>,
+    rule: TrailRule<'_>,
+    change: &CommandBody,
+    outcome: &Outcome,
+    suspensions: &SuspensionHistory,
+) -> Option<TrailAction> {
+    match rule {
+        TrailRule::Nothing | TrailRule::AuthorOfMemberChange => None,
+        TrailRule::Command | TrailRule::DeleteStore(_) => Some(command(change.clone())),
+        TrailRule::CommandOfOperator => {
+            context.author.is_some_and(|author| !author.key.is_empty()).then(|| command(change.clone()))
         }
-        CommandBody::DeleteTuples(delete) | CommandBody::DeleteStep(DeleteStep { delete, .. }) => {
-            if_tuples_changed(TrailAction::Delete(Box::new(delete.filter.clone())))
+        TrailRule::Tuples(cause) => context.is_in_changelog.get().then(|| action_on_tuples(cause)),
+        TrailRule::WriteSchema { text, model } => {
+            Some(TrailAction::WriteSchema { text: SchemaDigest::of(text), model })
         }
-        CommandBody::DeleteObject(delete) => {
-            if_tuples_changed(TrailAction::Command(Box::new(DeleteObject { request: None, ..delete.clone() }.into())))
+        TrailRule::KeepSchema(text) => Some(TrailAction::KeepSchema(SchemaDigest::of(text))),
+        TrailRule::KeepSchemaIfNew(text) => {
+            let is_new = matches!(outcome, Outcome::SchemaKept { version } if version.written_at() == context.at);
+            is_new.then(|| TrailAction::KeepSchema(SchemaDigest::of(text)))
         }
-        CommandBody::Prescanned(prescanned) => if_tuples_changed(match prescanned.change.removed() {
-            Some(filter) => TrailAction::Delete(Box::new(filter.clone())),
-            None => TrailAction::Write,
-        }),
-        CommandBody::UndoTuples(undo) | CommandBody::GuardedUndo(GuardedUndo { undo, .. }) => {
-            if_tuples_changed(TrailAction::Undo(undo.of))
+        TrailRule::ReleaseSchema(store, version) => {
+            Some(command(ChangeReleases { store, change: ReleaseChange::Release { version, text: None } }))
         }
-        CommandBody::RemoveExpired(_) => if_tuples_changed(TrailAction::Expire),
-        CommandBody::Ingest(ingest) => if_tuples_changed(TrailAction::Rows(ingest.source.clone())),
-        CommandBody::ChangeSource(change) => match change.change {
-            SourceChange::Register { .. }
-            | SourceChange::Remove { .. }
-            | SourceChange::ConfirmSweep
-            | SourceChange::SetMaxSilence { .. } => as_it_is(command.change.clone()),
-            SourceChange::Open(_)
-            | SourceChange::Release(_)
-            | SourceChange::BeginReconcile { .. }
-            | SourceChange::StartSweep { .. }
-            | SourceChange::Sweep(_)
-            | SourceChange::Retry { .. }
-            | SourceChange::Forget { .. }
-            | SourceChange::Current { .. }
-            | SourceChange::RemoveStep { .. } => if_tuples_changed(TrailAction::Rows(change.source.clone())),
-        },
-        CommandBody::WriteSchema(write) => {
-            Some(TrailAction::WriteSchema { text: SchemaDigest::of(&write.text), model: None })
+        TrailRule::StartShadow(trial) => {
+            Some(TrailAction::StartShadow { text: SchemaDigest::of(&trial.text), share: trial.share })
         }
-        CommandBody::Modelled(
-            OpenfgaChange::WriteModel(write)
-            | OpenfgaChange::WriteModelOnce { write, .. }
-            | OpenfgaChange::ReplaceModel { write, .. },
-        ) => Some(TrailAction::WriteSchema { text: SchemaDigest::of(&write.text), model: Some(write.id) }),
-        CommandBody::Modelled(OpenfgaChange::WriteAssertions { model, .. }) => {
-            Some(TrailAction::WriteAssertions(*model))
-        }
-        CommandBody::Modelled(OpenfgaChange::CreateStore { create, .. }) => as_it_is(create.clone().into()),
-        CommandBody::ChangeReleases(ChangeReleases { store, change }) => match change {
-            ReleaseChange::Keep { text } | ReleaseChange::KeepOnce { text, .. } => {
-                let is_new =
-                    matches!(command.outcome, Outcome::SchemaKept { version } if version.written_at() == context.at);
-                is_new.then(|| TrailAction::KeepSchema(SchemaDigest::of(text)))
-            }
-            ReleaseChange::Restore { text, is_active: true, .. } => {
-                Some(TrailAction::WriteSchema { text: SchemaDigest::of(text), model: None })
-            }
-            ReleaseChange::Restore { text, is_active: false, .. } => {
-                Some(TrailAction::KeepSchema(SchemaDigest::of(text)))
-            }
-            ReleaseChange::Release { version, .. } => {
-                let change = ReleaseChange::Release { version: *version, text: None };
-                as_it_is(ChangeReleases { store: *store, change }.into())
-            }
-            ReleaseChange::Retire { .. }
-            | ReleaseChange::StartRollout(_)
-            | ReleaseChange::StepRollout { .. }
-            | ReleaseChange::FinishRollout { .. }
-            | ReleaseChange::StopRollout { .. } => as_it_is(command.change.clone()),
-        },
-        CommandBody::SetShadow(set) => match &set.trial {
-            Some(trial) => Some(TrailAction::StartShadow { text: SchemaDigest::of(&trial.text), share: trial.share }),
-            None => as_it_is(command.change.clone()),
-        },
-        CommandBody::ChangeSuspensions(change) | CommandBody::KeyedSuspensions { change, .. } => {
+        TrailRule::WriteAssertions(model) => Some(TrailAction::WriteAssertions(model)),
+        TrailRule::Suspensions(change) => {
             let before = Revision::new(context.at.index().saturating_sub(1));
             let store = change.store().unwrap_or(StoreId::DEFAULT);
-            let update = command.suspensions.changes(store, before, context.at).pop()?;
+            let update = suspensions.changes(store, before, context.at).pop()?;
             let subjects = update.subjects.into_iter().map(|(subject, _)| subject).collect();
-            as_it_is(ChangeSuspensions { scope: change.scope, subjects, change: change.change.clone() }.into())
+            Some(command(ChangeSuspensions { scope: change.scope, subjects, change: change.change.clone() }))
         }
-        CommandBody::ChangePoints(change) => match change.change {
-            PointChange::SetMode { .. } => as_it_is(command.change.clone()),
-            // Only an operator's removal: points come and go by themselves all the time.
-            PointChange::Forget { .. } if context.author.is_some_and(|author| !author.key.is_empty()) => {
-                as_it_is(command.change.clone())
-            }
-            PointChange::Forget { .. }
-            | PointChange::Register(_)
-            | PointChange::RegisterUnawaited { .. }
-            | PointChange::Fence { .. } => None,
-        },
-        // Holders come and go by themselves.
-        CommandBody::ChangeReadLeases(change) => {
-            as_it_is(command.change.clone()).filter(|_| matches!(change, ChangeReadLeases::SetRegions { .. }))
-        }
-        CommandBody::ChangeBackups(change) => {
-            as_it_is(command.change.clone()).filter(|_| matches!(change, ChangeBackups::Forget { .. }))
-        }
-        CommandBody::AlterStore(AlterStore {
-            change: StoreAlteration::Count { .. } | StoreAlteration::Receive { .. },
-            ..
-        }) => None,
-        CommandBody::AlterStore(_) => as_it_is(command.change.clone()),
-        CommandBody::AdmitNode(address) => {
-            let Outcome::Admitted { node_id } = command.outcome else { return None };
+        TrailRule::CreateStore(create) => Some(command(create.clone())),
+        TrailRule::AdmitNode(address) => {
+            let Outcome::Admitted { node_id } = outcome else { return None };
             Some(TrailAction::AdmitNode { node_id: *node_id, address: address.clone() })
         }
-        CommandBody::ChangeCounter(_)
-        | CommandBody::SetFloors(_)
-        | CommandBody::RaiseLevel(_)
-        | CommandBody::SetLocality { .. }
-        | CommandBody::SetHomeRegion { .. }
-        | CommandBody::RepairTime(_)
-        | CommandBody::CreateStore(_)
-        | CommandBody::DeleteStore(_) => as_it_is(command.change.clone()),
-        CommandBody::AdvanceWatermark { .. } | CommandBody::AnnounceMemberChange | CommandBody::Authored(_) => None,
     }
+}
+
+fn action_on_tuples(cause: TupleCause<'_>) -> TrailAction {
+    match cause {
+        TupleCause::Write => TrailAction::Write,
+        TupleCause::Delete(filter) => TrailAction::Delete(Box::new(filter.clone())),
+        TupleCause::DeleteObject(delete) => command(DeleteObject { request: None, ..delete.clone() }),
+        TupleCause::Undo(of) => TrailAction::Undo(of),
+        TupleCause::Expire => TrailAction::Expire,
+        TupleCause::Rows(source) => TrailAction::Rows(source.clone()),
+    }
+}
+
+fn command(change: impl Into<CommandBody>) -> TrailAction {
+    TrailAction::Command(Box::new(change.into()))
 }

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::entry::KeptRecord;
 use crate::{
     AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, OpenfgaChange, PointChange, PrescannedChange,
-    RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, OpenfgaChange, PrescannedChange, RepairTime,
+    SetShadow, SourceRefusal, SourceReport, UndoTuples,
 };
 
 /// One entry of the log.
@@ -42,43 +42,11 @@ impl Command {
 /// A command in the lines of a node's log.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.body.change() {
-            CommandBody::WriteTuples(_) => "write tuples",
-            CommandBody::DeleteTuples(_) => "delete tuples",
-            CommandBody::WriteSchema(_) => "write schema",
-            CommandBody::ChangeCounter(_) => "change counter",
-            CommandBody::AdmitNode(_) => "admit node",
-            CommandBody::AdvanceWatermark { .. } => "advance the watermark",
-            CommandBody::SetFloors(_) => "set floors",
-            CommandBody::RaiseLevel(_) => "raise the feature level",
-            CommandBody::SetLocality { .. } => "place node",
-            CommandBody::SetHomeRegion { .. } => "set the home region",
-            CommandBody::RepairTime(_) => "repair the log's time",
-            CommandBody::AnnounceMemberChange => "announce a change to the members",
-            CommandBody::ChangeReadLeases(_) => "change the read leases",
-            CommandBody::ChangeBackups(_) => "change the continuous backups",
-            CommandBody::AlterStore(_) => "alter a store",
-            CommandBody::RemoveExpired(_) => "remove what has expired",
-            CommandBody::DeleteObject(_) => "delete an object",
-            CommandBody::DeleteStep(_) => "delete some tuples",
-            CommandBody::Prescanned(_) => "change tuples, prescanned",
-            CommandBody::CreateStore(_) => "create a store",
-            CommandBody::DeleteStore(_) => "delete a store",
-            CommandBody::SetShadow(_) => "set a shadow",
-            CommandBody::ChangeSuspensions(_) | CommandBody::KeyedSuspensions { .. } => "change suspensions",
-            CommandBody::ChangeReleases(_) => "change the versions of a schema",
-            CommandBody::Ingest(_) => "take rows of a source",
-            CommandBody::ChangeSource(_) => "change a source",
-            CommandBody::ChangePoints(_) => "change the enforcement points",
-            CommandBody::Modelled(_) => "change a store with models",
-            CommandBody::Authored(_) => "change with an author",
-            CommandBody::UndoTuples(_) | CommandBody::GuardedUndo(_) => "undo a write",
-        };
-        write!(f, "{kind} (operation {:032x})", self.op_id)
+        write!(f, "{} (operation {:032x})", self.body.descriptor().name, self.op_id)
     }
 }
 
-/// The change that a command makes. Variants are appended, each with the minimum level at which it may be proposed.
+/// The change that a command makes. Variants are appended, each with a descriptor in `descriptor/table.rs`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandBody {
     /// Change tuples one by one.
@@ -185,150 +153,6 @@ bodies_from! {
     UndoTuples(UndoTuples),
     WriteSchema(WriteSchema),
     WriteTuples(WriteTuples),
-}
-
-impl CommandBody {
-    /// The store whose content this changes.
-    pub fn store(&self) -> Option<StoreId> {
-        match self {
-            Self::WriteTuples(write) => Some(write.store),
-            Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => Some(delete.store),
-            Self::DeleteObject(delete) => Some(delete.store),
-            Self::WriteSchema(write) => Some(write.store),
-            Self::ChangeCounter(change) => Some(change.store),
-            Self::SetFloors(set) => Some(set.store),
-            Self::AlterStore(alter) => Some(alter.store),
-            Self::RemoveExpired(remove) => Some(remove.store),
-            Self::Prescanned(prescanned) => Some(prescanned.change.store()),
-            Self::SetShadow(set) => Some(set.store),
-            Self::ChangeReleases(change) => Some(change.store),
-            Self::Ingest(ingest) => Some(ingest.store),
-            Self::ChangeSource(change) => Some(change.store),
-            Self::ChangePoints(change) => Some(change.store),
-            Self::ChangeSuspensions(change) | Self::KeyedSuspensions { change, .. } => change.store(),
-            Self::Modelled(change) => change.store(),
-            Self::Authored(authored) => authored.change.store(),
-            Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => Some(undo.write.store),
-            Self::AdmitNode(_)
-            | Self::AdvanceWatermark { .. }
-            | Self::RaiseLevel(_)
-            | Self::SetLocality { .. }
-            | Self::SetHomeRegion { .. }
-            | Self::RepairTime(_)
-            | Self::AnnounceMemberChange
-            | Self::ChangeReadLeases(_)
-            | Self::ChangeBackups(_)
-            | Self::CreateStore(_)
-            | Self::DeleteStore(_) => None,
-        }
-    }
-
-    /// The idempotent request whose only effect this is, if its client gave it a key; and the store that it changes.
-    /// The default store remembers the requests about all stores.
-    pub fn keyed(&self) -> Option<(StoreId, &KeyedRequest)> {
-        let (store, request) = match self {
-            Self::WriteTuples(write) => (write.store, &write.request),
-            Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => (delete.store, &delete.request),
-            Self::DeleteObject(delete) => (delete.store, &delete.request),
-            Self::WriteSchema(write) => (write.store, &write.request),
-            Self::Authored(authored) => return authored.change.keyed(),
-            Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => {
-                (undo.write.store, &undo.write.request)
-            }
-            Self::ChangeCounter(change) => (change.store, &change.request),
-            Self::Prescanned(PrescannedChange { change, .. }) => return Some((change.store(), change.request()?)),
-            Self::Modelled(change) => return Some((change.store()?, change.request()?)),
-            Self::ChangeReleases(change) => return Some((change.store, change.change.request()?)),
-            Self::AlterStore(alter) => return Some((alter.store, alter.change.request()?)),
-            Self::KeyedSuspensions { change, request } => {
-                return Some((change.store().unwrap_or(StoreId::DEFAULT), request));
-            }
-            Self::AdmitNode(_)
-            | Self::AdvanceWatermark { .. }
-            | Self::SetFloors(_)
-            | Self::RaiseLevel(_)
-            | Self::SetLocality { .. }
-            | Self::SetHomeRegion { .. }
-            | Self::RepairTime(_)
-            | Self::AnnounceMemberChange
-            | Self::ChangeReadLeases(_)
-            | Self::ChangeBackups(_)
-            | Self::RemoveExpired(_)
-            | Self::CreateStore(_)
-            | Self::DeleteStore(_)
-            | Self::SetShadow(_)
-            | Self::ChangeSuspensions(_)
-            | Self::ChangePoints(_)
-            | Self::Ingest(_)
-            | Self::ChangeSource(_) => return None,
-        };
-        Some((store, request.as_ref()?))
-    }
-
-    /// The level that the state must have before this may be proposed.
-    pub fn level(&self) -> FeatureLevel {
-        match self {
-            Self::WriteTuples(write) | Self::Prescanned(PrescannedChange { change: TupleChange::Write(write), .. })
-                if write.replaces_values() =>
-            {
-                FeatureLevel::ATTRIBUTES
-            }
-            Self::WriteTuples(_)
-            | Self::DeleteTuples(_)
-            | Self::WriteSchema(_)
-            | Self::ChangeCounter(_)
-            | Self::AdmitNode(_)
-            | Self::AdvanceWatermark { .. }
-            | Self::SetFloors(_)
-            | Self::RaiseLevel(_) => FeatureLevel::FIRST,
-            Self::SetLocality { .. } | Self::SetHomeRegion { .. } => FeatureLevel::LOCALITIES,
-            Self::RemoveExpired(_) => FeatureLevel::EXPIRATION,
-            Self::DeleteStep(_) => FeatureLevel::DELETION_IN_STEPS,
-            Self::DeleteObject(_) => FeatureLevel::OBJECT_DELETION,
-            Self::CreateStore(_) | Self::DeleteStore(_) => FeatureLevel::STORES,
-            Self::Prescanned(_) => FeatureLevel::PRESCANNED_CHANGES,
-            Self::SetShadow(_) => FeatureLevel::SHADOWS,
-            Self::ChangeSuspensions(change) => change.change.level(),
-            Self::RepairTime(_) => FeatureLevel::TIME_REPAIR,
-            Self::AnnounceMemberChange => FeatureLevel::TRAIL,
-            Self::ChangeReadLeases(_) => FeatureLevel::LOCAL_READS,
-            Self::ChangeBackups(ChangeBackups::RecordFull { .. }) => FeatureLevel::FULL_BACKUP_AGE,
-            Self::ChangeBackups(_) => FeatureLevel::CONTINUOUS_BACKUP,
-            Self::AlterStore(alter) => alter.change.level(),
-            Self::ChangeReleases(change) => change.change.level(),
-            Self::Ingest(ingest) if ingest.changes.iter().any(|change| change.state.is_partial()) => {
-                FeatureLevel::PARTIAL_ROWS
-            }
-            Self::ChangeSource(ChangeSource {
-                change: SourceChange::SetMaxSilence { .. } | SourceChange::Current { .. },
-                ..
-            }) => FeatureLevel::MAX_SILENCE,
-            Self::Ingest(_) | Self::ChangeSource(_) => FeatureLevel::INGESTION,
-            Self::ChangePoints(change) => change.change.level(),
-            Self::Modelled(change) => change.level(),
-            Self::Authored(authored) => authored.change.level().max(FeatureLevel::PROVENANCE),
-            Self::KeyedSuspensions { .. } => FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS,
-            Self::UndoTuples(_) | Self::GuardedUndo(_) if self.keyed().is_some() => {
-                FeatureLevel::KEYED_SUSPENSIONS_AND_UNDOS
-            }
-            Self::UndoTuples(_) => FeatureLevel::PROVENANCE,
-            Self::GuardedUndo(_) => FeatureLevel::INTENTS,
-        }
-    }
-
-    /// Whether its proposal is answered only when its index is stable. That holds for all commands but those that say whom
-    /// writes wait for: they would wait for the very holder that they are about, or add its delay to that of a point.
-    pub fn awaits_holders(&self) -> bool {
-        !matches!(
-            self.change(),
-            Self::ChangePoints(ChangePoints { change: PointChange::Fence { .. }, .. })
-                | Self::ChangeReadLeases(
-                    ChangeReadLeases::Register { .. }
-                        | ChangeReadLeases::Release { .. }
-                        | ChangeReadLeases::Fence { .. }
-                )
-        )
-    }
 }
 
 /// A request that takes effect once, however often it is sent.

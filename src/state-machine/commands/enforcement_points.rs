@@ -5,7 +5,7 @@
 use quorate_core::model::{PointName, Revision, StoreId, TypeEnforcementMode, TypeName};
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, Outcome, Proposal, Refusal};
+use crate::{Outcome, Proposal, Refusal};
 
 /// A change to the enforcement points of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,16 +49,6 @@ pub enum PointChange {
         /// The age, in milliseconds.
         max_staleness_ms: u64,
     },
-}
-
-impl PointChange {
-    /// The level that the state must have before this may be proposed.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Register(_) | Self::Fence { .. } | Self::Forget { .. } | Self::SetMode { .. } => FeatureLevel::POINTS,
-            Self::RegisterUnawaited { .. } => FeatureLevel::UNAWAITED_POINTS,
-        }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,8 @@
-//! The commands of the replicated log: the data of each command, the feature level that it needs, and its possible
-//! outcomes.
+//! The commands of the replicated log: the data of each command, its descriptor, and its possible outcomes.
 
 pub(crate) mod backups;
-mod check_inputs;
 pub(crate) mod command;
+pub(crate) mod descriptor;
 pub(crate) mod enforcement_points;
 pub(crate) mod history;
 pub(crate) mod objects;

@@ -4,7 +4,7 @@
 use quorate_core::model::{ModelUlid, Revision, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation};
 use serde::{Deserialize, Serialize};
 
-use crate::{CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
+use crate::{CreateStore, KeyedRequest, Outcome, Proposal, Refusal};
 
 /// A change to an OpenFGA store. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,16 +91,6 @@ impl OpenfgaChange {
         }
     }
 
-    /// The idempotent request whose only effect this is.
-    pub(crate) fn request(&self) -> Option<&KeyedRequest> {
-        match self {
-            Self::WriteTuples(write) | Self::WriteDated { write, .. } => write.request.as_ref(),
-            Self::WriteModelOnce { request, .. } => Some(request),
-            Self::ReplaceModel { request, .. } => request.as_ref(),
-            Self::CreateStore { .. } | Self::WriteModel(_) | Self::WriteAssertions { .. } => None,
-        }
-    }
-
     /// The changes to tuples, if it makes any.
     pub(crate) fn write_of_tuples(&self) -> Option<&OpenfgaWrite> {
         match self {
@@ -115,18 +105,6 @@ impl OpenfgaChange {
 
     pub fn tuples(&self) -> usize {
         self.write_of_tuples().map_or(0, |write| write.deletes.len() + write.writes.len())
-    }
-
-    /// The level that the state must have before this may be proposed.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::CreateStore { .. } | Self::WriteModel(_) | Self::WriteTuples(_) | Self::WriteAssertions { .. } => {
-                FeatureLevel::LANGUAGES
-            }
-            Self::WriteModelOnce { .. } => FeatureLevel::KEYED_MODELS,
-            Self::WriteDated { .. } => FeatureLevel::WRITE_TIMES,
-            Self::ReplaceModel { .. } => FeatureLevel::MODEL_REPLACEMENTS,
-        }
     }
 }
 

@@ -5,7 +5,7 @@
 use quorate_core::model::{Precondition, Revision, StoreId, TupleFilter, TupleKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, KeyedRequest, Outcome, Proposal, WriteTuples};
+use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, Outcome, Proposal, WriteTuples};
 
 /// A change, and the matches of its wide filters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,13 +48,6 @@ impl TupleChange {
         match self {
             Self::Write(write) => write.store,
             Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => delete.store,
-        }
-    }
-
-    pub(crate) fn request(&self) -> Option<&KeyedRequest> {
-        match self {
-            Self::Write(write) => write.request.as_ref(),
-            Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => delete.request.as_ref(),
         }
     }
 

@@ -7,7 +7,7 @@ use quorate_core::model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
+use crate::{KeyedRequest, Outcome, Proposal, Refusal};
 
 /// A change to the versions of a store's schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,28 +62,6 @@ pub enum ReleaseChange {
         /// Whether it becomes the active schema, in SpiceDB's language; otherwise it is a candidate.
         is_active: bool,
     },
-}
-
-impl ReleaseChange {
-    /// The idempotent request whose only effect this is.
-    pub(crate) fn request(&self) -> Option<&KeyedRequest> {
-        if let Self::KeepOnce { request, .. } = self { Some(request) } else { None }
-    }
-
-    /// The level that the state must have before this may be proposed.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Keep { .. }
-            | Self::Release { .. }
-            | Self::Retire { .. }
-            | Self::StartRollout(_)
-            | Self::StepRollout { .. }
-            | Self::FinishRollout { .. }
-            | Self::StopRollout { .. } => FeatureLevel::SCHEMA_VERSIONS,
-            Self::KeepOnce { .. } => FeatureLevel::KEYED_MODELS,
-            Self::Restore { .. } => FeatureLevel::STORE_COPIES,
-        }
-    }
 }
 
 /// The start of a rollout. The version is validated as if it replaced the active schema, so that nothing remains to be

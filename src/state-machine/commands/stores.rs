@@ -4,7 +4,7 @@
 use quorate_core::model::{Counter, SilenceLimit, SourceName, StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, KeyedRequest, Outcome, SourceState, StoreStatus};
+use crate::{KeyedRequest, Outcome, SourceState, StoreStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterStore {
@@ -75,16 +75,5 @@ impl StoreAlteration {
     /// The idempotent request whose only effect this is. Only the state of a move has one.
     pub fn request(&self) -> Option<&KeyedRequest> {
         if let Self::Receive { request, .. } = self { Some(request) } else { None }
-    }
-
-    /// The level that the state must have before this may be proposed.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Complete { .. } | Self::SetLimit { .. } | Self::Count { .. } => FeatureLevel::STORE_SIZES,
-            Self::CompleteCopy { .. } => FeatureLevel::STORE_COPIES,
-            Self::MakeReadOnly { .. } | Self::Promote => FeatureLevel::READ_ONLY_STORES,
-            Self::SetState(_) => FeatureLevel::STORE_STATES,
-            Self::Receive { .. } => FeatureLevel::MOVED_STATE,
-        }
     }
 }

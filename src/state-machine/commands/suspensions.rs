@@ -9,7 +9,7 @@ use quorate_core::model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, Outcome, Proposal, Refusal};
+use crate::{Outcome, Proposal, Refusal};
 
 /// A change to the suspensions of some subjects, all or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,16 +37,6 @@ pub enum SuspensionChange {
     },
     /// Like `Suspend`, but leaves a suspension that lasts longer as it is: for whoever may not resume.
     Extend(Arc<SuspensionTerms>),
-}
-
-impl SuspensionChange {
-    /// The level that the state must have before this may be proposed.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Suspend(_) | Self::Resume { .. } | Self::Expire { .. } => FeatureLevel::SUSPENSIONS,
-            Self::Extend(_) => FeatureLevel::SUSPENSION_EXTENSIONS,
-        }
-    }
 }
 
 impl ChangeSuspensions {
