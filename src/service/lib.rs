@@ -40,6 +40,7 @@ mod schema_versions;
 mod services;
 mod shadow;
 mod sources;
+mod stale_streams;
 mod stores;
 mod stream_sender;
 mod suspensions;

@@ -4,8 +4,6 @@
 //! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
 //! A watcher that reads nothing keeps its position but no data, and gets an error after a while.
 //!
-//! A node that is staler than the maximum staleness ends its watches: their silence would say that nothing has changed.
-//!
 //! What a watcher has read is charged to the memory for unread answers. A watcher that gets no memory for a transaction drops the
 //! transaction, waits for its reader and then for memory, and reads the transaction again.
 
@@ -21,7 +19,6 @@ use quorate_core::model::{
     WriteRecord, limits,
 };
 use quorate_core::mutant::Mutant;
-use quorate_runtime::clock::monotonic;
 use quorate_runtime::sharing::{Client, UnreadBytes};
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::time::MissedTickBehavior;
@@ -32,6 +29,7 @@ use crate::answer_bytes::StreamItem;
 use crate::backend::Backend;
 use crate::consistency::lost;
 use crate::overload::EvaluationPool;
+use crate::stale_streams::until_stale;
 use crate::stores::require_live;
 use crate::stream_sender::{FREE_BYTES, StreamError, StreamReceiver, StreamSender};
 use crate::tuples::validation;
@@ -54,10 +52,6 @@ const ROWS_AT_ONCE: usize = if cfg!(test) { 700 } else { 50_000 };
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// After this long without changes, the last checkpoint is repeated, since proxies end silent streams.
 const LONGEST_SILENCE: Duration = if cfg!(test) { Duration::from_millis(200) } else { Duration::from_secs(20) };
-/// How long a node that seems too stale has to confirm its state, as after a pause of its process.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Shortest interval between two looks at the age of the node's state.
-const MIN_AGE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
@@ -183,7 +177,7 @@ impl WatchService {
                 let ended = tokio::select! {
                     biased;
                     ended = watcher.run(&sender, from, snapshot) => ended,
-                    error = watcher.until_stale() => Err(Some(error)),
+                    error = until_stale(&*watcher.views, store) => Err(Some(error)),
                 };
                 sender.end(ended);
             }));
@@ -287,26 +281,6 @@ impl Watcher {
                     waited.map_err(Some)?;
                     sent = Box::pin(self.send_changes(events, sent)).await?;
                 }
-            }
-        }
-    }
-
-    /// Returns the error of the watch once this node is staler than the maximum staleness.
-    async fn until_stale(&self) -> Error {
-        let ceiling = self.views.ceiling();
-        let time_left = || ceiling.checked_sub(self.views.age()?);
-        loop {
-            tokio::time::sleep(time_left().unwrap_or_default().max(MIN_AGE_INTERVAL)).await;
-            if time_left().is_some() {
-                continue;
-            }
-            let confirmed = self.views.view(self.store, Requirement::MinimizeLatency, monotonic() + CONFIRM_TIMEOUT);
-            if let Err(cause) = confirmed.await {
-                let message = format!(
-                    "this node may have missed changes for over {ceiling:?} ({}); continue at another one, after the last token",
-                    cause.message
-                );
-                return Error::new(ErrorCode::Unavailable, message);
             }
         }
     }

@@ -89,6 +89,12 @@ pub struct AwaitArgs {
     revocations: NoWaitArgs,
 }
 
+impl From<NoWaitArgs> for AwaitArgs {
+    fn from(revocations: NoWaitArgs) -> Self {
+        Self { await_enforced: false, revocations }
+    }
+}
+
 impl AwaitArgs {
     /// For a write that takes no access away.
     pub const NO_WAIT: Self = Self { await_enforced: false, revocations: NoWaitArgs { no_wait: true } };

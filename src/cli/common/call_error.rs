@@ -27,6 +27,8 @@ impl From<CallError> for Failure {
                 "no API key was given",
             );
         let mut failure = match error.fault() {
+            // The write is stored, and the message says how to keep waiting.
+            _ if error.is_not_enforced() => failure,
             Fault::Tls => failure.hint(TLS_HINT),
             Fault::TlsWithoutGrpc | Fault::WrongServer => failure.hint(PORT_HINT),
             Fault::NotHttp2 | Fault::ClosedBeforeCall | Fault::HungUp => failure.hint(CLOSED_HINT),
@@ -110,7 +112,7 @@ fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
         (_, Some("UNKNOWN_SOURCE")) => Some("`quorate connect sources register MAPPING` creates a source"),
         (_, Some("UNKNOWN_SCHEMA_VERSION")) => Some("`quorate schema versions` shows the existing versions"),
         // The message itself says what to do.
-        (_, Some("UNKNOWN_NODE" | "NOT_ENFORCED")) => None,
+        (_, Some("UNKNOWN_NODE")) => None,
         (Code::NotFound, _) => Some("is there a schema? `quorate schema write FILE` writes one"),
         (Code::Unavailable, _) => {
             Some("`quorate cluster status` shows whether there is a leader; try again, or another --endpoint")

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{
-    Connection, ConnectionArgs, DEFAULT_TIMEOUT, WatchEvent, WatchEvents, WatchOptions, begun,
+    Connection, ConnectionArgs, DEFAULT_TIMEOUT, ServingNode, WatchEvent, WatchEvents, WatchOptions, begun,
 };
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_line};
@@ -282,6 +282,7 @@ pub(super) struct OutputClient {
 /// The relationships that some queries depend on, from one node.
 pub(super) struct Scope {
     messages: Streaming<FollowResponse>,
+    node: ServingNode,
     /// The sender for requests to the node. Dropping it would end the stream.
     _requests: mpsc::Sender<FollowRequest>,
 }
@@ -336,7 +337,12 @@ impl MessageStream<Message> for Scope {
                 Err(status) => break status,
             }
         };
-        Err(ended(CallError::in_stream(status)))
+        let error = CallError::in_stream(status);
+        // A stale node would accept the next stream too.
+        if error.is_of_unavailable_node() {
+            self.node.pass_over(error.message());
+        }
+        Err(ended(error))
     }
 }
 
@@ -373,10 +379,11 @@ impl StoreApi for OutputClient {
             let mut node = node.edges().max_decoding_message_size(SCOPE_BYTES);
             async move {
                 let stream = begun(node.follow(ReceiverStream::new(receiver))).await?;
-                Ok(stream.map(|messages| Scope { messages, _requests: requests }))
+                Ok(stream.map(|messages| (messages, requests)))
             }
         });
-        stream.await.map_err(ended)
+        let (messages, requests) = stream.await.map_err(ended)?;
+        Ok(Scope { messages, node: self.streams.serving(), _requests: requests })
     }
 }
 

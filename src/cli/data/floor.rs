@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Subcommand;
+use quorate_cli_common::await_enforced::NoWaitArgs;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
@@ -50,6 +51,8 @@ enum FloorCommand {
         /// TYPE=fully-consistent, or TYPE=TIME for the maximum staleness: 250ms, 5s, 2m
         #[arg(required = true, value_name = "TYPE=FLOOR", value_parser = parse_assignment)]
         floors: Vec<FloorAssignment>,
+        #[command(flatten)]
+        waits: NoWaitArgs,
     },
     /// Remove the minimum consistency of object types
     #[command(after_help = UNSET_EXAMPLES)]
@@ -66,12 +69,12 @@ enum FloorCommand {
 pub(super) async fn run(args: FloorArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
     match args.command {
-        FloorCommand::Set { floors } => {
+        FloorCommand::Set { floors, waits } => {
             let names: Vec<String> = floors.iter().map(|floor| floor.object_type.to_string()).collect();
             let apply = |all: &mut FloorsByType| {
                 all.extend(floors.iter().map(|floor| (floor.object_type.to_string(), floor.least)));
             };
-            change(connection, &apply, &names).await
+            change(&waits.ask(connection), &apply, &names).await
         }
         FloorCommand::Unset { types } => {
             let apply = |all: &mut FloorsByType| all.retain(|name, _| !types.iter().any(|gone| gone.as_str() == name));

@@ -149,10 +149,10 @@ async fn send_parts(
         let clusters = [unawaited.open(TIMEOUT)?, awaited.open(TIMEOUT)?];
         let needs_room = target.is_in_all_stores() && subjects.len() > limits::SUSPENDED_PER_CALL;
         let parts = subjects.chunks(limits::SUSPENDED_PER_CALL / if needs_room { 2 } else { 1 });
-        let count = parts.len();
         let mut zookie = String::new();
-        for (number, part) in parts.enumerate() {
-            let sent = send(&clusters[usize::from(number + 1 == count)], target, to_wire(target, part)).await;
+        for part in parts {
+            // A failed wait ends the command, so only the last call waits by itself.
+            let sent = send(&clusters[usize::from(done + part.len() == total)], target, to_wire(target, part)).await;
             zookie = sent.map_err(|failure| match done {
                 0 => failure,
                 _ => failure.at(format_args!("after the first {done} of {total} subjects")),
@@ -164,7 +164,7 @@ async fn send_parts(
     Ok(writes)
 }
 
-/// Prints the result of the `writes` of [`send_parts`], and waits for them if that was asked for.
+/// Prints the result of the `writes` of [`send_parts`], and waits for those that have not waited by themselves.
 async fn finish(
     awaits: AwaitArgs,
     writes: &[(ConnectionArgs, String)],

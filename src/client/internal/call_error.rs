@@ -280,6 +280,11 @@ impl CallError {
         }
     }
 
+    /// Whether a node has answered that it cannot serve now: it is stale, stopping or without a quorum.
+    pub fn is_of_unavailable_node(&self) -> bool {
+        self.code() == Code::Unavailable && self.reason().is_some() && self.detail("store_state").is_none()
+    }
+
     /// Whether a proxy has answered that it cannot reach its node.
     pub(crate) fn is_bad_gateway(&self) -> bool {
         self.is_answer() && self.code() == Code::Unavailable && self.reason().is_none()
@@ -416,7 +421,6 @@ impl CallError {
     pub fn is_refusal(&self) -> bool {
         self.delivery == Delivery::Answered
             && !self.outcome_unknown()
-            && !self.is_not_enforced()
             && self.wrong_server().is_none()
             && matches!(
                 self.status.code(),

@@ -115,7 +115,7 @@ impl ServingNode {
     }
 
     /// Lets later calls begin at another node.
-    pub(crate) fn pass_over(&self, cause: &str) {
+    pub fn pass_over(&self, cause: &str) {
         self.failover.pass_over(self.at, cause);
     }
 }

@@ -14,7 +14,7 @@ use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::metadata;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::call_error::CallError;
 use super::failover::{MAX_TIMEOUT, ServingNode};
@@ -159,8 +159,8 @@ impl ResumingWatch {
         if has_served {
             self.reset_patience();
         }
-        // Such a node is stale or stopping, and would hold the next stream until its deadline.
-        if error.code() == Code::Unavailable && error.reason().is_some() {
+        // Such a node would hold the next stream until its deadline.
+        if error.is_of_unavailable_node() {
             stream.node.pass_over(error.message());
         } else if !has_served && may_resume(&error) {
             stream.node.pass_over("it has ended a watch at once");

@@ -36,7 +36,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a node has to respond before the leader is asked about it. Most do.
 const SILENT_AFTER: Duration = Duration::from_millis(20);
-/// Pause before a node that lacks the write is asked again whether it is stale.
+/// Pause before a node that lacks the write is asked again whether it is stale, and the leader whether it has stopped.
 const STALE_PAUSE: Duration = Duration::from_millis(250);
 /// The clock of another node may be slower than this one by one part in this many.
 const DRIFT: u32 = 20;
@@ -184,20 +184,17 @@ impl EnforcementPoints {
 
     /// Returns once the state of a node is too old to answer from, if it lacks the entry at `at`.
     async fn wait_out(self: &Arc<Self>, node_id: NodeId, at: Revision, max_wait: Duration) {
-        let latest = monotonic() + max_wait;
-        let waited = async {
-            sleep(SILENT_AFTER).await;
-            loop {
-                if self.leader.current().is_some() {
-                    let asked = PointRequest::Silence { node_id, at };
-                    if let Some(Ok(silence)) = self.ask_leader::<NodeSilence>(&asked, latest).await {
-                        return sleep(max_wait.saturating_sub(silence)).await;
-                    }
-                }
-                sleep(RETRY_PAUSE).await;
+        let mut end = monotonic() + max_wait;
+        let mut pause = SILENT_AFTER;
+        // The leader is asked again, since the node may report its stop meanwhile.
+        while timeout_at(end.into(), sleep(pause)).await.is_ok() {
+            let asked = PointRequest::Silence { node_id, at };
+            pause = RETRY_PAUSE;
+            if let Some(Ok(silence)) = self.ask_leader::<NodeSilence>(&asked, end).await {
+                end = end.min(monotonic() + max_wait.saturating_sub(silence));
+                pause = STALE_PAUSE;
             }
-        };
-        let _ = timeout_at(latest.into(), waited).await;
+        }
     }
 
     /// Returns once a node has said that its state is too old to answer from, and that its next answer will have the entry at `at`.

@@ -37,6 +37,7 @@ use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, ne
 use super::session::{PointSession, stopping};
 use crate::Call;
 use crate::backend::{Backend, ReadContext, STORE_STATE};
+use crate::stale_streams::until_stale;
 use crate::stores::require_live;
 use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 
@@ -112,6 +113,16 @@ impl EnforcementService {
                 awaited: self.backend.points().map(|points| points.awaited()),
                 wanted: wanted.subscribe(),
             };
+            let (views, mut registration) = (Arc::clone(&follower.views), connected.subscribe());
+            // A registered point has its lease as a bound. An output never registers.
+            let stale = async move {
+                tokio::select! {
+                    biased;
+                    () = registration.wait_for(Option::is_some).map(drop) => {}
+                    error = until_stale(&*views, call.store) => return Err(Some(error)),
+                }
+                std::future::pending().await
+            };
             let session = PointSession::new(&self.backend, call, follow, wanted, connected, account, window);
             let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
             let end = self.backend.stopping.clone();
@@ -131,6 +142,7 @@ impl EnforcementService {
                     parts.push(sender.over().map(Err).boxed());
                     parts.push(session.run(&sender, messages).map(Err).boxed());
                     parts.push(feed.boxed());
+                    parts.push(stale.boxed());
                     parts.next().await.expect("no part has ended before")
                 };
                 sender.end(ended);

@@ -8,9 +8,11 @@ use quorate_client::{Check, ErrorKind, Object, Write};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpListener;
+use tokio_stream::StreamExt as _;
 use tonic::{Code, Request};
 
 use crate::harness::wire::authzed::{Consistency, Cursor, ReadRelationshipsRequest, WriteRelationshipsRequest};
+use crate::harness::wire::cluster::{FollowRequest, FollowScope, PointQuestion, follow_request};
 use crate::harness::{
     Client, Cluster, KEY, Proxy, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, delete, eventually, exchange, filter,
     fully, minimize, run_at, touch, within,
@@ -152,6 +154,7 @@ async fn commands_and_the_rust_client_wait_for_each_write_that_can_take_access_a
         "relationship delete document:plan#viewer@user:tom",
         "relationship delete --resource-type document --relation owner --in-steps --yes",
         "subject suspend user:eve --reason test",
+        "floor set document=1m",
         &format!("relationship import {bans}"),
         &format!("schema write {schema}"),
     ] {
@@ -160,6 +163,21 @@ async fn commands_and_the_rust_client_wait_for_each_write_that_can_take_access_a
         let ran = run(line, &["--no-wait"]).await;
         assert_eq!(ran.code, Some(0), "{line}: {ran:?}");
     }
+
+    assert_eq!(run("store create other", &[]).await.code, Some(0));
+    // A failed wait keeps neither a later store from its suspensions, nor a later batch from its bans.
+    assert_eq!(run("subject suspend user:eve --reason test --store other --no-wait", &[]).await.code, Some(0));
+    let listed = [run("subject list --json", &[]).await.out, run("subject list --json --store other", &[]).await.out];
+    let leavers = file("leavers.jsonl", &listed.concat().replace("user:eve", "user:ida"));
+    let ran = run(&format!("subject suspend --file {leavers} --reason test"), &["--timeout", "2s"]).await;
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    assert!(run("subject list --store other", &[]).await.out.contains("user:ida"));
+    let bans = file("bans.txt", "document:b#banned@user:ann\ndocument:b#banned@user:bob");
+    let ran = run(&format!("relationship import {bans} --batch 1 --in-flight 1"), &["--timeout", "2s"]).await;
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    assert_eq!(cluster.client(0).read(filter("document:b"), None).await.expect("readable").0.len(), 2);
+    let ran = run("store delete other --yes", &["--timeout", "2s", "--json"]).await;
+    assert!(ran.code == Some(1) && ran.err.contains("NOT_ENFORCED"), "{ran:?}");
 
     let (plan, una) = (Object::new("document", "plan"), Object::new("user", "una"));
     let ban = || Write::new().touch(&plan, "banned", &una);
@@ -240,4 +258,24 @@ async fn the_watch_command_leaves_a_stale_node_and_repeats_nothing() {
     proxy.cut();
     cluster.client(0).write([delete(GRANT)]).await.expect("valid");
     assert_eq!(next_change().await, format!("delete {GRANT}"));
+}
+
+/// An output of permission tables follows without a lease, which would bound the age of its copy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_node_ends_the_stream_of_a_follower_that_has_not_registered() {
+    let mut cluster = form(1, 2000).await;
+    let (learner, proxy) = add_learner_behind_proxy(&mut cluster, &[]).await;
+    let question = PointQuestion { resource_type: "document".to_owned(), permission: "view".to_owned() };
+    let scope = FollowScope { questions: vec![question], knows_suspensions: true, ..FollowScope::default() };
+    let scope = FollowRequest { message: Some(follow_request::Message::Scope(scope)) };
+    let requests = tokio_stream::once(scope).chain(tokio_stream::pending());
+    let mut stream = cluster.client(learner).edges.follow(requests).await.expect("it begins").into_inner();
+
+    proxy.cut();
+    cluster.client(0).write([delete(GRANT)]).await.expect("valid");
+    let end = async {
+        while stream.message().await?.is_some() {}
+        Ok::<_, tonic::Status>(())
+    };
+    assert_eq!(within("the end", SETTLE_LIMIT, end).await.map_err(|status| status.code()), Err(Code::Unavailable));
 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};
 
 use clap::Subcommand;
+use quorate_cli_common::await_enforced::{AwaitArgs, NoWaitArgs};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, confirm, print_answer, print_line, table};
@@ -284,6 +285,8 @@ struct DeleteArgs {
     /// Delete without asking
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    waits: NoWaitArgs,
 }
 
 /// Asks the person at the terminal, and returns the store that they agreed to delete.
@@ -316,7 +319,9 @@ async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, F
     let answer = cluster.write(async |node| node.stores().delete_store(request.clone()).await).await?;
     let store = require_store(answer.store)?;
     let document = json!({ "deleted": to_json(&store), "zookie": answer.zookie });
-    print_answer(connection.json, document, format_args!("store {} deleted; its id was {}", store.name, store.id))
+    let text = format!("store {} deleted; its id was {}", store.name, store.id);
+    // The zookie is one of the default store, whose wait covers all nodes.
+    AwaitArgs::from(args.waits).done(&connection.without_store(), &answer.zookie, document, text).await
 }
 
 /// The store as JSON.

@@ -18,5 +18,7 @@ pub use calls::Connection;
 pub use node_client::{NodeClient, OpenfgaClient};
 pub use openfga_errors::with_grpc_code;
 pub use past_query::PastQuery;
-pub use quorate_client::internal::{DEFAULT_TIMEOUT, WatchEvent, WatchEvents, WatchOptions, resuming_watch};
+pub use quorate_client::internal::{
+    DEFAULT_TIMEOUT, ServingNode, WatchEvent, WatchEvents, WatchOptions, resuming_watch,
+};
 pub use streams::{NO_TIME_LIMIT, arriving, begun};

@@ -1,6 +1,6 @@
 //! Opens the streams of a command's watch. The connection's pings notice a frozen node.
 
-use quorate_client::internal::{OpenWatch, WatchAttempt, WatchEvents, WatchOptions, resuming_watch};
+use quorate_client::internal::{OpenWatch, ServingNode, WatchAttempt, WatchEvents, WatchOptions, resuming_watch};
 use quorate_wire::authzed::v1::WatchResponse;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -10,6 +10,11 @@ use super::streams::begun;
 use crate::call_error::CallError;
 
 impl Connection {
+    /// The node that has accepted the last stream.
+    pub fn serving(&self) -> ServingNode {
+        self.failover.serving()
+    }
+
     /// Watches a Quorate cluster, at whichever node serves the watch.
     pub fn watch(&self, options: WatchOptions) -> WatchEvents {
         let cluster = self.clone();
@@ -17,7 +22,7 @@ impl Connection {
             let cluster = cluster.clone();
             Box::pin(async move {
                 let responses = cluster.read(|node| begun(call_watch(node, &attempt))).await?;
-                Ok(OpenWatch::new(responses, cluster.failover.serving()))
+                Ok(OpenWatch::new(responses, cluster.serving()))
             })
         })
     }
@@ -25,7 +30,7 @@ impl Connection {
     /// Opens one stream at any server. SpiceDB may accept a stream only with the first change, so there is no time limit.
     pub async fn open_watch(&self, attempt: WatchAttempt) -> Result<OpenWatch, CallError> {
         let responses = self.read(|node| call_watch(node, &attempt)).await?;
-        Ok(OpenWatch::new(responses, self.failover.serving()))
+        Ok(OpenWatch::new(responses, self.serving()))
     }
 }
 

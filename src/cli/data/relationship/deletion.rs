@@ -38,7 +38,7 @@ const STEP: u32 = 1_000;
 
 /// The failure of a command that is stopped while it waits for the enforcement points.
 pub(super) fn interrupted_wait(exit: Exit, connection: &ConnectionArgs, zookie: &str) -> Failure {
-    const MESSAGE: &str = "interrupted before every enforcement point decided by the deletion";
+    const MESSAGE: &str = "interrupted before every enforcement point decided by the change";
     Failure::with_exit(exit, MESSAGE).hint(keep_waiting(connection, zookie))
 }
 

@@ -9,10 +9,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_cli_common::await_enforced::NoWaitArgs;
+use quorate_cli_common::await_enforced::{NoWaitArgs, require_enforced};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::id_spelling;
@@ -28,6 +28,7 @@ use quorate_validation::text_format::line_reader::LineError;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use tokio::runtime::Handle;
 
+use super::deletion::interrupted_wait;
 use super::format::{self, AddressCase, Capitals, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
 use super::import_batches::InFlightBatches;
@@ -129,6 +130,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let cluster = &cluster;
     // Unlike the summary, this includes batches after a refused one, and the parts of a batch.
     let stored = &AtomicU64::new(0);
+    let needs_wait = &AtomicBool::new(false);
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
             let items = values.last_values(items).await;
@@ -138,6 +140,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
             let sent = import_batches::send(cluster, request).await;
             sent.inspect(|sent| {
                 stored.fetch_add(items.len() as u64, Ordering::Relaxed);
+                needs_wait.fetch_or(sent.needs_wait, Ordering::Relaxed);
                 sent.zookie.iter().for_each(|zookie| written.add(&zookie.token));
             })
         };
@@ -244,6 +247,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
             note(format_args!("there are no relationships in {file}"));
         }
     }
+    if needs_wait.load(Ordering::Relaxed) {
+        tokio::select! {
+            waited = require_enforced(connection, &summary.zookie) => drop(waited?),
+            () = interrupt.asked() => return Err(interrupted_wait(interrupt.exit(), connection, &summary.zookie)),
+        }
+    }
     Ok(Exit::Done)
 }
 
@@ -329,6 +338,7 @@ mod tests {
             in_flight: 8,
             dry_run: false,
             reason: ReasonArgs::default(),
+            waits: NoWaitArgs::default(),
         };
         for (has_begun, is_written) in [(false, false), (true, true)] {
             let error = CallError::new(CallKind::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));

@@ -124,6 +124,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// The result of a batch that was written.
 pub(super) struct WrittenBatch {
     pub(super) zookie: Option<ZedToken>,
+    /// Whether it can take access away, and was not enforced before its deadline.
+    pub(super) needs_wait: bool,
     /// The time from the first attempt to the answer.
     pub(super) took: Duration,
     /// The number of attempts after the first.
@@ -133,7 +135,12 @@ pub(super) struct WrittenBatch {
 impl WrittenBatch {
     /// Combines this result with `later`, which was sent after it.
     pub(super) fn and(self, later: Self) -> Self {
-        Self { zookie: later.zookie, took: self.took + later.took, retries: self.retries + later.retries }
+        Self {
+            zookie: later.zookie,
+            needs_wait: self.needs_wait || later.needs_wait,
+            took: self.took + later.took,
+            retries: self.retries + later.retries,
+        }
     }
 }
 
@@ -147,8 +154,13 @@ pub(super) async fn send(cluster: &Connection, request: WriteRelationshipsReques
     loop {
         let attempt =
             cluster.write_once(&key, async |node| node.permissions().write_relationships(request.clone()).await).await;
+        let written = |zookie, needs_wait| WrittenBatch { zookie, needs_wait, took: started.elapsed(), retries };
         match attempt {
-            Ok(answer) => return Ok(WrittenBatch { zookie: answer.written_at, took: started.elapsed(), retries }),
+            Ok(answer) => return Ok(written(answer.written_at, false)),
+            // The batch is stored, and later ones may have bans too.
+            Err(error) if error.is_not_enforced() => {
+                return Ok(written(error.detail("zookie").map(|token| ZedToken { token }), true));
+            }
             Err(error) if error.is_transient() && retries + 1 < MAX_ATTEMPTS => {
                 notes.note(error.to_string());
                 tokio::time::sleep(BACKOFF.nth(retries)).await;

@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(summary.last_line(), 7);
         for (number, batch) in Batches::<_, Tuple>::new(text.as_bytes(), 1, Duplicates::Drop, 0).enumerate() {
             let zookie = Some(ZedToken { token: format!("z{number}") });
-            let sent = WrittenBatch { zookie, took: Duration::from_millis(10), retries: 1 };
+            let sent = WrittenBatch { zookie, needs_wait: false, took: Duration::from_millis(10), retries: 1 };
             summary.add(&batch.unwrap(), sent);
         }
         let json = summary.json(Duration::from_secs(2));

@@ -88,7 +88,7 @@ mod tests {
                 if is_wrong {
                     Err(CallError::new(CallKind::KeyedWrite, "a:1", Status::new(code, "said")))
                 } else {
-                    Ok(WrittenBatch { zookie: None, took: Duration::ZERO, retries: 0 })
+                    Ok(WrittenBatch { zookie: None, needs_wait: false, took: Duration::ZERO, retries: 0 })
                 }
             }
         })

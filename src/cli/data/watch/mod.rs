@@ -5,6 +5,8 @@
 
 mod print;
 
+use std::time::Duration;
+
 use futures::StreamExt as _;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, WatchEvent, WatchOptions};
@@ -34,6 +36,9 @@ continue. Without --zookie, the watch begins now. If a node fails, the watch con
 changes. Ctrl-C stops it and prints the zookie from which to continue.
 
 Written relationships are shown as touches, whether or not they existed.";
+
+/// The pause before a cluster without a quorum is asked again for its newest state.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The arguments of `quorate watch`.
 #[derive(Debug, clap::Args)]
@@ -91,8 +96,15 @@ pub(super) async fn run(mut args: WatchArgs) -> Result<Exit, Failure> {
 
 /// Returns the newest state, so that even a watch that is interrupted before its first message misses no changes.
 async fn newest_zookie(cluster: &Connection) -> Result<String, Failure> {
-    let floors = cluster.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await).await?;
-    Ok(floors.read_at.unwrap_or_default().token)
+    let mut notes = WaitNotes::default();
+    loop {
+        match cluster.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await).await {
+            Ok(floors) => return Ok(floors.read_at.unwrap_or_default().token),
+            Err(error) if error.is_of_unavailable_node() => notes.note(error.to_string()),
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 /// Returns the state at `time`.
@@ -132,7 +144,9 @@ impl Watch {
                     }
                 }
                 // An error in the first attempt is probably caused by the command line.
-                WatchEvent::Interrupted(error) if !was_opened => return Err(error.into()),
+                WatchEvent::Interrupted(error) if !was_opened && !error.is_of_unavailable_node() => {
+                    return Err(error.into());
+                }
                 WatchEvent::Interrupted(error) => match &mut notes {
                     Some(notes) => notes.note(error.to_string()),
                     None => {
