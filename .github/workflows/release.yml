@@ -19,7 +19,7 @@ jobs:
     # Two optimised builds, and the training between them.
     timeout-minutes: 300
     # A binary that is built on a later Debian needs a later glibc than `make dist` accepts.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }

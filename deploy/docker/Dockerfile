@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # From the root of the sources: docker build -f deploy/docker/Dockerfile -t quorate .
 # Both stages are of one Debian release: the binary needs a C library no older than the one that it was built with.
-FROM rust:1.95-slim-trixie AS build
+FROM rust:1.100-slim-trixie AS build
 # RocksDB is C++, and bindgen reads its headers with libclang.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends g++ libclang-dev \

@@ -269,7 +269,8 @@ async fn an_awaited_write_that_is_not_enforced_fails_with_its_zookie_even_after_
     let unsure = MockNode::start([fail(ErrorCode::OutcomeUnknown, Effect::Unknown)]).await;
     let late = model::Error::new(ErrorCode::NotEnforced, "why").with("zookie", ZOOKIE);
     let late = MockNode::start([Reply::Fail(to_status(late))]).await;
-    let error = client([&unsure.endpoint, &late.endpoint], LONG).write(&write().await_enforced()).await.unwrap_err();
+    let client = client([&unsure.endpoint, &late.endpoint], LONG).with_timeout(LONG);
+    let error = client.write(&write().await_enforced()).await.unwrap_err();
     assert_eq!((error.kind(), error.zookie(), error.effect()), (ErrorKind::NotEnforced, Some(ZOOKIE), Effect::Unknown));
     assert_eq!(late.received("quorate-await"), ["required"]);
 }

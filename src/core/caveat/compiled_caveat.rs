@@ -190,7 +190,7 @@ impl Caveat {
         arguments: impl IntoIterator<Item = Option<ArgumentValue>>,
         steps: &mut u64,
     ) -> Result<CaveatOutcome, EvaluationError> {
-        let values: SmallVec<[Option<Value>; 4]> = arguments.into_iter().map(|it| it.map(|it| it.0)).collect();
+        let values: SmallVec<Option<Value>, 4> = arguments.into_iter().map(|it| it.map(|it| it.0)).collect();
         self.run(&values, true, steps)
     }
 

@@ -402,7 +402,7 @@ pub(super) struct Inner {
     pub(super) children: Children,
 }
 
-pub(super) type Children = SmallVec<[Child; INNER + 1]>;
+pub(super) type Children = SmallVec<Child, { INNER + 1 }>;
 
 #[derive(Debug, Clone)]
 pub(super) enum Node {

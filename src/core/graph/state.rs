@@ -151,7 +151,7 @@ impl State {
 
     /// Adds relationships, or replaces them. Of several versions of one, the last counts.
     pub(super) fn put(&mut self, tuples: &[&Tuple], written_at: Revision) -> Result<(), GraphFull> {
-        let mut entries: SmallVec<[Entry; 1]> = SmallVec::with_capacity(tuples.len());
+        let mut entries: SmallVec<Entry, 1> = SmallVec::with_capacity(tuples.len());
         let mut previous = Previous::default();
         for some in tuples.chunks(PREFETCHED_TUPLES) {
             if some.len() > 1 {
@@ -164,7 +164,7 @@ impl State {
         // An unqualified relationship may replace a qualified one of the same run.
         let from_first_qualified = entries.iter().zip(tuples).skip_while(|(entry, _)| !entry.is_qualified());
         let new: Vec<_> = from_first_qualified.map(|(entry, tuple)| (entry.key(), &tuple.qualifiers)).collect();
-        let mut turned: SmallVec<[Entry; 1]> = entries.iter().map(|entry| entry.turned()).collect();
+        let mut turned: SmallVec<Entry, 1> = entries.iter().map(|entry| entry.turned()).collect();
         let Self { ids, kinds, by_resource, by_subject, .. } = self;
         let sorter = |order| EntryOrder { order, ids, kinds };
         let mut old = Vec::new();
@@ -192,11 +192,11 @@ impl State {
     /// Removes relationships. Returns how many of them existed.
     pub(super) fn delete(&mut self, keys: &[TupleKey]) -> usize {
         let known = keys.iter().filter_map(|key| self.entry_key(Probe::of(key), &mut ProbeHint::Unknown));
-        let mut wanted: SmallVec<[Entry; 1]> = known.map(Entry::wanted).collect();
+        let mut wanted: SmallVec<Entry, 1> = known.map(Entry::wanted).collect();
         if wanted.is_empty() {
             return 0;
         }
-        let mut turned: SmallVec<[Entry; 1]> = wanted.iter().map(|entry| entry.turned()).collect();
+        let mut turned: SmallVec<Entry, 1> = wanted.iter().map(|entry| entry.turned()).collect();
         let Self { ids, kinds, by_resource, by_subject, .. } = self;
         let sorter = |order| EntryOrder { order, ids, kinds };
         let before = by_resource.len();

@@ -72,7 +72,7 @@ impl GraphWriter {
 
     fn put_all<'a>(&mut self, at: Revision, tuples: impl Iterator<Item = &'a Tuple>) -> Result<(), GraphFull> {
         let scope = &self.next.scope;
-        let held: SmallVec<[&Tuple; 1]> =
+        let held: SmallVec<&Tuple, 1> =
             tuples.filter(|tuple| scope.holds(&tuple.key.resource.object_type, &tuple.key.relation)).collect();
         if !held.is_empty() {
             self.next.put(&held, at)?;

@@ -41,13 +41,13 @@ enum FrontierStep<'a> {
     Arrow(&'a Arrow),
 }
 
-type Steps = SmallVec<[Visited; 4]>;
+type Steps = SmallVec<Visited, 4>;
 
 /// The steps of a walk and the ways on from them, kept to reuse their memory.
 #[derive(Debug, Default)]
 pub(super) struct SearchState<'a> {
     steps: Steps,
-    leads: SmallVec<[FrontierEdge<'a>; 4]>,
+    leads: SmallVec<FrontierEdge<'a>, 4>,
 }
 
 /// A walk over everything that a pure member reaches.

@@ -69,7 +69,7 @@ impl Node {
 /// The numbers of ids. All types share them: a node's member determines the type.
 #[derive(Debug, Default)]
 pub(super) struct ObjectInterner {
-    ids: SmallVec<[ObjectId; INLINE_ENTRIES]>,
+    ids: SmallVec<ObjectId, INLINE_ENTRIES>,
     /// While there are few ids, they are found by comparing each.
     numbers: Option<Box<HashMap<ObjectId, ObjectIx>>>,
 }

@@ -11,7 +11,7 @@ pub(super) const INLINE_ENTRIES: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct SmallMap<K, V> {
-    few: SmallVec<[(K, V); INLINE_ENTRIES]>,
+    few: SmallVec<(K, V), INLINE_ENTRIES>,
     /// If there is one, it has all entries.
     many: Option<Box<HashMap<K, V>>>,
 }
@@ -87,7 +87,7 @@ impl<K: Copy + Eq + Hash, V> SmallMap<K, V> {
 
     /// The hash table, if one more entry does not fit into the list.
     fn large<'t>(
-        few: &mut SmallVec<[(K, V); INLINE_ENTRIES]>,
+        few: &mut SmallVec<(K, V), INLINE_ENTRIES>,
         many: &'t mut Option<Box<HashMap<K, V>>>,
     ) -> Option<&'t mut HashMap<K, V>> {
         if many.is_none() && few.len() == INLINE_ENTRIES {

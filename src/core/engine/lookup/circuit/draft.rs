@@ -236,7 +236,7 @@ impl Step<'_, '_> {
         }
         let usersets = relation.usersets.iter().filter(|userset| self.reach.contains(userset.member));
         let named = (relation.admits(kind) && subject.is_wildcard()).then(|| plan.subject_type(kind));
-        let mut types: SmallVec<[_; 4]> = usersets.map(|userset| userset.object_type).chain(named).collect();
+        let mut types: SmallVec<_, 4> = usersets.map(|userset| userset.object_type).chain(named).collect();
         types.sort_unstable();
         types.dedup();
         for subject_type in types {

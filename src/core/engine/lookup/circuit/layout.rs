@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::value::{Operator, Value};
 use crate::mutant::Mutant;
@@ -19,7 +19,7 @@ const MAX_PASSES: usize = 32;
 
 pub(super) type GateIx = u32;
 /// The values of the gates of one cycle, or of one gate outside of cycles.
-pub(super) type Values = SmallVec<[Value; 1]>;
+pub(super) type Values = SmallVec<Value, 1>;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Input {
@@ -39,7 +39,7 @@ pub(super) struct Gate {
     pub(super) operator: Operator,
     /// The result of the operands that are no gates.
     pub(super) constant: Value,
-    pub(super) inputs: SmallVec<[Input; 2]>,
+    pub(super) inputs: SmallVec<Input, 2>,
 }
 
 impl Gate {
@@ -150,7 +150,7 @@ impl Circuit {
         if cycle.len() == 1 {
             return outer;
         }
-        let mut values: Values = smallvec![Value::False; cycle.len()];
+        let mut values: Values = std::iter::repeat_n(Value::False, cycle.len()).collect();
         for keep in [Value::without_reasons, std::convert::identity] {
             let is_stable = (0..MAX_PASSES).any(|_| {
                 let mut is_stable = true;
@@ -168,7 +168,7 @@ impl Circuit {
                 is_stable
             });
             if !is_stable {
-                return smallvec![Value::UNKNOWN; cycle.len()];
+                return std::iter::repeat_n(Value::UNKNOWN, cycle.len()).collect();
             }
         }
         values
@@ -176,7 +176,7 @@ impl Circuit {
 }
 
 /// The strongly connected components, each after all that it reads, and the component of each gate. Tarjan's algorithm.
-fn components(gates: &[Gate]) -> (Vec<SmallVec<[GateIx; 1]>>, Vec<usize>) {
+fn components(gates: &[Gate]) -> (Vec<SmallVec<GateIx, 1>>, Vec<usize>) {
     const NONE: usize = usize::MAX;
     let (mut components, mut component_of) = (Vec::new(), vec![NONE; gates.len()]);
     // The gates that have no component yet, and the position of each gate there.
@@ -194,7 +194,7 @@ fn components(gates: &[Gate]) -> (Vec<SmallVec<[GateIx; 1]>>, Vec<usize>) {
                 open.push(input as GateIx);
             }
         } else if low == positions[gate] {
-            let component: SmallVec<[GateIx; 1]> = open.drain(low..).rev().collect();
+            let component: SmallVec<GateIx, 1> = open.drain(low..).rev().collect();
             component.iter().for_each(|gate| component_of[*gate as usize] = components.len());
             components.push(component);
         } else if let Some((_, _, outer_low)) = path.last_mut() {

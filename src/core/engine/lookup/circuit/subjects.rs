@@ -68,7 +68,7 @@ pub(super) struct SubjectCall {
 }
 
 /// How many inputs of a gate have each value.
-type Tally = SmallVec<[(Value, u32); 3]>;
+type Tally = SmallVec<(Value, u32), 3>;
 
 #[derive(Debug)]
 struct Baseline {
@@ -143,7 +143,7 @@ pub(super) struct SubjectCircuit {
     circuit: Circuit,
     root: GateIx,
     /// For each gate, the gates outside of its cycle that read it.
-    readers: Vec<SmallVec<[Input; 2]>>,
+    readers: Vec<SmallVec<Input, 2>>,
     /// The number of gates and inputs.
     size: usize,
     named: NamedSubjects,
@@ -190,8 +190,7 @@ impl SubjectCircuit {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let of_gate =
-            size_of::<(Gate, [GateIx; 2], SmallVec<[Input; 2]>)>() + self.baselines.len() * size_of::<Value>();
+        let of_gate = size_of::<(Gate, [GateIx; 2], SmallVec<Input, 2>)>() + self.baselines.len() * size_of::<Value>();
         let tallies: usize = self.baselines.iter().map(|baseline| baseline.tallies.capacity()).sum();
         self.circuit.gates.len() * of_gate
             + 2 * self.size * size_of::<Input>()
