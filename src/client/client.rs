@@ -1,6 +1,7 @@
 //! The client, its queries and its writes, and how every call is sent.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_convert::to_decision;
@@ -84,6 +85,7 @@ impl Client {
     /// # Errors
     /// If a node refuses the check, or none answers it in time.
     pub async fn check(&self, check: &Check) -> Result<Decision, Error> {
+        check.validity.require()?;
         let send = |channel: NodeChannel| {
             let request = check.request.clone();
             async move { permissions(channel).check_permission(request).await }
@@ -134,6 +136,7 @@ impl Client {
     /// If a node refuses the whole call, or none answers it in time. A check that fails alone has its error in the list.
     pub async fn check_bulk(&self, checks: &[Check]) -> Result<Vec<Result<Decision, Error>>, Error> {
         let Some(first) = checks.first() else { return Ok(Vec::new()) };
+        checks.iter().try_for_each(|check| check.validity.require())?;
         if let Some(at) = checks.iter().position(|check| check.contextual != first.contextual) {
             let message = format!(
                 "check {at} has other contextual relationships than check 0; give all checks the same, or make several calls"
@@ -172,6 +175,7 @@ impl Client {
     /// # Errors
     /// If a node refuses the lookup, or none finishes it in time.
     pub async fn lookup_resources(&self, lookup: &ResourceLookup) -> Result<Resources, Error> {
+        lookup.validity.require()?;
         let send = |channel: NodeChannel| {
             let request = lookup.request.clone();
             async move {
@@ -197,6 +201,7 @@ impl Client {
     /// # Errors
     /// If a node refuses the lookup, or none finishes it in time.
     pub async fn lookup_subjects(&self, lookup: &SubjectLookup) -> Result<Subjects, Error> {
+        lookup.validity.require()?;
         let send = |channel: NodeChannel| {
             let request = lookup.request.clone();
             async move {
@@ -221,8 +226,10 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// If a node refuses the filter, or none answers in time. Never run the query without its condition.
+    /// If a node refuses the filter, none answers in time, or no row is left because a caveat lacks a value. Never run the query
+    /// without its condition.
     pub async fn filter(&self, filter: &Filter) -> Result<Condition, Error> {
+        filter.validity.require()?;
         let send = |channel: NodeChannel| {
             let mut node = FilterServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
             let request = filter.request.clone();
@@ -263,7 +270,7 @@ impl Client {
                 }
             };
             let mut page = self.read(&[], send).await?;
-            all.extend(page.iter_mut().filter_map(|found| found.relationship.take()).map(Relationship));
+            all.extend(page.iter_mut().filter_map(|found| found.relationship.take()).map(Relationship::stored));
             if page.len() < PAGE_SIZE as usize {
                 return Ok(all);
             }
@@ -288,10 +295,13 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// If a node refuses the write, or none confirms it in time. See [`Error::effect`].
+    /// If the write has succeeded before, a node refuses it, or none confirms it in time. See [`Error::effect`].
     pub async fn write(&self, write: &Write) -> Result<String, Error> {
-        if write.has_empty_pattern_part {
-            return Err(Error::new(ErrorKind::InvalidInput, "a precondition has an empty type, id or relation"));
+        write.validity.require()?;
+        if write.has_succeeded.load(Ordering::Relaxed) {
+            let message =
+                "this `Write` has succeeded before, and a repetition would change nothing; build a new `Write`";
+            return Err(Error::new(ErrorKind::InvalidInput, message));
         }
         if self.metadata.contains_key(metadata::IDEMPOTENCY_KEY) {
             let message = "a write has its own idempotency key: set it with `Write::idempotency_key`, not as metadata";
@@ -306,6 +316,7 @@ impl Client {
             async move { permissions(channel).write_relationships(request).await }
         };
         let answer = self.store_and_wait(call, send).await?;
+        write.has_succeeded.store(true, Ordering::Relaxed);
         Ok(answer.into_inner().written_at.unwrap_or_default().token)
     }
 

@@ -61,7 +61,7 @@ impl fmt::Debug for Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A setting, a context, a pattern or an idempotency key cannot be used. Nothing was sent.
+    /// A setting, a context, a subject, a pattern or an idempotency key cannot be used. Nothing has changed.
     InvalidInput,
     /// No node could serve the call now: unreachable, without a leader, or overloaded. A later call may succeed.
     Unavailable,

@@ -109,6 +109,7 @@ impl Client {
     /// # Errors
     /// If a node refuses the check, or none answers it in time.
     pub async fn explain(&self, check: &Check) -> Result<Explanation, Error> {
+        check.validity.require()?;
         let send = |channel: NodeChannel| {
             let request = CheckPermissionRequest { with_tracing: true, ..check.request.clone() };
             async move { permissions(channel).check_permission(ProofForm::Typed.request(request)).await }
@@ -199,7 +200,7 @@ impl Step {
         };
         Self {
             excludes: step.exclusions % 2 == 1,
-            relationship: examined.relationship.map(Relationship),
+            relationship: examined.relationship.map(Relationship::stored),
             is_expired: examined.expired,
             call,
             values,

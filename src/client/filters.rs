@@ -2,12 +2,14 @@
 //! may see. `docs/develop/filters.md` has the rules.
 
 use quorate_wire::quorate::v1::filter_column::Type;
+use quorate_wire::quorate::v1::filter_plan::Kind;
 use quorate_wire::quorate::v1::{FilterColumn, FilterFormat, FilterResourcesRequest, FilterResourcesResponse};
 
 use crate::error::{Error, ErrorKind};
 use crate::query::query_options;
 use crate::relationships::Relationship;
 use crate::requests::Subject;
+use crate::validity::Validity;
 
 /// The language of a [`Condition`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -114,6 +116,7 @@ impl Column {
 pub struct Filter {
     pub(crate) request: FilterResourcesRequest,
     pub(crate) contextual: Vec<Relationship>,
+    pub(crate) validity: Validity,
 }
 
 impl Filter {
@@ -132,16 +135,17 @@ impl Filter {
             Dialect::Sqlite => FilterFormat::Sqlite,
             Dialect::Elasticsearch => FilterFormat::Elasticsearch,
         };
+        let Subject(subject, validity) = subject.into();
         let request = FilterResourcesRequest {
             resource_object_type: resource_type.into(),
             permission: permission.into(),
-            subject: Some(subject.into().0),
+            subject: Some(subject),
             format: format.into(),
             id_column: id.name,
             id_type: Some(id.storage),
             ..Default::default()
         };
-        Self { request, contextual: Vec::new() }
+        Self { request, contextual: Vec::new(), validity }
     }
 
     query_options!();
@@ -204,19 +208,25 @@ impl Condition {
         if text.is_empty() {
             return Err(Error::new(ErrorKind::Internal, "the answer has no condition"));
         }
+        let missing_context = response.missing_required_context;
+        if !missing_context.is_empty() && response.filter.is_some_and(|plan| plan.kind() == Kind::AlwaysDenied) {
+            let message =
+                format!("this filter would select no row, because the context lacks {}", missing_context.join(", "));
+            return Err(Error::new(ErrorKind::InvalidInput, message));
+        }
         Ok(Self {
             text,
             parameters,
             zookie: response.filtered_at.unwrap_or_default().token,
             is_incomplete: response.incomplete,
-            missing_context: response.missing_required_context,
+            missing_context,
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_wire::quorate::v1::SqlFilter;
+    use quorate_wire::quorate::v1::{FilterPlan, SqlFilter};
 
     use super::*;
 
@@ -227,5 +237,19 @@ mod tests {
             let response = FilterResourcesResponse { sql, ..Default::default() };
             assert_eq!(Condition::new(response).is_ok(), is_accepted, "{condition:?}");
         }
+    }
+
+    #[test]
+    fn a_filter_that_is_empty_for_lack_of_a_value_is_an_error() {
+        let condition = |kind: Kind, missing: &[&str]| {
+            Condition::new(FilterResourcesResponse {
+                sql: Some(SqlFilter { condition: "1 = 0".to_owned(), ..Default::default() }),
+                filter: Some(FilterPlan { kind: kind.into(), ..Default::default() }),
+                missing_required_context: missing.iter().map(ToString::to_string).collect(),
+                ..Default::default()
+            })
+        };
+        assert!(condition(Kind::AlwaysDenied, &["ip", "hour"]).unwrap_err().to_string().ends_with("lacks ip, hour"));
+        assert!(condition(Kind::AlwaysDenied, &[]).is_ok() && condition(Kind::Conditional, &["ip"]).is_ok());
     }
 }

@@ -32,6 +32,7 @@ mod settings;
 pub mod suspensions;
 #[cfg(test)]
 mod tests;
+mod validity;
 mod watch_streams;
 pub mod watches;
 

@@ -6,6 +6,7 @@ use quorate_wire::authzed::v1::LookupPermissionship;
 use crate::query::query_options;
 use crate::relationships::Relationship;
 use crate::requests::{Object, Subject};
+use crate::validity::Validity;
 
 /// The query for the resources on which a subject has a permission. Its default consistency is that of a
 /// [`Check`](crate::Check).
@@ -13,19 +14,21 @@ use crate::requests::{Object, Subject};
 pub struct ResourceLookup {
     pub(crate) request: wire::LookupResourcesRequest,
     pub(crate) contextual: Vec<Relationship>,
+    pub(crate) validity: Validity,
 }
 
 impl ResourceLookup {
     /// Asks for the resources of `resource_type` on which `subject` has `permission`.
     #[must_use]
     pub fn new(resource_type: impl Into<String>, permission: impl Into<String>, subject: impl Into<Subject>) -> Self {
+        let Subject(subject, validity) = subject.into();
         let request = wire::LookupResourcesRequest {
             resource_object_type: resource_type.into(),
             permission: permission.into(),
-            subject: Some(subject.into().0),
+            subject: Some(subject),
             ..Default::default()
         };
-        Self { request, contextual: Vec::new() }
+        Self { request, contextual: Vec::new(), validity }
     }
 
     query_options!();
@@ -65,6 +68,7 @@ impl Resources {
 pub struct SubjectLookup {
     pub(crate) request: wire::LookupSubjectsRequest,
     pub(crate) contextual: Vec<Relationship>,
+    pub(crate) validity: Validity,
 }
 
 impl SubjectLookup {
@@ -77,7 +81,7 @@ impl SubjectLookup {
             subject_object_type: subject_type.into(),
             ..Default::default()
         };
-        Self { request, contextual: Vec::new() }
+        Self { request, contextual: Vec::new(), validity: Validity::Valid }
     }
 
     query_options!();

@@ -105,6 +105,7 @@ macro_rules! query_options {
         /// a stored one with the same resource, relation and subject. A query may have 200.
         #[must_use]
         pub fn relationships(mut self, relationships: &[$crate::Relationship]) -> Self {
+            self.validity = relationships.iter().fold(self.validity, |validity, it| validity.and(it.1));
             self.contextual.extend_from_slice(relationships);
             self
         }

@@ -8,26 +8,34 @@ use quorate_convert::{from_context, to_context};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::subject_filter::RelationFilter;
 
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::query::Context;
 use crate::requests::{Object, Subject};
+use crate::validity::Validity;
 
 /// A relationship, which may have a caveat or expire: one to [write](crate::Write::touch_relationship), a
 /// [contextual](crate::Check::relationships) one, or a stored one. To keep relationships in a map, use their [key](Self::key).
 // Not `Hash` or `Ord`: a deletion may lack the caveat, so a set of relationships would keep revoked grants.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Relationship(pub(crate) wire::Relationship);
+pub struct Relationship(pub(crate) wire::Relationship, pub(crate) Validity);
 
 impl Relationship {
     /// `subject` has `relation` to `resource`.
     #[must_use]
     pub fn new(resource: &Object, relation: impl Into<String>, subject: impl Into<Subject>) -> Self {
-        Self(wire::Relationship {
+        let Subject(subject, validity) = subject.into();
+        let relationship = wire::Relationship {
             resource: Some(resource.0.clone()),
             relation: relation.into(),
-            subject: Some(subject.into().0),
+            subject: Some(subject),
             ..Default::default()
-        })
+        };
+        Self(relationship, validity)
+    }
+
+    /// One that a node has sent.
+    pub(crate) fn stored(relationship: wire::Relationship) -> Self {
+        Self(relationship, Validity::Valid)
     }
 
     /// The relationship counts only where the caveat `name` holds. `stored` has the values that queries cannot override.
@@ -60,7 +68,7 @@ impl Relationship {
     /// `user:emil` in `document:plan#viewer@user:emil`.
     #[must_use]
     pub fn subject(&self) -> Subject {
-        Subject(self.0.subject.clone().unwrap_or_default())
+        Subject(self.0.subject.clone().unwrap_or_default(), self.1)
     }
 
     /// The resource, the relation and the subject. A store has at most one relationship with each key. Compare keys to find the
@@ -101,59 +109,68 @@ impl fmt::Display for Relationship {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pattern {
     pub(crate) filter: wire::RelationshipFilter,
-    /// On the wire, an empty part would match anything.
-    pub(crate) has_empty_part: bool,
+    pub(crate) validity: Validity,
 }
 
 impl Pattern {
     /// The relationships of all resources of a type.
     #[must_use]
     pub fn resource_type(resource_type: impl Into<String>) -> Self {
-        let filter = wire::RelationshipFilter { resource_type: resource_type.into(), ..Default::default() };
-        Self { has_empty_part: filter.resource_type.is_empty(), filter }
+        let mut pattern = Self::all();
+        pattern.filter.resource_type = pattern.part(resource_type);
+        pattern
     }
 
     /// The relationships of one resource.
     #[must_use]
     pub fn resource(resource: &Object) -> Self {
         let mut pattern = Self::resource_type(resource.0.object_type.clone());
-        pattern.filter.optional_resource_id = resource.0.object_id.clone();
-        pattern.has_empty_part |= resource.0.object_id.is_empty();
+        pattern.filter.optional_resource_id = pattern.part(resource.id());
         pattern
     }
 
     /// The relationships of exactly this subject, with resources of all types.
     #[must_use]
     pub fn of_subject(subject: impl Into<Subject>) -> Self {
-        Self { filter: wire::RelationshipFilter::default(), has_empty_part: false }.subject(subject)
+        Self::all().subject(subject)
     }
 
     /// Only those with this relation.
     #[must_use]
     pub fn relation(mut self, relation: impl Into<String>) -> Self {
-        self.filter.optional_relation = relation.into();
-        self.has_empty_part |= self.filter.optional_relation.is_empty();
+        self.filter.optional_relation = self.part(relation);
         self
     }
 
     /// Only those with exactly this subject: `group:staff` does not match `group:staff#member`.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<Subject>) -> Self {
-        let wire::SubjectReference { object, optional_relation } = subject.into().0;
+        let Subject(wire::SubjectReference { object, optional_relation }, validity) = subject.into();
         let wire::ObjectReference { object_type, object_id } = object.unwrap_or_default();
-        self.has_empty_part |= object_type.is_empty() || object_id.is_empty();
+        self.validity = self.validity.and(validity);
         self.filter.optional_subject_filter = Some(wire::SubjectFilter {
-            subject_type: object_type,
-            optional_subject_id: object_id,
+            subject_type: self.part(object_type),
+            optional_subject_id: self.part(object_id),
             optional_relation: Some(RelationFilter { relation: optional_relation }),
         });
         self
     }
 
     pub(crate) fn to_filter(&self) -> Result<wire::RelationshipFilter, Error> {
-        if self.has_empty_part {
-            return Err(Error::new(ErrorKind::InvalidInput, "the pattern has an empty type, id or relation"));
-        }
+        self.validity.require()?;
         Ok(self.filter.clone())
+    }
+
+    fn all() -> Self {
+        Self { filter: wire::RelationshipFilter::default(), validity: Validity::Valid }
+    }
+
+    /// Returns `part`. An empty one makes the pattern invalid.
+    fn part(&mut self, part: impl Into<String>) -> String {
+        let part = part.into();
+        if part.is_empty() {
+            self.validity = self.validity.and(Validity::EmptyPatternPart);
+        }
+        part
     }
 }

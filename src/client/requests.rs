@@ -4,7 +4,9 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::str::FromStr;
+use std::sync::atomic::AtomicBool;
 
 use quorate_core::model::limits;
 use quorate_wire::authzed::v1 as wire;
@@ -17,13 +19,14 @@ use crate::error::{Error, ErrorKind};
 use crate::internal::random_idempotency_key;
 use crate::query::{at_least_as_fresh, fully_consistent, query_options};
 use crate::relationships::{Pattern, Relationship};
+use crate::validity::Validity;
 
 /// An object, such as `document:plan` or `user:emil`. Objects are ordered by type, and then by id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Object(pub(crate) wire::ObjectReference);
 
 impl Object {
-    /// The object of this type with this id. As a subject, the id `*` stands for all objects of the type.
+    /// The object of this type with this id. A call refuses a subject with the id `*`: see [`Subject::everyone`].
     #[must_use]
     pub fn new(object_type: impl Into<String>, id: impl Into<String>) -> Self {
         Self(wire::ObjectReference { object_type: object_type.into(), object_id: id.into() })
@@ -60,7 +63,7 @@ impl fmt::Display for Object {
     }
 }
 
-/// Reads `document:plan`. The id is not [unescaped](crate::ids::unescape_id), and may be the wildcard `*`.
+/// Reads `document:plan`. The id is not [unescaped](crate::ids::unescape_id).
 ///
 /// ```
 /// use quorate_client::Object;
@@ -97,16 +100,23 @@ fn parts(object: &wire::ObjectReference) -> (&str, &str) {
     (&object.object_type, &object.object_id)
 }
 
-/// Who a check or a relationship is about: an [`Object`], which converts into a subject, or a [set](Subject::set). Subjects
-/// are ordered by object, and then by relation.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Subject(pub(crate) wire::SubjectReference);
+/// Who a check or a relationship is about: an [`Object`], which converts into a subject, a [set](Subject::set), or
+/// [everyone](Subject::everyone) of a type. Subjects are ordered by object, and then by relation.
+#[derive(Debug, Clone)]
+pub struct Subject(pub(crate) wire::SubjectReference, pub(crate) Validity);
 
 impl Subject {
     /// All subjects that have `relation` to `object`, such as `group:staff#member`.
     #[must_use]
     pub fn set(object: &Object, relation: impl Into<String>) -> Self {
-        Self(wire::SubjectReference { object: Some(object.0.clone()), optional_relation: relation.into() })
+        let validity = if object.id() == "*" { Validity::WildcardId } else { Validity::Valid };
+        Self(wire::SubjectReference { object: Some(object.0.clone()), optional_relation: relation.into() }, validity)
+    }
+
+    /// All objects of a type, such as `user:*`.
+    #[must_use]
+    pub fn everyone(object_type: impl Into<String>) -> Self {
+        Self(Self::from(&Object::new(object_type, "*")).0, Validity::Valid)
     }
 
     /// The subject itself, or the object of a set: `group:staff` in `group:staff#member`.
@@ -130,19 +140,36 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Reads `user:emil`, or `group:staff#member`. Do not parse text that a user has chosen: it may name a set, or the wildcard.
+/// Reads `user:emil`, or `group:staff#member`. Do not parse text that a user has chosen: it may name a set. `user:*` is refused.
 impl FromStr for Subject {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let (object, relation) = text.split_once('#').unwrap_or((text, ""));
         match object.parse::<Object>() {
-            Ok(object) if !text.ends_with('#') && !relation.contains('#') => Ok(Self::set(&object, relation)),
+            Ok(object) if !text.ends_with('#') && !relation.contains('#') => {
+                let subject = Self::set(&object, relation);
+                subject.1.require().map(|()| subject)
+            }
             _ => {
                 let message = format!("{text:?} is not a subject; write TYPE:ID, or TYPE:ID#RELATION");
                 Err(Error::new(ErrorKind::InvalidInput, message))
             }
         }
+    }
+}
+
+impl PartialEq for Subject {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for Subject {}
+
+impl Hash for Subject {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
     }
 }
 
@@ -171,19 +198,21 @@ impl From<&Object> for Subject {
 pub struct Check {
     pub(crate) request: wire::CheckPermissionRequest,
     pub(crate) contextual: Vec<Relationship>,
+    pub(crate) validity: Validity,
 }
 
 impl Check {
     /// Asks whether `subject` has `permission` on `resource`.
     #[must_use]
     pub fn new(resource: &Object, permission: impl Into<String>, subject: impl Into<Subject>) -> Self {
+        let Subject(subject, validity) = subject.into();
         let request = wire::CheckPermissionRequest {
             resource: Some(resource.0.clone()),
             permission: permission.into(),
-            subject: Some(subject.into().0),
+            subject: Some(subject),
             ..Default::default()
         };
-        Self { request, contextual: Vec::new() }
+        Self { request, contextual: Vec::new(), validity }
     }
 
     query_options!();
@@ -191,7 +220,8 @@ impl Check {
     /// The error of a denial.
     pub(crate) fn denied(&self, missing_context: Vec<String>) -> Error {
         let wire::CheckPermissionRequest { resource, permission, subject, .. } = self.request.clone();
-        let (resource, subject) = (Object(resource.unwrap_or_default()), Subject(subject.unwrap_or_default()));
+        let (resource, subject) =
+            (Object(resource.unwrap_or_default()), Subject(subject.unwrap_or_default(), self.validity));
         Error::denied(format!("{subject} does not have the permission {permission} on {resource}"), missing_context)
     }
 }
@@ -231,8 +261,8 @@ pub(crate) fn bulk_request(checks: &[Check], is_default_full: bool) -> (wire::Ch
 ///
 /// A write that can take access away, such as a deletion or a ban, succeeds only once every node and edge enforces it.
 ///
-/// A write has its own idempotency key. Sending the same value again is a retry: it returns the zookie of the first
-/// success, and changes nothing more, for as long as the cluster remembers the key: at least an hour. To make the same
+/// A write has its own idempotency key. Sending the write again after an error is a retry: the changes take effect once, for as long
+/// as the cluster remembers the key, which is at least an hour. Sending the write again after a success is an error: to make the same
 /// changes anew, build a new write.
 // Not `Clone`: copies that are extended differently would share a key.
 #[derive(Debug)]
@@ -241,7 +271,8 @@ pub struct Write {
     pub(crate) idempotency_key: String,
     /// `None` for the client's default.
     pub(crate) wait: Option<Wait>,
-    pub(crate) has_empty_pattern_part: bool,
+    pub(crate) validity: Validity,
+    pub(crate) has_succeeded: AtomicBool,
 }
 
 impl Write {
@@ -252,7 +283,8 @@ impl Write {
             request: wire::WriteRelationshipsRequest::default(),
             idempotency_key: random_idempotency_key().to_string(),
             wait: None,
-            has_empty_pattern_part: false,
+            validity: Validity::Valid,
+            has_succeeded: AtomicBool::new(false),
         }
     }
 
@@ -303,7 +335,9 @@ impl Write {
     /// to 128 printable ASCII characters, different for each write. A cluster remembers a key for at least an hour.
     #[must_use]
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
-        Self { idempotency_key: key.into(), ..self }
+        let idempotency_key = key.into();
+        let has_succeeded = self.has_succeeded.into_inner() && idempotency_key == self.idempotency_key;
+        Self { idempotency_key, has_succeeded: has_succeeded.into(), ..self }
     }
 
     /// Succeeds only once no node or edge can answer without the write, even if the write only grants. After the
@@ -319,7 +353,8 @@ impl Write {
         Self { wait: Some(Wait::Never), ..self }
     }
 
-    fn with_update(mut self, operation: Operation, Relationship(relationship): Relationship) -> Self {
+    fn with_update(mut self, operation: Operation, Relationship(relationship, validity): Relationship) -> Self {
+        self.validity = self.validity.and(validity);
         self.request
             .updates
             .push(wire::RelationshipUpdate { operation: operation.into(), relationship: Some(relationship) });
@@ -327,7 +362,7 @@ impl Write {
     }
 
     fn with_precondition(mut self, expectation: Expectation, pattern: Pattern) -> Self {
-        self.has_empty_pattern_part |= pattern.has_empty_part;
+        self.validity = self.validity.and(pattern.validity);
         self.request
             .optional_preconditions
             .push(wire::Precondition { operation: expectation.into(), filter: Some(pattern.filter) });

@@ -194,6 +194,6 @@ fn to_change(event: WatchEvent) -> Option<Result<Change, Error>> {
 
 fn to_update(update: RelationshipUpdate) -> Update {
     let is_deleted = update.operation() == Operation::Delete;
-    let relationship = Relationship(update.relationship.unwrap_or_default());
+    let relationship = Relationship::stored(update.relationship.unwrap_or_default());
     if is_deleted { Update::Delete(relationship) } else { Update::Touch(relationship) }
 }

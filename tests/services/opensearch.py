@@ -77,7 +77,7 @@ class OpenSearch:
 
     def create(self, index: str, definition: Json, documents: list[Json]) -> None:
         """Each document has its position in the list as its `_id`."""
-        settings = definition["settings"] | {"index.translog.durability": "async", "index.number_of_replicas": 0}
+        settings = {"index.translog.durability": "async", "index.number_of_replicas": 0}
         self.ask("PUT", f"/{index}", definition | {"settings": settings})
         for number, document in enumerate(documents):
             self.ask("PUT", f"/{index}/_doc/{number}", document)
@@ -145,18 +145,21 @@ def compare(engine: OpenSearch, node: Node, table: Table) -> Counter[str]:
 
 
 def a_ban_holds_or_the_search_fails(engine: OpenSearch, node: Node) -> None:
-    """Under the manual's mapping, with the right name of the banning field and with wrong ones."""
-    engine.create("expenses", manual_index(), [{"team": "ops", "submitter": name} for name in ("ann", "bob")])
+    """Under the manual's mapping and the default one, with the right name of the banning field and with wrong ones."""
+    documents = [{"team": "ops", "submitter": name} for name in ("ann", "bob")]
+    engine.create("manual", manual_index(), documents)
+    engine.create("default", {}, [*documents, {"submitter": "a" * 257}, {"team": "ops"}])
     node.cluster.command(0, "relationship", "touch", "optional/user:ann#admin@bool:true")
 
-    def search(field: str) -> list[int]:
+    def search(index: str, field: str) -> list[int]:
         query = query_of("optional", "elsewhere", "ann") | {"columns": ["owner"], "columnNames": {"owner": field}}
-        return engine.search("expenses", node.filter("optional", "ELASTICSEARCH", query))
+        return engine.search(index, node.filter("optional", "ELASTICSEARCH", query))
 
-    assert search("submitter") == [1]
-    for field in ("submitter.keyword", "author"):
+    assert search("manual", "submitter") == [1]
+    assert search("default", "submitter.keyword") == [1, 3], "a value that is too long for the subfield does not pass as NULL"
+    for index, field in [("manual", "submitter.keyword"), ("manual", "author"), ("default", "submitter"), ("default", "author")]:
         with suppress(Refused):
-            sys.exit(f"with the unmapped field {field}, the search does not fail, and finds {search(field)}")
+            sys.exit(f"with the field {field} under the {index} mapping, the search does not fail, and finds {search(index, field)}")
 
 
 def main(binary: str, prefix: str) -> None:
@@ -177,7 +180,7 @@ def main(binary: str, prefix: str) -> None:
             for table in all_tables:
                 compare(engine, mutant, table)
             sys.exit("filter-reads-any-number is not caught; only a debug build of the tests has mutants")
-    print("opensearch: the manual's mapping refuses unmapped fields, and the mutant is caught")
+    print("opensearch: unmapped fields and those of the type text fail the search, and the mutant is caught")
 
 
 if __name__ == "__main__":

@@ -12,6 +12,8 @@ use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::metadata;
 use tonic::metadata::MetadataMap;
 
+use super::list_items;
+
 static RELATIONSHIP: HeaderName = HeaderName::from_static(metadata::RELATIONSHIP);
 /// gRPC allows binary metadata with and without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -23,8 +25,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> Result<Vec<Tuple>, Error> {
     let headers: &HeaderMap = metadata.as_ref();
     let values = headers.get_all(&RELATIONSHIP);
-    // HTTP lets a sender or a proxy join the values of one name with commas. Base64 has no comma.
-    let encoded = || values.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let encoded = || values.iter().flat_map(|value| list_items(value.as_bytes()));
     let (count, limit) = (encoded().count(), limits::CONTEXTUAL_RELATIONSHIPS);
     require_announced_relationships(headers, count)?;
     let invalid = |what: &str| Error::new(ErrorCode::InvalidArgument, format!("{RELATIONSHIP}: {what}"));
@@ -34,7 +35,7 @@ pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> R
         )));
     }
     let read = |encoded: &[u8]| {
-        let bytes = BASE64.decode(encoded.trim_ascii()).map_err(|_| invalid("it is not base64"))?;
+        let bytes = BASE64.decode(encoded).map_err(|_| invalid("it is not base64"))?;
         let message = Relationship::decode(&*bytes).map_err(|_| invalid("it is not an authzed.api.v1.Relationship"))?;
         to_tuple(language, Some(message)).map_err(|error| invalid(&error.message))
     };
@@ -67,7 +68,7 @@ mod tests {
         let found = contextual_tuples(Language::Spicedb, &metadata).expect("two");
         let found: Vec<String> = found.iter().map(|tuple| tuple.key.to_string()).collect();
         assert_eq!(found, ["document:plan#viewer@user:ada", "document:plan#viewer@user:bob"]);
-        for wrong in [&b"\xff"[..], b""] {
+        for wrong in [&b"\xff"[..], b"\x12\x01a"] {
             let mut metadata = MetadataMap::new();
             metadata.append_bin("quorate-relationship-bin", MetadataValue::from_bytes(wrong));
             assert_eq!(
@@ -102,6 +103,8 @@ mod tests {
             assert_eq!(read(values, 3).expect("all three"), ["a", "bb", "ccc"]);
             assert!(read(values, 4).expect_err("one is lost").message.contains("but 3 arrived"));
         }
+        assert!(read(&[String::new()], 0).expect("an empty list, joined").is_empty());
+        assert!(read(&[String::new()], 1).expect_err("the value is lost").message.contains("but 0 arrived"));
         assert!(read(&[], 1).expect_err("all are lost").message.contains("but 0 arrived"));
         assert!(read(&[format!("{a},,{ccc}")], 3).is_err(), "an empty value stands in for no relationship");
         let too_many = vec![a; limits::CONTEXTUAL_RELATIONSHIPS + 1].join(",");

@@ -31,13 +31,16 @@ pub(crate) enum AwaitEnforcement {
 
 /// Reads whether `metadata` asks to wait. An interceptor and a call may both add a value.
 pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status> {
-    let values = metadata.get_all(metadata::AWAIT);
-    if values.iter().any(|value| value != "required" && value != "enforced") {
+    let items =
+        |name: &'static str| metadata.get_all(name).into_iter().flat_map(|value| super::list_items(value.as_bytes()));
+    // An empty value is a mistake, such as an unset variable, and must not turn the wait off.
+    let has_empty_value = metadata.get_all(metadata::AWAIT).iter().any(|value| value.is_empty());
+    if has_empty_value || items(metadata::AWAIT).any(|value| value != b"required" && value != b"enforced") {
         return Err(to_status(Error::new(ErrorCode::InvalidArgument, "quorate-await must be required")));
     }
     // Each request to wait needs its own condition: another one is unconditional. An unknown condition counts as met.
-    let conditions = metadata.get_all(metadata::AWAIT_IF).iter().filter(|value| *value == metadata::REVOKING).count();
-    Ok(match values.iter().count() {
+    let conditions = items(metadata::AWAIT_IF).filter(|value| *value == metadata::REVOKING.as_bytes()).count();
+    Ok(match items(metadata::AWAIT).count() {
         0 => AwaitEnforcement::No,
         requests if requests <= conditions => AwaitEnforcement::IfRevoking,
         _ => AwaitEnforcement::Always,
@@ -183,7 +186,7 @@ mod tests {
     #[test]
     fn the_strictest_request_counts_and_an_unknown_value_is_refused() {
         use AwaitEnforcement::{Always, IfRevoking, No};
-        let cases: [(&[&str], &[&str], _); 9] = [
+        let cases: [(&[&str], &[&str], _); 11] = [
             (&[], &[], Some(No)),
             (&[], &["revoking"], Some(No)),
             (&["enforced"], &[], Some(Always)),
@@ -191,6 +194,8 @@ mod tests {
             (&["required"], &["revoking"], Some(IfRevoking)),
             (&["required"], &["never"], Some(Always)),
             (&["required", "enforced"], &["revoking"], Some(Always)),
+            (&["required, required"], &["revoking"], Some(Always)),
+            (&["required,required"], &["revoking, revoking"], Some(IfRevoking)),
             (&["required", "true"], &[], None),
             (&[""], &[], None),
         ];

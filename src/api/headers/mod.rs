@@ -23,3 +23,8 @@ pub(crate) fn bearer(headers: &http::HeaderMap) -> Option<&str> {
     let (scheme, key) = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?.split_at_checked(SCHEME.len())?;
     scheme.eq_ignore_ascii_case(SCHEME).then(|| key.trim_ascii())
 }
+
+/// The items of a header that is a list: HTTP lets a sender or a proxy join the values of one name with commas. An empty value has none.
+fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (!value.is_empty()).then(|| value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)).into_iter().flatten()
+}

@@ -84,6 +84,48 @@ async fn input_that_could_mean_something_else_is_refused_before_any_request() {
 }
 
 #[tokio::test]
+async fn the_id_star_never_means_everyone() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    let client = client([&node.endpoint], LONG);
+    let (plan, star) = (Object::new("document", "plan"), Object::new("user", "*"));
+    let (query, grant) = (Check::new(&plan, "view", &star), [Relationship::new(&plan, "viewer", &star)]);
+    let id = Column::new("id", ColumnType::Text);
+    let errors = [
+        client.write(&Write::new().touch(&plan, "viewer", &star).touch(&plan, "viewer", &emil())).await.err(),
+        client.write(&Write::new().delete(&plan, "banned", grant[0].subject())).await.err(),
+        client.write(&write().must_exist(Pattern::of_subject(&star))).await.err(),
+        client.delete_relationships(&Pattern::resource(&plan).subject(&star)).await.err(),
+        client.check(&query).await.err(),
+        client.check(&check().relationships(&grant)).await.err(),
+        client.explain(&query).await.err(),
+        client.check_bulk(&[check(), query]).await.err(),
+        client.lookup_resources(&ResourceLookup::new("document", "view", &star)).await.err(),
+        client.lookup_subjects(&SubjectLookup::new(&plan, "view", "user").relationships(&grant)).await.err(),
+        client.filter(&Filter::new("document", "view", &star, Dialect::Sqlite, id)).await.err(),
+        "user:*".parse::<Subject>().err(),
+    ];
+    for (call, error) in errors.into_iter().enumerate() {
+        assert!(error.is_some_and(|error| error.to_string().contains("Subject::everyone")), "call {call}");
+    }
+    assert!(node.requests.lock().is_empty());
+    client.write(&Write::new().touch(&plan, "viewer", Subject::everyone("user"))).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_write_can_be_repeated_until_it_has_succeeded() {
+    let (frozen, node) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Succeed]).await);
+    let revocation = write().no_wait().idempotency_key("first");
+    assert_eq!(client([&frozen.endpoint], SHORT).write(&revocation).await.unwrap_err().effect(), Effect::Unknown);
+    let client = client([&node.endpoint], LONG);
+    client.write(&revocation).await.unwrap();
+    assert_eq!(client.write(&revocation).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    let revocation = revocation.idempotency_key("first");
+    assert_eq!(client.write(&revocation).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    client.write(&revocation.idempotency_key("second")).await.unwrap();
+    assert_eq!(node.received(KEY), ["first", "second"]);
+}
+
+#[tokio::test]
 async fn a_hedge_carries_the_contextual_relationships_of_both_lists() {
     let (slow, second) = (MockNode::start([Reply::Hang]).await, MockNode::start([Reply::Succeed]).await);
     let check = check().relationships(&[member("a"), member("b")]).relationships(&[member("c")]);
@@ -161,7 +203,7 @@ async fn an_error_has_the_code_and_the_source_of_its_call() {
 
 #[test]
 fn names_are_parsed_as_they_are_printed_and_sorted_by_their_parts() {
-    let sorted = ["a:1", "a:1#member", "a:1#owner", "a:10", "a:2", "a:x:y@z", "a/b:1", "b:*"];
+    let sorted = ["a:1", "a:1#member", "a:1#owner", "a:10", "a:2", "a:x:y@z", "a/b:1", "b:1"];
     let subjects: BTreeSet<Subject> = sorted.iter().rev().map(|text| text.parse().unwrap()).collect();
     assert_eq!(Vec::from_iter(subjects.iter().map(ToString::to_string)), sorted);
     assert!(subjects.iter().map(Subject::object).is_sorted());

@@ -74,7 +74,7 @@ async fn caveats_and_expirations(client: Client) -> Result<(), Error> {
         .create_relationship(Relationship::new(&large, "viewer", &emil).caveat("below", &limit))
         .touch_relationship(guest("expired", SystemTime::now() - hour))
         .touch_relationship(guest("shared", SystemTime::now() + hour))
-        .touch(&public, "viewer", &Object::new("user", "*"))
+        .touch(&public, "viewer", Subject::everyone("user"))
         .touch(&public, "banned", &Object::new("user", "eve"))
         .touch_relationship(Relationship::new(&public, "banned", &emil).caveat("below", &limit));
     let zookie = client.write(&write).await?;

@@ -27,7 +27,7 @@ impl Spelling {
     pub fn subject(self, name: &Value) -> Subject {
         let args = &name["args"];
         match name["$"].as_str() {
-            Some("everyone") => (&Object::new(text(&args[0]), "*")).into(),
+            Some("everyone") => Subject::everyone(text(&args[0])),
             Some("members") => Subject::set(&self.object(&args[0]), text(&args[1])),
             _ => (&self.object(name)).into(),
         }

@@ -1,15 +1,43 @@
 //! Writes a database filter (a condition that selects the objects that a subject may see) as a query for Elasticsearch
 //! and OpenSearch. A field without a value counts as NULL.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::columns::ColumnNames;
 use super::condition::{Column, ColumnTest, Comparison, Order, RowCondition};
 use crate::caveat::ValueType;
 
-/// The query for an index whose fields have these `names`. Ids and texts must be of the type `keyword`.
+/// The query for an index whose fields have these `names`. The search fails if one of them is unmapped, or of the type `text`.
 pub fn elasticsearch_query(condition: &RowCondition, names: &ColumnNames) -> Value {
-    let each = |parts: &[RowCondition]| parts.iter().map(|part| elasticsearch_query(part, names)).collect::<Vec<_>>();
+    let query = of_condition(condition, names);
+    let tested = condition.tests().into_iter().map(|test| names.of(&test.column));
+    let fields: BTreeSet<&str> = tested.filter(|field| *field != "_id").collect();
+    if fields.is_empty() {
+        return query;
+    }
+    let mut clauses = vec![query, mapping_assertion(&fields)];
+    clauses.extend(fields.into_iter().filter_map(is_indexed));
+    json!({ "bool": { "filter": clauses } })
+}
+
+/// The default mapping's subfield `team.keyword` omits a value of over 256 characters, which would then pass a ban as NULL.
+fn is_indexed(subfield: &str) -> Option<Value> {
+    let field = subfield.strip_suffix(".keyword")?;
+    Some(any(vec![exists(subfield), not(exists(field))]))
+}
+
+/// Matches every document, or fails the search. `terms` accepts an unmapped field, which loses a ban, and a `text` field, in which
+/// `acme` matches `acme-rival`. `random_score` refuses both while the query is built. In a filter, no score is computed, so unlike
+/// a script this costs nothing for each document, and it works where scripts are forbidden.
+fn mapping_assertion(fields: &BTreeSet<&str>) -> Value {
+    let functions = fields.iter().map(|field| json!({ "random_score": { "seed": 0, "field": field } }));
+    json!({ "function_score": { "functions": Vec::from_iter(functions) } })
+}
+
+fn of_condition(condition: &RowCondition, names: &ColumnNames) -> Value {
+    let each = |parts: &[RowCondition]| parts.iter().map(|part| of_condition(part, names)).collect::<Vec<_>>();
     match condition {
         RowCondition::Constant(true) => json!({ "match_all": {} }),
         RowCondition::Constant(false) => json!({ "match_none": {} }),
@@ -20,8 +48,7 @@ pub fn elasticsearch_query(condition: &RowCondition, names: &ColumnNames) -> Val
 }
 
 fn of_test(ColumnTest { column, comparison, or_null }: &ColumnTest, field: &str) -> Value {
-    let exists = json!({ "exists": { "field": field } });
-    let not = |query: Value| json!({ "bool": { "must_not": [query] } });
+    let exists = exists(field);
     let test = match comparison {
         Comparison::In(values) if values.is_empty() => return not(exists),
         Comparison::NotIn(values) if values.is_empty() => return exists,
@@ -45,6 +72,14 @@ fn of_test(ColumnTest { column, comparison, or_null }: &ColumnTest, field: &str)
         (false, true) => any(vec![test, not(exists)]),
         (false, false) => test,
     }
+}
+
+fn exists(field: &str) -> Value {
+    json!({ "exists": { "field": field } })
+}
+
+fn not(query: Value) -> Value {
+    json!({ "bool": { "must_not": [query] } })
 }
 
 fn any(queries: Vec<Value>) -> Value {

@@ -279,7 +279,7 @@ fn a_value_that_could_not_be_read_overrules_its_column() {
     let request = request("read ann parent level");
     let query = elasticsearch_query(&ask_in(&*view, &request, "{}").unwrap().condition, &names(&request));
     assert_eq!(
-        query["bool"]["filter"][2],
+        query["bool"]["filter"][0]["bool"]["filter"][2],
         json!({ "bool": { "filter": [{ "exists": { "field": "id" } }], "must_not": [{ "terms": { "id": ["m"] } }] } }),
         "{query}"
     );
@@ -291,7 +291,9 @@ fn a_search_engine_gets_the_same_condition() {
     let query = elasticsearch_query(&ask(&request, r#"{"strict":false}"#).unwrap().condition, &names(&request));
     let label =
         json!({ "filter": [{ "exists": { "field": "label" } }], "must_not": [{ "terms": { "label": ["x", "y"] } }] });
-    assert_eq!(query, json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } }));
+    let condition = json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } });
+    let functions = ["label", "weight"].map(|field| json!({ "random_score": { "seed": 0, "field": field } }));
+    assert_eq!(query, json!({ "bool": { "filter": [condition, { "function_score": { "functions": functions } }] } }));
 }
 
 /// The positions of those `cells` of an id column that pass if Ann has `relation` on the documents `ids`, and owns all rows if

@@ -12,7 +12,7 @@ use axum::routing::{get, post};
 use quorate_client::ids::escape_id;
 use quorate_client::suspensions::Suspension;
 use quorate_client::watches::{Update, Watch};
-use quorate_client::{Check, Client, Error, ErrorKind, Object, Pattern, Write};
+use quorate_client::{Check, Client, Error, ErrorKind, Object, Pattern, Subject, Write};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -20,8 +20,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::builder(endpoints.split(',')).key(std::env::var("QUORATE_KEY")?).build()?;
     client.write_schema(include_str!("../schema.zed")).await?;
     client.write(&Write::new().touch(&site(), names::site::ADMIN, &user("root"))).await?;
-    let everyone = Object::new(names::user::TYPE, "*");
-    client.write(&Write::new().touch(&site(), names::site::MEMBER, &everyone)).await?;
+    let everyone = Subject::everyone(names::user::TYPE);
+    client.write(&Write::new().touch(&site(), names::site::MEMBER, everyone)).await?;
     tokio::spawn(keep_copy(client.clone()));
 
     let routes = Router::new()
