@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
@@ -43,10 +42,6 @@ const MAX_BYTES: usize = 1 << 20;
 /// once; a frozen leader never does, and the client can repeat a write only after it was told that the outcome is
 /// unknown.
 const DEPOSED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a leader gets proposals one by one after it did not understand a message of several: it runs an older
-/// version, and will be upgraded.
-const UNBATCHED_PERIOD: Duration = Duration::from_secs(60);
 
 /// One of the proposals in a message. The answer has one [`Attempt`] for each, in order.
 #[derive(Debug, Serialize, Deserialize)]
@@ -137,13 +132,11 @@ impl LeaderQueue {
 pub(crate) struct Forwarder {
     peers: Arc<Peers>,
     lanes: Mutex<BTreeMap<Lane, LeaderQueue>>,
-    /// The leader that did not understand a message of several proposals, and when.
-    unbatched: Mutex<Option<(Leader, Instant)>>,
 }
 
 impl Forwarder {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, lanes: Mutex::default(), unbatched: Mutex::default() }
+        Self { peers, lanes: Mutex::default() }
     }
 
     /// Sends a proposal of `bytes` to `leader`, and waits for the answer until `deadline`. Once `deposed` is ready, an
@@ -229,10 +222,10 @@ impl Forwarder {
     }
 
     async fn send(&self, leader: &Leader, message: Vec<QueuedProposal>) {
-        let singly = |(who, since): &(Leader, Instant)| who == leader && monotonic() < *since + UNBATCHED_PERIOD;
-        if message.len() == 1 || self.unbatched.lock().as_ref().is_some_and(singly) {
-            return self.send_singly(leader, message).await;
-        }
+        let message = match <[QueuedProposal; 1]>::try_from(message) {
+            Ok([one]) => return self.send_one(leader, one).await,
+            Err(several) => several,
+        };
         let span = |one: &QueuedProposal| one.span.in_scope(|| forwarding(MessageKind::Propose, leader.0));
         let spans: Vec<Span> = message.iter().map(span).collect();
         let proposals = message.iter().zip(&spans).map(|(one, span)| ForwardedProposal {
@@ -255,21 +248,12 @@ impl Forwarder {
                     let _ = one.answer.send(answered.unwrap_or_else(unread));
                 }
             }
-            // The leader runs a version that accepts proposals only one by one.
-            Err(CallError::NotUnderstood { .. }) => {
-                *self.unbatched.lock() = Some((leader.clone(), monotonic()));
-                self.send_singly(leader, message).await;
-            }
             Err(error) => {
                 for one in message {
                     let _ = one.answer.send(failed(&error));
                 }
             }
         }
-    }
-
-    async fn send_singly(&self, leader: &Leader, message: Vec<QueuedProposal>) {
-        join_all(message.into_iter().map(|one| self.send_one(leader, one))).await;
     }
 
     async fn send_one(&self, leader: &Leader, one: QueuedProposal) {

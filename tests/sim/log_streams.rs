@@ -11,7 +11,6 @@ use futures::{StreamExt as _, stream};
 use quorate_raft::PeerServer;
 use quorate_raft::simulation::MessageStream;
 use quorate_wire::quorate::peer::{StreamReply, StreamRequest};
-use rand::RngExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -101,19 +100,17 @@ pub fn open(net: &Net, caller: usize, callee: usize) -> Arc<MessageStream> {
     Arc::new(messages)
 }
 
-/// Answers a stream in the process that it has reached; now and then like a version that does not promise the order.
+/// Answers a stream in the process that it has reached.
 async fn serve(
     peers: PeerServer,
     requests: mpsc::UnboundedReceiver<Result<StreamRequest, Status>>,
     mut back: Pipe,
     sink: mpsc::UnboundedSender<Result<StreamReply, Status>>,
 ) {
-    let promises = back.net.random(|rng| rng.random_bool(0.9));
     let replies = peers.take_stream(UnboundedReceiverStream::new(requests)).await;
     let replies = replies.unwrap_or_else(|refusal| stream::iter([Err(refusal)]).boxed());
     let mut replies = replies.chain(stream::iter([Err(Status::unavailable("the stream has ended"))]));
     while let Some(reply) = replies.next().await {
-        let reply = reply.map(|reply| StreamReply { keeps_order: reply.keeps_order && promises, ..reply });
         let what =
             reply.as_ref().map_or_else(|status| status.message().to_owned(), |reply| format!("reply {}", reply.number));
         back.send_into(what, 0, &sink, reply);

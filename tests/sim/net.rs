@@ -593,7 +593,7 @@ impl Transport for Wire {
     }
 
     fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {
-        self.connection(address).open_stream().filter(|stream| stream.keeps_order()).map(|stream| stream as _)
+        self.connection(address).open_stream().filter(|stream| !stream.is_closed()).map(|stream| stream as _)
     }
 
     fn send_snapshot(

@@ -22,8 +22,6 @@ use crate::network::{MessageKind, Peers};
 use crate::state_machine::{Raft, metrics_of};
 
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// For voters of earlier versions, whose answers cost more.
-const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
@@ -231,7 +229,6 @@ impl Probes {
             let answer = self.peers.probe(address, voter, self.timeout).await;
             let now = monotonic();
             let report = answer.as_ref().ok().and_then(|reply| codec::decode::<VoterReport>(&reply.voter_report).ok());
-            let mut interval = if answer.is_ok() && report.is_none() { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
             let counts = answer.is_ok() && report.as_ref().is_none_or(|report| !report.abstains);
             let round_trip = if counts { now.duration_since(sent) } else { FAILED };
             {
@@ -243,10 +240,6 @@ impl Probes {
                     link.forget_downtime(now, process, round_trip < limit, self.timeout);
                 }
                 link.record(Probe { ended: now, round_trip, is_loaded }, self.timeout);
-                // A pause of the transfers must have several probes.
-                if link.probes.iter().any(|probe| probe.is_loaded) {
-                    interval = PROBE_INTERVAL;
-                }
                 // With jitter, some answers of a leader are timely, but too few for it to commit or to hand over.
                 if round_trip < limit && link.latency(now, self.timeout).mean < Some(limit) {
                     link.timely_at = now;
@@ -255,7 +248,7 @@ impl Probes {
                     link.report = report.filter(|_| counts).map(|report| (now, report));
                 }
             }
-            tokio::time::sleep_until((sent + interval).into()).await;
+            tokio::time::sleep_until((sent + PROBE_INTERVAL).into()).await;
         }
     }
 }

@@ -83,7 +83,6 @@ impl QuorumGuard {
                 | MessageKind::TransferLeader
                 | MessageKind::Append
                 | MessageKind::ReportVote
-                | MessageKind::Snapshot
                 | MessageKind::SnapshotRest
                 | MessageKind::DelegateSnapshot
         );

@@ -1,7 +1,7 @@
 //! Proposals that are collected on the way to the leader, and their results.
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
 use quorate_state_machine::{Applied, NodeAddress, Outcome};
 use quorate_wire::quorate::peer::{Envelope, Reply};
@@ -132,35 +132,6 @@ async fn a_message_has_bounds() {
         got.apply();
     }
     assert_eq!(counts, [1, 1, 1, 1, 1, MAX_PROPOSALS_PER_MESSAGE, MAX_PROPOSALS_PER_MESSAGE, 2]);
-    join_all(proposed).await;
-}
-
-#[tokio::test]
-async fn a_leader_that_takes_one_at_a_time_gets_one_at_a_time() {
-    let (forwarder, mut arrived) = leader();
-    let proposed = all_of(&forwarder, (1..=MAX_MESSAGES_IN_FLIGHT as u128 + 2).map(|op| (op, 1))).await;
-    for _ in 0..MAX_MESSAGES_IN_FLIGHT {
-        arrived.recv().await.unwrap().apply();
-    }
-    let many = arrived.recv().await.unwrap();
-    assert_eq!(many.rpc, Rpc::ProposeMany);
-    let old = tonic::Status::unimplemented("message kind 12");
-    let _ = many.answer.send(Err(CallError::from_status("a:1".into(), &old)));
-    for op in [5, 6] {
-        let got = arrived.recv().await.unwrap();
-        assert_eq!((got.rpc, &got.operations), (Rpc::Propose, &vec![op]));
-        got.apply();
-    }
-    for (op, proposed) in (1..).zip(proposed) {
-        assert_eq!(index(proposed.await.unwrap()), op);
-    }
-    // It continues one by one, without trying each time.
-    let proposed = all_of(&forwarder, (1..=MAX_MESSAGES_IN_FLIGHT as u128 + 2).map(|op| (op, 1))).await;
-    for _ in &proposed {
-        let got = arrived.recv().await.unwrap();
-        assert_eq!(got.rpc, Rpc::Propose);
-        got.apply();
-    }
     join_all(proposed).await;
 }
 

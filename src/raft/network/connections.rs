@@ -240,8 +240,8 @@ impl Transport for Connections {
             .filter(|connection| !connection.is_silent())?
             .clone();
         let messages = match &*connection.stream.lock() {
-            StreamState::Open(messages) if messages.keeps_order() => Arc::clone(messages),
-            StreamState::Open(_) | StreamState::Absent | StreamState::Opening | StreamState::Unsupported(_) => {
+            StreamState::Open(messages) if !messages.is_closed() => Arc::clone(messages),
+            StreamState::Open(_) | StreamState::Absent | StreamState::Opening => {
                 return None;
             }
         };
@@ -426,9 +426,6 @@ pub(super) struct PeerConnection {
     abandoned: CancellationToken,
 }
 
-/// How long a node that did not know streams gets single calls instead: it runs an older version, and will be upgraded.
-const WITHOUT_STREAM: Duration = Duration::from_secs(60);
-
 #[derive(Default)]
 enum StreamState {
     /// The next message opens it.
@@ -437,8 +434,6 @@ enum StreamState {
     /// The other node has not accepted it yet.
     Opening,
     Open(Arc<MessageStream>),
-    /// The other node's version did not know streams at this time.
-    Unsupported(Instant),
 }
 
 /// Lets the next message open a stream if the stream being opened is not accepted, or its sender gives up before.
@@ -493,8 +488,7 @@ impl PeerConnection {
                     Ok(open.send(envelope).map_err(|envelope| *envelope)?)
                 }
                 StreamState::Opening => return Err(envelope),
-                StreamState::Unsupported(since) if monotonic() < *since + WITHOUT_STREAM => return Err(envelope),
-                StreamState::Open(_) | StreamState::Absent | StreamState::Unsupported(_) => {
+                StreamState::Open(_) | StreamState::Absent => {
                     *stream = StreamState::Opening;
                     Err(envelope)
                 }
@@ -511,18 +505,13 @@ impl PeerConnection {
     async fn open_stream(&self, address: &str, first: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
         let opening = StreamOpening(&self.stream);
         let (stream, requests) = MessageStream::new(address.to_owned());
-        let pending = stream.send(first.clone()).map_err(|envelope| *envelope)?;
+        let pending = stream.send(first).map_err(|envelope| *envelope)?;
         match client(self).exchange(requests).await {
             Ok(response) => {
                 self.runtime.spawn(stream.receive(response.into_inner(), self.abandoned.clone()));
                 *self.stream.lock() = StreamState::Open(Arc::new(stream));
                 drop(opening);
                 Ok(pending.await)
-            }
-            // The other node has done nothing with the message.
-            Err(status) if status.code() == Code::Unimplemented => {
-                *self.stream.lock() = StreamState::Unsupported(monotonic());
-                Err(first)
             }
             Err(status) => Ok(Err(classify(address.to_owned(), &status))),
         }

@@ -12,14 +12,13 @@ use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// Which message a payload holds. Numbers are append-only.
+/// Which message a payload holds. Numbers are append-only, and 5 is retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageKind {
     Append = 1,
     Vote = 2,
     PreVote = 3,
     TransferLeader = 4,
-    Snapshot = 5,
     Propose = 6,
     ReadIndex = 7,
     Admit = 8,
@@ -53,12 +52,11 @@ impl MessageKind {
     }
 
     pub(crate) fn of(envelope: &Envelope) -> Result<Self, Status> {
-        const ALL: [MessageKind; 24] = [
+        const ALL: [MessageKind; 23] = [
             MessageKind::Append,
             MessageKind::Vote,
             MessageKind::PreVote,
             MessageKind::TransferLeader,
-            MessageKind::Snapshot,
             MessageKind::Propose,
             MessageKind::ReadIndex,
             MessageKind::Admit,

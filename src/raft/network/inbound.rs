@@ -109,7 +109,7 @@ impl PeerServer {
         let nothing = || Status::invalid_argument("a stream begins with a message");
         let first = first.ok_or_else(nothing)?;
         let envelope = first.message.as_ref().ok_or_else(nothing)?;
-        // Unimplemented would mean that this version has no streams.
+        // To a node of 1.7.0, Unimplemented would mean that this version has no streams.
         self.open(envelope).map_err(|status| match status.code() {
             Code::Unimplemented => Status::invalid_argument(status.message()),
             _ => status,
@@ -148,8 +148,7 @@ impl PeerServer {
             MessageKind::ReadIndex => self.read_index(request).await,
             MessageKind::Status => self.status(request).await,
             MessageKind::Points => self.points(request).await,
-            MessageKind::Snapshot
-            | MessageKind::SnapshotHave
+            MessageKind::SnapshotHave
             | MessageKind::SnapshotRest
             | MessageKind::DelegateSnapshot
             | MessageKind::Admit
@@ -167,8 +166,7 @@ impl PeerServer {
         }
     }
 
-    /// Receives a snapshot from another node: a header, then the bytes of its files. If the sender has asked before
-    /// which part is already here, it sends only the rest.
+    /// Receives a snapshot from another node: a header, then the bytes of its files that are not here yet.
     pub async fn take_snapshot(
         &self,
         mut parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
@@ -179,10 +177,6 @@ impl PeerServer {
         let (replica, kind) = self.open(&header)?;
         let (vote, meta, files, have): (Vote, SnapshotRecord, Vec<FileEntry>, Vec<u64>) = match kind {
             MessageKind::SnapshotRest => decode(&header.payload)?,
-            MessageKind::Snapshot => {
-                let (vote, meta, files) = decode(&header.payload)?;
-                (vote, meta, files, Vec::new())
-            }
             other => return Err(unexpected(other)),
         };
         let meta = meta.into_meta().map_err(malformed)?;
@@ -496,8 +490,7 @@ impl PeerService for PeerServer {
                 let asked: Delegation = decode(&envelope.payload)?;
                 Ok(Response::new(reply(replica, &replica.snapshots.send_for_leader(asked).await)))
             }
-            MessageKind::Snapshot
-            | MessageKind::SnapshotRest
+            MessageKind::SnapshotRest
             | MessageKind::Propose
             | MessageKind::ProposeMany
             | MessageKind::ReadIndex
@@ -719,8 +712,9 @@ mod tests {
         let (server, replica) = lone_member(dir.path()).await;
         let last_log_id = Some(log_id_at(LogPosition { term: 9, index: 100 }));
         let meta = SnapshotRecord::from(&SnapshotMeta { last_log_id, ..SnapshotMeta::default() });
-        let payload = codec::encode(&(Vote::new_committed(8, NodeId(2)), meta, Vec::<FileEntry>::new()));
-        let header = replica.peers.envelope(replica.node_id(), MessageKind::Snapshot, payload);
+        let payload =
+            codec::encode(&(Vote::new_committed(8, NodeId(2)), meta, Vec::<FileEntry>::new(), Vec::<u64>::new()));
+        let header = replica.peers.envelope(replica.node_id(), MessageKind::SnapshotRest, payload);
         let part = SnapshotPart { part: Some(snapshot_part::Part::Header(header)) };
         let refused = server.take_snapshot(futures::stream::iter([Ok(part)])).await.unwrap_err();
         assert!(refused.message().contains("entries of a later term"), "{refused}");

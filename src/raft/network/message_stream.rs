@@ -52,8 +52,6 @@ struct RequestState {
     pending: BTreeMap<u64, ReplySender>,
     /// Whether the stream takes no further requests.
     is_closed: bool,
-    /// What the last reply said about the order of appends.
-    keeps_order: bool,
     /// Wakes the connection when it can take something.
     connection: Option<Waker>,
 }
@@ -87,12 +85,6 @@ impl MessageStream {
     /// Whether the stream has ended, or will end without taking further requests.
     pub fn is_closed(&self) -> bool {
         self.0.state.lock().is_closed
-    }
-
-    /// Whether the stream takes requests, and the other node has said that it keeps the order of its appends.
-    pub fn keeps_order(&self) -> bool {
-        let state = self.0.state.lock();
-        state.keeps_order && !state.is_closed
     }
 
     /// Hands `replies` to those who wait for them, until the stream ends or `abandoned` is cancelled.
@@ -162,7 +154,7 @@ impl Requests {
         connection.into_iter().for_each(Waker::wake);
     }
 
-    fn answer(&self, StreamReply { number, content, keeps_order }: StreamReply) {
+    fn answer(&self, StreamReply { number, content, .. }: StreamReply) {
         let outcome = match content {
             Some(Content::Reply(reply)) => Ok(reply),
             Some(Content::Failure(failure)) => {
@@ -173,7 +165,6 @@ impl Requests {
             None => Err(self.lost("its reply cannot be read")),
         };
         let mut state = self.state.lock();
-        state.keeps_order = keeps_order;
         let caller = state.pending.remove(&number);
         // The connection takes the end of a closed stream once nothing is pending.
         let connection = if state.is_closed && state.pending.is_empty() { state.connection.take() } else { None };

@@ -499,9 +499,9 @@ impl Peers {
         parts: ReceiverStream<SnapshotPart>,
         stalled: impl Future<Output = String>,
     ) -> Result<Vec<u8>, CallError> {
-        self.may_send(MessageKind::Snapshot, address)?;
+        self.may_send(MessageKind::SnapshotRest, address)?;
         let sending = self.transport.send_snapshot(address, parts);
-        let reply = self.until(Rpc::Snapshot, MessageKind::Snapshot, address, stalled, sending).await?;
+        let reply = self.until(Rpc::Snapshot, MessageKind::SnapshotRest, address, stalled, sending).await?;
         Ok(reply.payload)
     }
 

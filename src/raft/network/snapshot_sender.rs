@@ -95,14 +95,12 @@ pub(crate) async fn send_snapshot(
         return Err(CallError::NotSent { address: address.into(), reason: "a later term has begun".to_owned() });
     }
     let all: u64 = files.list().iter().map(|file| file.bytes).sum();
-    let (kind, header, have) = match received_bytes(peers, to, address, &files).await? {
-        Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
-        None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
-    };
+    let have = received_bytes(peers, to, address, &files).await?;
+    let header = codec::encode(&(vote, meta, files.list(), &have));
     let there: u64 = have.iter().sum();
     log_info!(target_node = to.0, bytes = all, there, "sending a snapshot");
     let _stream = peers.snapshot_streams.begin(to);
-    let header = peers.envelope(to, kind, header);
+    let header = peers.envelope(to, MessageKind::SnapshotRest, header);
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
     let (sent, progress) = watch::channel(0);
@@ -189,24 +187,21 @@ async fn verify_again(files: SnapshotFiles) {
     }
 }
 
-/// How many bytes of each file the other node has; `None` if its version accepts snapshots only as a whole.
+/// How many bytes of each file the other node has.
 async fn received_bytes(
     peers: &Peers,
     to: NodeId,
     address: &str,
     files: &SnapshotFiles,
-) -> Result<Option<Vec<u64>>, CallError> {
+) -> Result<Vec<u64>, CallError> {
     let list = codec::encode(&files.list());
-    let reply = match peers.call(Rpc::Snapshot, address, to, MessageKind::SnapshotHave, list, STALL_TIMEOUT).await {
-        Err(CallError::NotUnderstood { .. }) => return Ok(None),
-        reply => reply?,
-    };
+    let reply = peers.call(Rpc::Snapshot, address, to, MessageKind::SnapshotHave, list, STALL_TIMEOUT).await?;
     let have: Option<Vec<u64>> = codec::decode(&reply).ok();
     let have = have.filter(|have| {
         have.len() == files.list().len() && have.iter().zip(files.list()).all(|(have, file)| *have <= file.bytes)
     });
     let unread = || CallError::Lost { address: address.into(), reason: "what it has cannot be read".into() };
-    have.map(Some).ok_or_else(unread)
+    have.ok_or_else(unread)
 }
 
 /// Sends the files' bytes that the other node lacks; ends early when the receiver is gone.

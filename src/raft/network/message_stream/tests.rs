@@ -207,21 +207,13 @@ async fn requests_in_flight_are_limited_on_both_sides() {
     assert!(replies.next().now_or_never().is_none(), "all others are being worked on");
 }
 
-/// Earlier versions have streams, but not this field.
 #[tokio::test]
-async fn a_stream_keeps_the_order_of_appends_only_if_its_replies_say_so() {
-    for keeps_order in [false, true] {
-        let (stream, queue) = MessageStream::new("a:1".to_owned());
-        let first = stream.enqueue(message(b"1"));
-        assert!(!stream.keeps_order(), "nothing was said yet");
-        let reply = stream::iter([Ok(StreamReply { keeps_order, ..reply(1, Ok(Reply::default())) })]);
-        tokio::spawn(stream.receive(reply.chain(stream::pending()), CancellationToken::new()));
-        first.await.unwrap();
-        assert_eq!(stream.keeps_order(), keeps_order);
-        drop(queue);
-        assert!(!stream.keeps_order(), "it has ended");
-        assert!(matches!(stream.enqueue(message(b"2")).await, Err(CallError::NotSent { .. })));
-    }
+async fn a_stream_that_has_ended_sends_nothing() {
+    let (stream, queue) = MessageStream::new("a:1".to_owned());
+    assert!(!stream.is_closed());
+    drop(queue);
+    assert!(stream.is_closed());
+    assert!(matches!(stream.enqueue(message(b"1")).await, Err(CallError::NotSent { .. })));
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! Tests the long-lived message stream between two nodes, over real sockets.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
 use openraft::impls::leader_id_std::LeaderId;
@@ -45,8 +44,6 @@ struct Member {
 #[derive(Default)]
 struct Calls {
     by_name: Mutex<BTreeMap<String, usize>>,
-    /// Whether it knows no streams, like earlier versions.
-    is_old: AtomicBool,
 }
 
 impl Member {
@@ -107,10 +104,9 @@ async fn serve(
         let calls = Arc::clone(&calls);
         tower::service_fn(move |request: http::Request<Body>| {
             let name = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-            let refused = name == EXCHANGE && calls.is_old.load(Ordering::SeqCst);
             *calls.by_name.lock().entry(name).or_default() += 1;
             let mut routes = routes.clone();
-            async move { if refused { Ok(Status::unimplemented("").into_http()) } else { routes.call(request).await } }
+            async move { routes.call(request).await }
         })
     });
     let streams = server.clone();
@@ -143,24 +139,6 @@ async fn messages_that_come_together_open_one_stream() {
     let replies = join_all((0..50).map(|_| member.ask(&connections, member.query()))).await;
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     assert_eq!(member.calls(EXCHANGE), 1);
-    member.replica.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_streams_gets_calls_for_a_minute() {
-    let member = Member::start(None).await;
-    let connections = Connections::new(None);
-    member.calls.is_old.store(true, Ordering::SeqCst);
-    for _ in 0..5 {
-        member.ask(&connections, member.query()).await.unwrap();
-    }
-    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 5));
-    member.calls.is_old.store(false, Ordering::SeqCst);
-    let connection = connections.connection(TrafficClass::Control, &member.address).unwrap();
-    let before = monotonic().checked_sub(WITHOUT_STREAM).expect("the machine has run for so long");
-    *connection.stream.lock() = StreamState::Unsupported(before);
-    member.ask(&connections, member.query()).await.unwrap();
-    assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 5));
     member.replica.shutdown().await;
 }
 
