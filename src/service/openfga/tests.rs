@@ -65,7 +65,10 @@ struct World {
 
 impl World {
     async fn new(model: &str) -> Self {
-        let (node, services) = TestNode::start();
+        Self::on(TestNode::start(), model).await
+    }
+
+    async fn on((node, services): (Arc<TestNode>, Arc<Services>), model: &str) -> Self {
         let store = services.openfga.create_store(call(), "Acme & Co".to_owned(), None).await.unwrap();
         let call = Call { store: store.id, language: Language::Openfga, ..call() };
         let model = services.openfga.write_model(call, model.to_owned(), None).await.unwrap().model;
@@ -385,7 +388,10 @@ async fn a_context_that_does_not_fit_a_later_model_has_no_effect() {
 
 #[tokio::test]
 async fn read_changes_has_no_gaps_from_any_start() {
-    let world = World::new(MODEL).await;
+    // The change log of this level has writes without a time.
+    let (node, services) = TestNode::start_at_first_level();
+    node.raise(FeatureLevel::LANGUAGES);
+    let world = World::on((node, services), MODEL).await;
     let first = world.changes("", 9).await;
     assert!(first.items.is_empty() && !first.cursor.is_empty());
     assert_eq!(world.changes(&first.cursor, 9).await.cursor, first.cursor, "it stays while nothing happens");

@@ -264,7 +264,7 @@ async fn caveats_and_expirations_are_validated_stored_and_replaced() {
 }
 
 #[tokio::test]
-async fn an_expired_tuple_is_not_read_but_blocks_a_create() {
+async fn an_expired_tuple_is_not_read_and_blocks_no_create() {
     let (node, services) = TestNode::start();
     services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
     let far = u64::MAX - 5;
@@ -275,9 +275,7 @@ async fn an_expired_tuple_is_not_read_but_blocks_a_create() {
     *node.cluster_time.lock() = TimestampMs(far);
     assert!(collect(&services, read_all()).await.expect("readable").1.is_empty());
     assert!(export(&services, ExportTuples::default()).await.expect("readable").is_empty());
-    let error = write(limited(UpdateKind::Create, None, None)).await.expect_err("stored");
-    assert_eq!(error.code, ErrorCode::AlreadyExists);
-    write(limited(UpdateKind::Touch, None, None)).await.expect("allowed");
+    write(limited(UpdateKind::Create, None, None)).await.expect("the expired one does not count");
     assert_eq!(collect(&services, read_all()).await.expect("readable").1.len(), 1);
 }
 
