@@ -1,14 +1,13 @@
 // Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Node.
 //
-//     npm install @authzed/authzed-node @grpc/grpc-js typescript@5
-//     npx tsc --module nodenext --skipLibCheck quorate_connection.mts
+//     npm install @authzed/authzed-node @grpc/grpc-js
 //     quorate dev --no-example &
 //     node first_check.mjs
 //
 // Environment: QUORATE_ENDPOINT or QUORATE_ENDPOINTS (nodes, with commas), QUORATE_KEY. The defaults are those of `quorate dev`.
 
 import { v1 } from '@authzed/authzed-node';
-import { call, connect, revoke } from './quorate_connection.mjs';
+import { call, connect, revoke } from './quorate_connection.mts';
 
 const endpoints =
   process.env.QUORATE_ENDPOINTS ?? process.env.QUORATE_ENDPOINT ?? '127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053';

@@ -1,7 +1,6 @@
 // Creates a store for a new tenant through `quorate.v1`, writes to it, and lists from it with SpiceDB's client for Node.
 //
-//     npm install @authzed/authzed-node @grpc/grpc-js @grpc/proto-loader typescript@5
-//     npx tsc --module nodenext --skipLibCheck quorate_connection.mts
+//     npm install @authzed/authzed-node @grpc/grpc-js @grpc/proto-loader
 //     node new_tenant.mjs PATH/TO/proto acme
 //
 // Environment: QUORATE_ENDPOINT, QUORATE_KEY. The defaults are those of `quorate dev`.
@@ -10,7 +9,7 @@ import { promisify } from 'node:util';
 import { v1 } from '@authzed/authzed-node';
 import { loadPackageDefinition } from '@grpc/grpc-js';
 import { loadSync } from '@grpc/proto-loader';
-import { call, channel, connect } from './quorate_connection.mjs';
+import { call, channel, connect } from './quorate_connection.mts';
 
 const [protos, name] = process.argv.slice(2);
 const endpoints = process.env.QUORATE_ENDPOINT ?? '127.0.0.1:50051';

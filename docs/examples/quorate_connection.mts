@@ -1,5 +1,5 @@
 // Copy this file: a connection to Quorate that survives a crashed or frozen node.
-// Needs `npm install @authzed/authzed-node @grpc/grpc-js`.
+// Needs Node.js 26, and `npm install @authzed/authzed-node @grpc/grpc-js`.
 
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -153,7 +153,7 @@ def typescript(quorate: Path, folder: Path, project: Path) -> None:
     (folder / "node_modules").symlink_to(project / "node_modules")
     # CommonJS reserves more names than modules do.
     generate(quorate, folder, "typescript", "names.cts")
-    tsc = "node_modules/.bin/tsc --strict --module nodenext --target es2022 --lib es2022 --types node --skipLibCheck program.mts"
+    tsc = "node_modules/.bin/tsc --strict --module nodenext --target es2026 --lib es2026 --types node --skipLibCheck program.mts"
     compiles_unless_misspelled(folder, "program.mts", TYPESCRIPT, *tsc.split(), code=2)
     assert run(folder, "node", "program.mjs") == PRINTED
 

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { v1 } from '@authzed/authzed-node';
-import { call, connect, revoke } from './quorate_connection.mjs';
+import { call, connect, revoke } from './quorate_connection.mts';
 
 const [endpoints, key, store, ca] = process.argv.slice(2);
 const client = connect({ endpoints, key, store, ca: ca ? readFileSync(ca) : undefined }).promises;

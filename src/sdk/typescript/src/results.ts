@@ -49,9 +49,7 @@ export class List<T> implements AsyncIterable<T> {
     return this.#read();
   }
 
-  async toArray(): Promise<T[]> {
-    const all = [];
-    for await (const item of this) all.push(item);
-    return all;
+  toArray(): Promise<T[]> {
+    return Array.fromAsync(this);
   }
 }
