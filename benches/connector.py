@@ -16,8 +16,6 @@ Usage: benches/run connector QUORATE [--voters 1] [--rows 10000000] [--rate 2000
 [--compare] [--keep FOLDER] [--json FILE]. Needs PostgreSQL. Standard library only. Ten million rows take some 6 GB a node.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

@@ -7,8 +7,6 @@ Usage: benches/run etcd QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--writ
 ETCD=/path/to/etcd names an etcd; without, one is built with Go.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -12,8 +12,6 @@ Usage: benches/run expiring QUORATE [--voters 3] [--relationships 1000000] [--sp
 [--limit 3000] [--keep FOLDER] [--json FILE]. Standard library only. Ten million take some 5 GB a node beside the binary.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

@@ -6,8 +6,6 @@ Usage: benches/run growth QUORATE [--sizes 1000000 10000000]. Standard library o
 minutes on two processors, and 6 GB beside the binary.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

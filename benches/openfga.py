@@ -3,8 +3,6 @@
 OpenFGA's caches are turned on, though they are off by default, so its answers may be ten seconds stale.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

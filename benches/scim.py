@@ -9,8 +9,6 @@ relationship, if the large group is not stored at one index, or if the edge lets
 Usage: benches/run scim QUORATE [--users 50000] [--groups 2000] [--connections 16] [--leavers 500]. Standard library only.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ Usage: benches/run size QUORATE [--sizes 1000000 100000000] [--seconds 5] [--cac
 only. A hundred million take half an hour on two processors, 12 GB of memory and 10 GB beside the binary.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ shows what the length costs. The program exits with 1 if the token costs over 5 
 Usage: benches/run tokens QUORATE [--rounds 15]. Standard library only. Needs openssl.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import json

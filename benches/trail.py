@@ -11,8 +11,6 @@ processors' caches. With `--no-together` they take turns, which is too noisy for
 Usage: benches/run trail QUORATE [--rounds 45] [--clients 32] [--items 1] [--no-together]. Standard library only.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

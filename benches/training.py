@@ -113,7 +113,7 @@ class TrainedCluster(Cluster):
         return status
 
     @contextmanager
-    def running(self) -> Iterator["TrainedCluster"]:
+    def running(self) -> Iterator[TrainedCluster]:
         with self:
             yield self
             for key in reversed(list(self.processes)):

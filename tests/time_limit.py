@@ -7,8 +7,6 @@ time_limit.py --as NAME SCRIPT ARGUMENT…    a script that counts as one test
 With `TEST_FILTER`, the names that somebody asked for, a binary that has no such test fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -32,7 +32,7 @@ MORE_SETTINGS = ("max_connections=20", "hot_standby_feedback=on", "log_replicati
 class Deployment:
     """A primary and its standby, with the sources and outputs of a condition."""
 
-    def __init__(self, site: Site, condition: "Condition") -> None:
+    def __init__(self, site: Site, condition: Condition) -> None:
         self.site, self.database = site, Database(site, (OLD, NEW), list(SOURCES), MORE_SETTINGS)
         self.primary = self.database.primary
         assert int(self.primary.sql("SHOW server_version_num")) >= 160_000, "a source on a standby needs PostgreSQL 16"
@@ -92,7 +92,7 @@ class Condition:
 
 
 @contextmanager
-def running(command: Sequence[str]) -> Iterator["subprocess.Popen[bytes]"]:
+def running(command: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
     quiet = subprocess.DEVNULL
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, env={"PGPASSWORD": "first"}) as process:
         try:

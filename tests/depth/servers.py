@@ -24,7 +24,7 @@ class Answer:
     text: str
     errors: str = ""
 
-    def expect(self, status: int, *parts: str) -> "Answer":
+    def expect(self, status: int, *parts: str) -> Answer:
         whole = self.errors + self.text
         shown = whole if len(whole) < 800 else f"{whole[:400]} … {whole[-400:]}"
         assert self.status == status and all(part in whole for part in parts), f"not {status} {parts}, but {self.status} {shown}"

@@ -34,7 +34,7 @@ class Query:
     context: Json
 
     @classmethod
-    def of(cls, port: int, request: Json) -> "Query":
+    def of(cls, port: int, request: Json) -> Query:
         subject = request["subject"]["object"]
         plain_id = unquote(subject["objectId"].replace("=", "%"))
         return cls(f"127.0.0.1:{port}", request["permission"], (subject["objectType"], plain_id), request["context"])

@@ -207,7 +207,7 @@ class Table:
     users: list[str] = field(default_factory=list)
     relationships: list[str] = field(default_factory=list)
 
-    def fill(self, chance: random.Random) -> "Table":
+    def fill(self, chance: random.Random) -> Table:
         """Adds rows, and the relationships that agree with them."""
         document, folder, user = (f"{self.name}/{name}" for name in ("document", "folder", "user"))
         ids, parents, owners = (self.columns[name] for name in ("id", "parent", "owner"))

@@ -9,18 +9,17 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 TICKS = os.sysconf("SC_CLK_TCK")
 # Settings of the caller's shell do not reach the servers, except the one that a machine with a nearly full disk needs.
 SETTINGS, PASSED_ON = ("QUORATE_", "ETCD", "PG"), ("QUORATE_DISK_RESERVE_PERCENT",)
 
-T = TypeVar("T")
 # A node's number, or a name.
 Key = int | str
 
 
-def wait_for(what: str, holds: Callable[[], T | None], seconds: float = 60, pause: float = 0.02) -> T:
+def wait_for[T](what: str, holds: Callable[[], T | None], seconds: float = 60, pause: float = 0.02) -> T:
     """The first true value of `holds`. Raises TimeoutError if there is none in time."""
     deadline = time.monotonic() + seconds
     while not (found := holds()):

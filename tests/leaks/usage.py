@@ -30,7 +30,7 @@ class Usage:
     processes: dict[str, dict[str, int]]
     gauges: dict[str, float]
 
-    def growth_since(self, first: "Usage") -> Iterator[str]:
+    def growth_since(self, first: Usage) -> Iterator[str]:
         for server, figures in self.processes.items():
             for name, allowed in ALLOWED_GROWTH.items():
                 # The work is negative if a thread has ended meanwhile.
@@ -102,7 +102,7 @@ class Room:
     watches: int
     unread_answers: int
 
-    def has_shrunk_since(self, first: "Room") -> bool:
+    def has_shrunk_since(self, first: Room) -> bool:
         return self.requests < first.requests or self.watches < first.watches or self.unread_answers < 0.98 * first.unread_answers
 
 

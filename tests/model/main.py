@@ -131,7 +131,7 @@ def search(runner: Runner, options: argparse.Namespace) -> bool:
     started = time.monotonic()
     kinds: Counter[str] = Counter()
     for seed in itertools.count(options.seed):
-        steps = [json.loads(line) for line in options.replay] if options.replay else generate(seed, options.steps)
+        steps = list(map(json.loads, options.replay.read_text().splitlines())) if options.replay else generate(seed, options.steps)
         if failure := runner.run(seed, steps):
             runner.report(seed, failure)
             return False
@@ -181,7 +181,7 @@ def main() -> int:
     parser.add_argument("--sequences", type=int, default=2, help="run at least so many")
     parser.add_argument("--seconds", type=int, default=0, help="begin further sequences for so long")
     parser.add_argument("--steps", type=int, default=120, help="the length of a sequence")
-    parser.add_argument("--replay", type=argparse.FileType(), help="run the steps in this file instead")
+    parser.add_argument("--replay", type=Path, help="run the steps in this file instead")
     parser.add_argument("--mutants", nargs="*", choices=MUTANTS, help="each of these, or of all, must be caught")
     options = parser.parse_args()
     end_on_signals()

@@ -74,7 +74,7 @@ class Cluster(harness.Cluster):
         """The part of the environment that another cluster inherits."""
         return {name: value for name, value in self.environment.items() if name == "QUORATE_MUTANT"}
 
-    def in_store(self, name: str) -> "Cluster":
+    def in_store(self, name: str) -> Cluster:
         """The same, with calls that go to that store."""
         other = copy.copy(self)
         other.headers = self.headers | {"quorate-store": name}

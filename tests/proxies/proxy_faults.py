@@ -23,12 +23,12 @@ def cluster_of(store: Store) -> ProxiedCluster:
     return store.cluster
 
 
-def run(store: Store, port: int, *words: str) -> "subprocess.CompletedProcess[str]":
+def run(store: Store, port: int, *words: str) -> subprocess.CompletedProcess[str]:
     command = [store.cluster.binary, *words, f"--endpoint=127.0.0.1:{port}", f"--key={KEY}", f"--store={store.name}"]
     return subprocess.run(command, env=store.cluster.environment, check=False, capture_output=True, text=True)
 
 
-def check(store: Store, port: int) -> "subprocess.CompletedProcess[str]":
+def check(store: Store, port: int) -> subprocess.CompletedProcess[str]:
     return run(store, port, "permission", "check", *ANN, "--consistency=full")
 
 
@@ -143,7 +143,7 @@ def a_broken_list_does_not_look_complete(stores: list[Store]) -> None:
             restart(cluster, *cluster.numbers)
             try:
                 received = len(response.read().splitlines())
-            except (http.client.IncompleteRead, ConnectionError):
+            except http.client.IncompleteRead, ConnectionError:
                 return True
         assert received == count, f"no error after {received} of {count} bans"
         return False  # the whole list had reached the sockets' buffers before the crash

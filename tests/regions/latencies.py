@@ -5,8 +5,6 @@ First the voters are apart: the leader, and others 60 and 150 ms away. Then they
 without local reads, and with them. Both systems have their default settings, and are measured in turn by `quorate bench`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -41,7 +41,7 @@ LACKS = {"rust": {"waiting"}} | {name: {"effect", "floors", "suspend", "wait"} f
 class Failure(Exception):
     """The error that a client raised."""
 
-    def __init__(self, fields: dict[str, Any], driver: "Driver") -> None:
+    def __init__(self, fields: dict[str, Any], driver: Driver) -> None:
         super().__init__(fields)
         self.fields, self.driver = fields, driver
 
@@ -71,7 +71,7 @@ fn = Functions()
 
 
 class Driver:
-    def __init__(self, name: str, process: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, name: str, process: subprocess.Popen[bytes]) -> None:
         self.name, self.process, self.numbers = name, process, itertools.count()
         self.clients: list[Handle] = []
         self.is_package = name in PACKAGES + TRACED
@@ -90,7 +90,7 @@ class Driver:
             raise Failure(answer["error"], self)
         return answer.get("result")
 
-    def connect(self, *ports: int, timeouts: object = PATIENT, **options: object) -> "Handle":
+    def connect(self, *ports: int, timeouts: object = PATIENT, **options: object) -> Handle:
         """With `timeouts={}`, the client has its default timeouts."""
         assert isinstance(timeouts, dict)
         client, usual = Handle(self), {"endpoints": [f"localhost:{port}" for port in ports], "key": KEY, **timeouts}
@@ -98,7 +98,7 @@ class Driver:
         self.clients.append(client)
         return client
 
-    def from_env(self, variables: dict[str, str], **options: object) -> "Handle":
+    def from_env(self, variables: dict[str, str], **options: object) -> Handle:
         client = Handle(self)
         self.send({"client": client.name, "call": "from_env", "args": [variables], "options": PATIENT | options})
         self.clients.append(client)

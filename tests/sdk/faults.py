@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import wraps
 from pathlib import Path
-from typing import TypeVar
 
 from calls import ANN, SCHEMA, Store, next_updates
 from contextual import two_hundred_contextual_relationships_all_count
@@ -16,12 +15,10 @@ from drivers import Driver, Failure, Handle, fn, raises
 from harness import KEY, Cluster, Processes, call, free_ports, wait_for
 from relay import Relay, lose_request
 
-A = TypeVar("A")
-T = TypeVar("T")
 Scenario = Callable[[list[Store]], None]
 
 
-def together(every: Sequence[A], step: Callable[[A], T]) -> list[T]:
+def together[A, T](every: Sequence[A], step: Callable[[A], T]) -> list[T]:
     with ThreadPoolExecutor() as threads:
         return list(threads.map(step, every))
 

@@ -151,7 +151,7 @@ class Relay(grpc.GenericRpcHandler):
         self.calls.clear()
         self.faults = {method: itertools.chain(faults, itertools.repeat(then))}
 
-    def script_like(self, other: "Relay") -> None:
+    def script_like(self, other: Relay) -> None:
         """Both relays follow one script, in the order in which calls arrive."""
         self.calls.clear()
         self.faults = other.faults

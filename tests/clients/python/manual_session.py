@@ -138,7 +138,7 @@ def the_page_about_watches_has_a_copy_that_resumes() -> None:
                 copy.kill()
 
 
-def relay_until(expected: str, program: "subprocess.Popen[str]", relay: socket.socket, port: int) -> None:
+def relay_until(expected: str, program: subprocess.Popen[str], relay: socket.socket, port: int) -> None:
     """Connects the next client of `relay` to `port`, and cuts the connection when the program has printed `expected`."""
     assert program.stdout
     printed = b""

@@ -60,19 +60,19 @@ class Site:
         assert ran.returncode == status, f"{' '.join(words)}: exit code {ran.returncode}: {ran.stdout}{ran.stderr}"
         return ran.stdout
 
-    def form_cluster(self, size: int) -> "Nodes":
+    def form_cluster(self, size: int) -> Nodes:
         (self.home / "data").mkdir()
         self.write("data/dev.json", json.dumps({"nodes": size, "base_port": BASE_PORT}))
         nodes = self.stack.enter_context(Nodes(self, size, BASE_PORT))
         nodes.form()
         return nodes
 
-    def open_cluster(self) -> "Nodes":
+    def open_cluster(self) -> Nodes:
         """Starts all nodes of the unpacked directory `data`."""
         layout = json.loads((self.home / "data/dev.json").read_text())
         return self.start_nodes(layout["nodes"], layout["base_port"])
 
-    def start_nodes(self, size: int = 1, base_port: int = BASE_PORT) -> "Nodes":
+    def start_nodes(self, size: int = 1, base_port: int = BASE_PORT) -> Nodes:
         # Otherwise an outgoing connection could take the port of a node that is still starting.
         Path("/proc/sys/net/ipv4/ip_local_reserved_ports").write_text(f"{base_port}-{base_port + 199}")
         nodes = self.stack.enter_context(Nodes(self, size, base_port))

@@ -136,7 +136,7 @@ def test_a_cancelled_call_is_not_retried() -> None:
         async with AsyncClient(f"127.0.0.1:{port}", timeout=3600) as silent:
             await asyncio.wait_for(silent.check(*ANN), 0.1)
 
-    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(asyncio.TimeoutError):
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(TimeoutError):
         asyncio.run(cancel(listener.getsockname()[1]))
 
 

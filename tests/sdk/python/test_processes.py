@@ -7,7 +7,6 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from importlib.metadata import version
 
 import pytest
 from quorate_client import Client
@@ -77,8 +76,6 @@ print(os.wait()[1], asyncio.run(client.check(*ANN)))
 
 @pytest.mark.parametrize("runner", ["asyncio.run", "asyncio.new_event_loop().run_until_complete"])
 def test_an_async_client_answers_after_a_fork(run: Run, runner: str) -> None:
-    if runner != "asyncio.run" and int(version("grpcio").split(".")[1]) < 85:
-        pytest.skip("this grpcio cannot fork beside the open watch of a loop that has not ended")
     assert run(START + FORK.replace("RUN", runner)) == ["True", "1", "2"] * 2 + ["0", "True", "exit=0"]
 
 

@@ -28,7 +28,7 @@ class Note(Base):
     org_id: Mapped[uuid.UUID | None]
     author: Mapped[str]
     reply_to: Mapped[int | None] = mapped_column(sa.ForeignKey("notes.note id"))
-    replies: Mapped[list["Note"]] = relationship()
+    replies: Mapped[list[Note]] = relationship()
 
 
 class Org(Base):

@@ -56,7 +56,7 @@ async def elsewhere(function: Callable[[], Any]) -> Any:
     return await contextvars.Context().run(asyncio.create_task, in_task(function))
 
 
-async def waiting_reader(changes: Any) -> "asyncio.Task[None]":
+async def waiting_reader(changes: Any) -> asyncio.Task[None]:
     """A task that has read the first change, and waits for more until the watch ends."""
 
     async def read_all() -> None:

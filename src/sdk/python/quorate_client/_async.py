@@ -6,7 +6,7 @@ import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator
 from contextlib import suppress
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, Self
 
 from . import _reads, _writes
 from ._async_io import AsyncIo, LoopChannels
@@ -16,15 +16,8 @@ from ._results import NoTruthValue
 from ._steps import Emit, Flow, ItemFlow
 from ._watches import Watch
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
-P = ParamSpec("P")
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
-
-
-class Pending(NoTruthValue, Coroutine[Any, Any, T]):
+class Pending[T](NoTruthValue, Coroutine[Any, Any, T]):
     """A coroutine, except that `if client.check(…):` raises instead of allowing."""
 
     _instead = "`await` is missing"
@@ -33,7 +26,7 @@ class Pending(NoTruthValue, Coroutine[Any, Any, T]):
         self._coroutine = coroutine
 
     def __bool__(self) -> bool:  # type: ignore[override]
-        """From Python 3.12 on, the `repr` of a task tests its coroutine, and `asyncio.run` may ask for that `repr`."""
+        """The `repr` of a task tests its coroutine, and `asyncio.run` may ask for that `repr`."""
         return sys._getframe(1).f_globals.get("__name__") == "asyncio.base_tasks" or super().__bool__()
 
     def __getattr__(self, name: str) -> Any:
@@ -55,12 +48,12 @@ class Pending(NoTruthValue, Coroutine[Any, Any, T]):
         self._coroutine.close()
 
 
-class AsyncItems(NoTruthValue, AsyncIterator[T]):
+class AsyncItems[T](NoTruthValue, AsyncIterator[T]):
     """The results of a lookup or a watch, which are fetched as they are read."""
 
     _instead = "iterate over it with `async for`"
 
-    def __init__(self, items: AsyncGenerator[T, None]) -> None:
+    def __init__(self, items: AsyncGenerator[T]) -> None:
         self._items = items
         self._error: BaseException | None = None
 
@@ -81,8 +74,8 @@ class AsyncItems(NoTruthValue, AsyncIterator[T]):
         await self._items.aclose()
 
 
-class _WatchItems(AsyncItems[T]):
-    def __init__(self, items: AsyncGenerator[T, None], watch: Watch) -> None:
+class _WatchItems[T](AsyncItems[T]):
+    def __init__(self, items: AsyncGenerator[T], watch: Watch) -> None:
         super().__init__(items)
         self._watch = watch
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -107,33 +100,27 @@ class _WatchItems(AsyncItems[T]):
             await super().aclose()
 
 
-def _coroutine_function(function: F) -> F:
-    """Frameworks and mocks await only a coroutine function's result. An `async def` could not return a `Pending`."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return function
-
-
-def _awaitable(
+def _awaitable[**P, T](
     flow: Callable[Concatenate[BaseClient, P], Flow[T]],
-) -> "Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]":
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
     @wraps(flow)
-    def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+    def call(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         coroutine: Any = self._run(flow(self, *args, **kwargs))
         # Python's warning about a missing `await` shows this name.
         coroutine.__qualname__ = f"AsyncClient.{flow.__name__}"
         return Pending(coroutine)
 
-    return _coroutine_function(call)
+    # `unittest.mock` would unwrap the method, and find a generator function.
+    vars(call)["__signature__"] = inspect.signature(vars(call).pop("__wrapped__"))
+    # Frameworks and mocks await only a coroutine function's result. An `async def` could not return a `Pending`.
+    return inspect.markcoroutinefunction(call)
 
 
-def _iterating(
+def _iterating[**P, T](
     flow: Callable[Concatenate[BaseClient, P], ItemFlow[T]],
-) -> "Callable[Concatenate[AsyncClient, P], AsyncItems[T]]":
+) -> Callable[Concatenate[AsyncClient, P], AsyncItems[T]]:
     @wraps(flow)
-    def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
+    def call(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
         self._watches.record_use()
         io = AsyncIo(self._channels)
         items = _iterate(flow(self, *args, **kwargs), io)
@@ -172,10 +159,10 @@ class AsyncClient(BaseClient):
     write_schema = _awaitable(_writes.write_schema)
     call = _awaitable(_writes.call)
 
-    @_coroutine_function
+    @inspect.markcoroutinefunction
     def create_store(
         self, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None
-    ) -> "Coroutine[Any, Any, AsyncClient]":
+    ) -> Coroutine[Any, Any, AsyncClient]:
         """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
         return Pending(self._run(_writes.create_store(self, name, schema, idempotency_key=idempotency_key, timeout=timeout)))
 
@@ -185,7 +172,7 @@ class AsyncClient(BaseClient):
         if self._is_original:
             await self._channels.close()
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         self._watches.enter_block()
         return self
 
@@ -194,7 +181,7 @@ class AsyncClient(BaseClient):
         with self._watches.leaving_block():
             await self.close()
 
-    async def _run(self, flow: Flow[T]) -> T:
+    async def _run[T](self, flow: Flow[T]) -> T:
         self._watches.record_use()
         io = AsyncIo(self._channels)
         try:
@@ -207,7 +194,7 @@ class AsyncClient(BaseClient):
             flow.close()
 
 
-async def _iterate(flow: ItemFlow[T], io: AsyncIo) -> AsyncGenerator[T, None]:
+async def _iterate[T](flow: ItemFlow[T], io: AsyncIo) -> AsyncGenerator[T]:
     try:
         step = next(flow)
         while not io.is_stopped:

@@ -6,7 +6,6 @@
 
 import asyncio
 import os
-import sys
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -32,7 +31,7 @@ class LoopChannels:
     """The channels of a client, for each event loop. Django runs each async view of a WSGI server in a new loop."""
 
     def __init__(self) -> None:
-        self._by_loop: dict[asyncio.AbstractEventLoop, tuple[Channels, AsyncGenerator[None, None]]] = {}
+        self._by_loop: dict[asyncio.AbstractEventLoop, tuple[Channels, AsyncGenerator[None]]] = {}
         self.after_fork = _blocking_io.ProcessChannels()
 
     def __reduce__(self) -> tuple[type, tuple[()]]:
@@ -56,7 +55,7 @@ class LoopChannels:
             await own[1].aclose()
 
 
-async def _close_with_loop(channels: Channels) -> AsyncGenerator[None, None]:
+async def _close_with_loop(channels: Channels) -> AsyncGenerator[None]:
     """A loop has no hook for its end, but it closes the generators that have started in it."""
     try:
         yield
@@ -66,8 +65,8 @@ async def _close_with_loop(channels: Channels) -> AsyncGenerator[None, None]:
 
 
 class AsyncIo:
-    _waiter: "asyncio.Future[Any] | None" = None
-    _stream: "_Stream | _ThreadedStream | None" = None
+    _waiter: asyncio.Future[Any] | None = None
+    _stream: _Stream | _ThreadedStream | None = None
     _closing: object = None
     is_stopped = False
 
@@ -91,8 +90,7 @@ class AsyncIo:
         for outdated in channels.pop_outdated():
             await outdated.close()
         channel = channels.to(step.endpoint, step.deadline)
-        # Before Python 3.11, a task cannot tell its own cancellation from a closed channel.
-        if sys.version_info >= (3, 11) and step.is_direct and (task := asyncio.current_task()):
+        if step.is_direct and (task := asyncio.current_task()):
             return await _send(step, channel, task)
         return step.on_cancel(self._loop.create_task(self._send_and_report(step, channel)).cancel)
 
@@ -147,7 +145,7 @@ async def _send(attempt: Attempt, channel: Channel, caller: Any = None) -> Attem
         attempt.headers = () if method.is_read else list(await call.initial_metadata())
     except grpc.RpcError as error:
         attempt.fail(error)
-    except (asyncio.CancelledError, grpc.aio.UsageError):
+    except asyncio.CancelledError, grpc.aio.UsageError:
         if caller and (not channel.is_closed or caller.cancelling()):
             raise
         attempt.fail_as_closed()

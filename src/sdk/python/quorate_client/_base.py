@@ -6,7 +6,7 @@ import os
 import string
 import uuid
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias
+from typing import Any, ClassVar, Literal, Self
 from urllib.parse import quote
 
 from ._api import Method, method
@@ -18,11 +18,8 @@ from ._retries import AWAIT_HEADER, call_hedged, call_once
 from ._steps import Attempt, Flow, Metadata
 from ._watches import Watches
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-_Zookie: TypeAlias = str | Change | Decision | Filter | WriteResult | None
-Zookies: TypeAlias = _Zookie | Iterable[_Zookie]
+type _Zookie = str | Change | Decision | Filter | WriteResult | None
+type Zookies = _Zookie | Iterable[_Zookie]
 
 _FULL = {"fully_consistent": True}
 _MAX_ZOOKIES = 1_000
@@ -85,21 +82,21 @@ class BaseClient:
         self._watches = Watches()
 
     @classmethod
-    def from_env(cls, **overrides: Any) -> "Self":
+    def from_env(cls, **overrides: Any) -> Self:
         """A client with the variables of the command line, such as QUORATE_ENDPOINT and QUORATE_KEY, and these arguments."""
         names = ("key", "store", "actor", "ca", "certificate", "certificate_key")
         settings: dict[str, Any] = {name: os.environ.get(f"QUORATE_{name.upper()}") or None for name in names}
         return cls(**{"endpoints": os.environ.get("QUORATE_ENDPOINT") or "127.0.0.1:50051", **settings, **overrides})
 
-    def with_store(self, store: str) -> "Self":
+    def with_store(self, store: str) -> Self:
         """A client of another store, which shares this client's connections."""
         return self._derived(header("quorate-store", required(store, "store")))
 
-    def with_actor(self, actor: str) -> "Self":
+    def with_actor(self, actor: str) -> Self:
         """A client whose calls the audit log attributes to `actor`. It shares this client's connections, and is cheap to make."""
         return self._derived(header("quorate-actor", percent_encoded(required(actor, "actor"))))
 
-    def _derived(self, metadata: Metadata) -> "Self":
+    def _derived(self, metadata: Metadata) -> Self:
         other = copy.copy(self)
         other._metadata, other._is_original, other._watches = replaced(self._metadata, metadata), False, self._watches.derived()
         return other

@@ -1,14 +1,14 @@
 """The connections to endpoints."""
 
 import time
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import grpc
 
 from ._api import Method
 from ._endpoints import Endpoint, Pems
 
-Connectivity: TypeAlias = Literal["connecting", "ready", "failed"]
+type Connectivity = Literal["connecting", "ready", "failed"]
 
 # By the numbers of `grpc.ChannelConnectivity`.
 _CONNECTIVITY: tuple[Connectivity, ...] = "connecting", "connecting", "ready", "failed", "failed"
@@ -81,7 +81,7 @@ class Channel:
         return self._grpc.close()
 
 
-_Key: TypeAlias = tuple[Endpoint, Pems | None, int]
+type _Key = tuple[Endpoint, Pems | None, int]
 
 
 def _key_of(endpoint: Endpoint) -> _Key:

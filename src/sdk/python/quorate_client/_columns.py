@@ -2,14 +2,13 @@
 
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, get_args
 
 from ._api import message
 from ._errors import InvalidRequest
 
-ColumnType: TypeAlias = Literal[
-    "text", "integer", "double", "boolean", "uuid", "uuid-hex", "uuid-bytes", "timestamp", "timestamptz"
-]
+type ColumnType = Literal["text", "integer", "double", "boolean", "uuid", "uuid-hex", "uuid-bytes", "timestamp", "timestamptz"]
+_COLUMN_TYPES = get_args(ColumnType.__value__)
 
 
 @dataclass(frozen=True)
@@ -49,8 +48,8 @@ def as_column(column: Column | str) -> Column:
 
 
 def encode_column(column: Column) -> Any:
-    if column.type is not None and column.type not in get_args(ColumnType):
-        raise InvalidRequest(f"the type of the column {column.name} is {column.type!r}, not one of {get_args(ColumnType)}")
+    if column.type is not None and column.type not in _COLUMN_TYPES:
+        raise InvalidRequest(f"the type of the column {column.name} is {column.type!r}, not one of {_COLUMN_TYPES}")
     fields = {name: getattr(column, name) for name in ("not_null", "lower", "trim", "prefix", "true_value", "false_value")}
     # A message, since older versions of protobuf take no dictionary as the value of a map.
     return message("quorate.v1.FilterColumn")(type="TYPE_" + (column.type or "unspecified").upper().replace("-", "_"), **fields)

@@ -1,7 +1,6 @@
 """The addresses of nodes and edges: which one gets the next attempt."""
 
 import ipaddress
-import itertools
 import logging
 import math
 import os
@@ -10,14 +9,13 @@ import time
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import urlsplit
 
 from . import _threads
 from ._errors import InvalidRequest, Unavailable, unavailable
 
-File: TypeAlias = str | os.PathLike[str]
-Pems: TypeAlias = tuple[bytes | None, ...]
+type File = str | os.PathLike[str]
+type Pems = tuple[bytes | None, ...]
 
 LOG = logging.getLogger("quorate_client")
 LOG.addHandler(logging.NullHandler())
@@ -51,7 +49,7 @@ class TlsFiles:
 class Endpoint:
     """One IP address of a host, which counts as one node or edge."""
 
-    def __init__(self, host: "Host", ip: str) -> None:
+    def __init__(self, host: Host, ip: str) -> None:
         self.host, self.ip, self.is_ipv6 = host, ip, ":" in ip
         self.address = f"[{ip}]:{host.port}" if self.is_ipv6 else f"{ip}:{host.port}"
         self.failed_at = -math.inf
@@ -186,7 +184,7 @@ class Endpoints:
     def __init__(self, names: str | Iterable[str], files: TlsFiles, has_key: bool) -> None:
         listed = names.split(",") if isinstance(names, str) else names
         self.hosts = [Host(name.strip(), files, has_key) for name in listed if name.strip()]
-        self._turns, self._is_resolved = itertools.count(), False
+        self._turn, self._is_resolved = 0, False
 
     def is_resolved(self) -> bool:
         """Whether each name has an address. A name never loses its last one."""
@@ -198,7 +196,11 @@ class Endpoints:
 
     def healthy(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:
         healthy = [endpoint for host in self.hosts for endpoint in host.healthy(busy)]
-        return healthy[next(self._turns) % len(healthy)] if healthy else None
+        if not healthy:
+            return None
+        # Without a lock: two threads may share a turn, which harms neither.
+        turn, self._turn = self._turn, self._turn + 1
+        return healthy[turn % len(healthy)]
 
     def best(self, busy: Collection[Endpoint] = ()) -> Endpoint | None:
         """A `busy` endpoint has an attempt of this call already. It may get another, since it may be a proxy of several nodes."""

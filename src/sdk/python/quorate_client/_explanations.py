@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import DecodeError
@@ -16,7 +16,7 @@ from ._references import Reference, Spelling
 from ._relationships import Context, Relationship, decode_relationship, decode_time
 from ._results import Decision, NoTruthValue
 
-Verdict: TypeAlias = Literal["yes", "no", "unknown"]
+type Verdict = Literal["yes", "no", "unknown"]
 """The result of a part of a check. It is unknown if a caveat lacks parameters, or has failed."""
 
 # By the numbers of `quorate.v1.Verdict` and `CaveatResult`. All other numbers mean "unknown".
@@ -43,7 +43,7 @@ class Proof(NoTruthValue):
     """Whether the steps are elsewhere in the explanation."""
     redacted: bool
     """Whether the steps are left out, because the key is limited to other types."""
-    steps: tuple["Step", ...]
+    steps: tuple[Step, ...]
 
 
 @dataclass(frozen=True)

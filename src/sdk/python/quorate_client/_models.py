@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypedDict
 from uuid import UUID
 
 from . import _reads
@@ -15,9 +15,9 @@ from ._relationships import Context, ContextualRelationships
 from ._results import Filter
 from ._steps import Flow
 
-Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
+type Dialect = Literal["postgresql", "mysql", "sqlite"]
 # For an attribute of a model: the ORM's expression for it, its type if the adapter knows that, and whether it can be NULL.
-Inspect: TypeAlias = Callable[[str], tuple[Any, ColumnType | None, bool]]
+type Inspect = Callable[[str], tuple[Any, ColumnType | None, bool]]
 
 _DIALECTS: dict[str, Dialect] = {"postgresql": "postgresql", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
 # The node's SQL has these in place of the columns, whose names only the ORM knows: it may give their table an alias.
@@ -92,7 +92,7 @@ class Model:
     """The ORM's expression for the id, and for each column."""
 
     @classmethod
-    def of(cls, name: str, declared: object, primary_key: Sequence[str], dialect: Dialect, inspect: Inspect) -> "Model":
+    def of(cls, name: str, declared: object, primary_key: Sequence[str], dialect: Dialect, inspect: Inspect) -> Model:
         if not isinstance(declared, Resource):
             raise InvalidRequest(f'{name} must declare its type and columns: __quorate__ = Resource("TYPE", columns={{…}})')
         if declared.id is None and len(primary_key) != 1:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from ._api import method
 from ._base import BaseClient, Zookies, seconds
@@ -25,8 +25,6 @@ from ._relationships import (
 from ._results import Answers, Change, Decision, Everyone, Filter
 from ._retries import Backoff, await_addresses, call_hedged, connected
 from ._steps import Emit, Flow, ItemFlow, Metadata, Receive, Subscribe, Wait
-
-T = TypeVar("T")
 
 _CHECK_ALLOWS, _LOOKUP_ALLOWS, _OPERATION_DELETE, _ALWAYS_DENIED = 2, 1, 3, 2
 _CHECKS_PER_CALL, _PAGE_SIZE = 10_000, 1_000
@@ -193,7 +191,7 @@ def authorize_change(
     return str(answer.zookie.token)
 
 
-def _pages(
+def _pages[T](
     client: BaseClient,
     name: str,
     fields: dict[str, Any],

@@ -6,10 +6,10 @@ A string or a pair always names one object, so an id from a user cannot become a
 import math
 import re
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import unquote
 from uuid import UUID
 
@@ -30,9 +30,9 @@ class Reference:
         return f"{self.type}:{self.id}#{self.relation}" if self.relation else f"{self.type}:{self.id}"
 
 
-Id: TypeAlias = str | int | UUID
-Name: TypeAlias = str | tuple[str, Id] | Reference
-Value: TypeAlias = bool | int | float | str | datetime | timedelta | IPv4Address | IPv6Address
+type Id = str | int | UUID
+type Name = str | tuple[str, Id] | Reference
+type Value = bool | int | float | str | datetime | timedelta | IPv4Address | IPv6Address
 
 _MUST_ESCAPE = re.compile(rb"[^\w/|+-]")
 
@@ -71,8 +71,8 @@ def value(plain: Value, value_type: str | None = None) -> Reference:
 
 def in_utc(moment: datetime) -> datetime:
     if not isinstance(moment, datetime) or moment.utcoffset() is None:
-        raise InvalidRequest(f"{moment!r} is not a datetime with a time zone: use datetime.now(timezone.utc), for example")
-    return moment.astimezone(timezone.utc)
+        raise InvalidRequest(f"{moment!r} is not a datetime with a time zone: use datetime.now(UTC), for example")
+    return moment.astimezone(UTC)
 
 
 def time_text(moment: datetime) -> str:

@@ -4,11 +4,11 @@ import base64
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv6Address
 from types import EllipsisType
-from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 from uuid import UUID
 
 from google.protobuf.json_format import MessageToDict
@@ -18,21 +18,21 @@ from ._errors import InvalidRequest
 from ._references import Name, Reference, Spelling, duration_text, in_utc, required, time_text
 from ._steps import Metadata
 
-Context: TypeAlias = Mapping[str, Any]
-# An application writes any name; results have references.
-N_co = TypeVar("N_co", bound=Name, covariant=True)
+type Context = Mapping[str, Any]
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # In Base64 and with their names, the headers then fit into the 128 KiB of a node. A larger request would get an error without a
 # reason, or end the connection that all calls share.
 _MAX_CONTEXTUAL, _MAX_CONTEXTUAL_BYTES = 200, 64 << 10
 
 
 @dataclass(frozen=True)
-class Relationship(Generic[N_co]):
-    resource: N_co
+class Relationship[N: Name]:
+    """An application writes any name; results have references."""
+
+    resource: N
     relation: str
-    subject: N_co
+    subject: N
     caveat: str | None = None
     caveat_context: Context | None = None
     expires_at: datetime | None = None
@@ -42,12 +42,12 @@ class Relationship(Generic[N_co]):
 
 
 @dataclass(frozen=True)
-class Update(Generic[N_co]):
+class Update[N: Name]:
     operation: Literal["touch", "create", "delete"]
-    relationship: Relationship[N_co]
+    relationship: Relationship[N]
 
 
-ContextualRelationships: TypeAlias = Sequence[Update[Name]]
+type ContextualRelationships = Sequence[Update[Name]]
 """Results of `touch`, which count for one query only."""
 
 

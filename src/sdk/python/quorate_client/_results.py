@@ -2,13 +2,10 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn, Self
 
 from ._references import Reference
 from ._relationships import Update
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 
 class NoTruthValue:
@@ -67,7 +64,7 @@ class Written(str):
     unawaited_edges: tuple[str, ...]
     """After a write that waited: the edges that run with `--max-staleness`, for which no write waits."""
 
-    def __new__(cls, zookie: str, unawaited_edges: Iterable[str] = ()) -> "Self":
+    def __new__(cls, zookie: str, unawaited_edges: Iterable[str] = ()) -> Self:
         written = super().__new__(cls, zookie)
         written.unawaited_edges = tuple(unawaited_edges)
         return written

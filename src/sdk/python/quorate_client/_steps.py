@@ -7,14 +7,13 @@ import math
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 from ._api import Method
 from ._endpoints import Endpoint
 from ._errors import QuorateError, from_rpc_error, unavailable
 
-T = TypeVar("T")
-Metadata: TypeAlias = Sequence[tuple[str, str | bytes]]
+type Metadata = Sequence[tuple[str, str | bytes]]
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -95,12 +94,12 @@ class Receive:
 
 
 @dataclass(slots=True)
-class Emit(Generic[T]):
+class Emit[T]:
     """Gives an item to the application's loop."""
 
     item: T
 
 
-Step: TypeAlias = Attempt | Connect | Wait | Subscribe | Receive
-Flow: TypeAlias = Generator[Attempt | Connect | Wait, Any, T]
-ItemFlow: TypeAlias = Generator[Step | Emit[T], Any, None]
+type Step = Attempt | Connect | Wait | Subscribe | Receive
+type Flow[T] = Generator[Attempt | Connect | Wait, Any, T]
+type ItemFlow[T] = Generator[Step | Emit[T], Any]

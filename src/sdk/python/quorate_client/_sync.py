@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from functools import wraps
-from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
+from typing import Concatenate, Self
 
 from . import _reads, _writes
 from ._base import BaseClient
@@ -13,19 +13,13 @@ from ._results import NoTruthValue
 from ._steps import Emit, Flow, ItemFlow
 from ._watches import Watch
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-class Items(NoTruthValue, Iterator[T]):
+class Items[T](NoTruthValue, Iterator[T]):
     """The results of a lookup or a watch, which are fetched as they are read."""
 
     _instead = "iterate over it, or make a list of it"
 
-    def __init__(self, items: Generator[T, None, None]) -> None:
+    def __init__(self, items: Generator[T]) -> None:
         self._items = items
         self._error: BaseException | None = None
 
@@ -46,8 +40,8 @@ class Items(NoTruthValue, Iterator[T]):
         self._items.close()
 
 
-class _WatchItems(Items[T]):
-    def __init__(self, items: Generator[T, None, None], watch: Watch) -> None:
+class _WatchItems[T](Items[T]):
+    def __init__(self, items: Generator[T], watch: Watch) -> None:
         super().__init__(items)
         self._watch = watch
 
@@ -68,17 +62,17 @@ class _WatchItems(Items[T]):
             super().close()
 
 
-def _blocking(flow: Callable[Concatenate[BaseClient, P], Flow[T]]) -> "Callable[Concatenate[Client, P], T]":
+def _blocking[**P, T](flow: Callable[Concatenate[BaseClient, P], Flow[T]]) -> Callable[Concatenate[Client, P], T]:
     @wraps(flow)
-    def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run(flow(self, *args, **kwargs))
 
     return call
 
 
-def _iterating(flow: Callable[Concatenate[BaseClient, P], ItemFlow[T]]) -> "Callable[Concatenate[Client, P], Items[T]]":
+def _iterating[**P, T](flow: Callable[Concatenate[BaseClient, P], ItemFlow[T]]) -> Callable[Concatenate[Client, P], Items[T]]:
     @wraps(flow)
-    def call(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Items[T]:
+    def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Items[T]:
         self._watches.record_use()
         io = BlockingIo(self._channels)
         items = _iterate(flow(self, *args, **kwargs), io)
@@ -117,9 +111,7 @@ class Client(BaseClient):
     write_schema = _blocking(_writes.write_schema)
     call = _blocking(_writes.call)
 
-    def create_store(
-        self, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None
-    ) -> "Client":
+    def create_store(self, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None) -> Client:
         """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
         return self._run(_writes.create_store(self, name, schema, idempotency_key=idempotency_key, timeout=timeout))
 
@@ -129,7 +121,7 @@ class Client(BaseClient):
         if self._is_original:
             self._channels.close()
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         self._watches.enter_block()
         return self
 
@@ -138,7 +130,7 @@ class Client(BaseClient):
         with self._watches.leaving_block():
             self.close()
 
-    def _run(self, flow: Flow[T]) -> T:
+    def _run[T](self, flow: Flow[T]) -> T:
         self._watches.record_use()
         io = BlockingIo(self._channels)
         try:
@@ -151,7 +143,7 @@ class Client(BaseClient):
             flow.close()
 
 
-def _iterate(flow: ItemFlow[T], io: BlockingIo) -> Generator[T, None, None]:
+def _iterate[T](flow: ItemFlow[T], io: BlockingIo) -> Generator[T]:
     try:
         step = next(flow)
         while not io.is_stopped:

@@ -15,7 +15,7 @@ from typing import Any
 
 _IDLE_SECONDS = 10
 # The inbox of each idle thread, by process id. Starting a thread costs as much as a check.
-_idle: "dict[int, list[queue.SimpleQueue[Callable[[], None]]]]" = {}
+_idle: dict[int, list[queue.SimpleQueue[Callable[[], None]]]] = {}
 
 
 def _is_patched_by_gevent(module: str) -> bool:
@@ -44,14 +44,14 @@ def can_overlap_calls() -> bool:
     return not is_green() or _is_patched_by_gevent("threading") and _grpc_yields_to_gevent()
 
 
-def new_inbox() -> "queue.Queue[Any] | queue.SimpleQueue[Any]":
+def new_inbox() -> queue.Queue[Any] | queue.SimpleQueue[Any]:
     return queue.Queue() if is_green() else queue.SimpleQueue()
 
 
 def spawn(work: Callable[[], None]) -> bool:
     """Runs `work` in another thread, with the caller's context variables, which tracing needs. False if there is no thread."""
-    # From 3.12 on, Python may refuse new threads, gRPC's too, as soon as the main thread has ended.
-    if sys.is_finalizing() or sys.version_info >= (3, 12) and not threading.main_thread().is_alive():
+    # Python may refuse new threads, gRPC's too, as soon as the main thread has ended.
+    if sys.is_finalizing() or not threading.main_thread().is_alive():
         return False
     work = partial(contextvars.copy_context().run, work)
     if not is_green():
@@ -68,7 +68,7 @@ def spawn(work: Callable[[], None]) -> bool:
     return True
 
 
-def _serve(inbox: "queue.SimpleQueue[Callable[[], None]]") -> None:
+def _serve(inbox: queue.SimpleQueue[Callable[[], None]]) -> None:
     idle = _idle[os.getpid()]
     while True:
         try:

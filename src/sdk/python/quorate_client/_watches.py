@@ -91,21 +91,21 @@ def _caller() -> tuple[int, object]:
 # A task inherits these from the code that starts it. A block may end in another context, so some of these may have ended.
 _surrounding_blocks: ContextVar[tuple[_Block, ...]] = ContextVar("surrounding_blocks", default=())
 # A block ends through `close()`, which a subclass may override. This tells `close()` whose block is ending, and what ends with it.
-_ending_block: ContextVar["tuple[Watches, _WatchSet] | None"] = ContextVar("ending_block", default=None)
+_ending_block: ContextVar[tuple[Watches, _WatchSet] | None] = ContextVar("ending_block", default=None)
 
 
 class Watches:
     """The watches of one client. Those of a derived client belong to the original client too."""
 
-    def __init__(self, original: "Watches | None" = None) -> None:
+    def __init__(self, original: Watches | None = None) -> None:
         self._original, self._all, self._is_used = original, _WatchSet(), False
         self._blocks: list[_Block] = []
 
-    def __reduce__(self) -> tuple[type, tuple["Watches | None"]]:
+    def __reduce__(self) -> tuple[type, tuple[Watches | None]]:
         """A pickled client has no watches."""
         return type(self), (self._original,)
 
-    def derived(self) -> "Watches":
+    def derived(self) -> Watches:
         return Watches(self._original or self)
 
     def record_use(self) -> None:

@@ -10,7 +10,7 @@ import secrets
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 
@@ -33,8 +33,6 @@ from ._relationships import (
 from ._results import Deleted, DeletedObject, Resumed, Suspended, Written
 from ._retries import AWAIT_HEADER
 from ._steps import Flow, Metadata
-
-C = TypeVar("C", bound=BaseClient)
 
 # With one of these, the caller has chosen the state that a read is about.
 _FRESHNESS_HEADERS = ("quorate-at", "quorate-consistency", "quorate-max-lag", "quorate-max-staleness", "quorate-zookie")
@@ -222,7 +220,9 @@ def write_schema(
     return Written(answer.written_at.token, unawaited)
 
 
-def create_store(self: C, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None) -> Flow[C]:
+def create_store[C: BaseClient](
+    self: C, name: str, schema: str, *, idempotency_key: str | None = None, timeout: float | None = None
+) -> Flow[C]:
     """Creates a store with a schema, and returns its client. If the schema is refused, the store exists, and is empty."""
     key = _new_key() if idempotency_key is None else idempotency_key
     metadata = [*header("quorate-idempotency-key", key), *header("quorate-new-id", store_id := _store_id(name, key))]

@@ -6,10 +6,8 @@ class Note(models.Model):
 Note.objects.filter(permitted(quorate, Note, "view", "user:ann"))
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, overload
+from typing import Any, Unpack, overload
 
 import django
 from django.core.exceptions import FieldDoesNotExist
@@ -26,10 +24,11 @@ from ._results import Filter
 from ._steps import Flow
 from ._sync import Client
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 __all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
+
+# In Django 4, the next conditions of a `filter()` would join a path to many rows again, and test forbidden rows.
+if django.VERSION < (5, 2):
+    raise ImportError(f"quorate_client.django needs Django 5.2 or later, and this is {django.__version__}")
 
 
 class _Condition(models.Func):
@@ -50,15 +49,10 @@ class _Condition(models.Func):
         self._require_path_from(query.model)
         # After `values()`, an annotation may have the name of a column, and Django would prefer the annotation.
         annotations, query.annotations = query.annotations, {}
-        references = dict(query.alias_refcount)
         try:
-            resolved = super().resolve_expression(query, *args, **kwargs)
+            return super().resolve_expression(query, *args, **kwargs)
         finally:
             query.annotations = annotations
-        if django.VERSION < (5, 0):
-            # Otherwise the next conditions of this `filter()` would join a path to many rows again, and test forbidden rows.
-            query.used_aliases.update(alias for alias, count in query.alias_refcount.items() if count > references.get(alias, 0))
-        return resolved
 
     def _require_path_from(self, queried: Any) -> None:
         """A name such as `id` would resolve in any model, and select its rows by another model's permissions."""

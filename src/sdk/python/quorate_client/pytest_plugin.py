@@ -41,7 +41,7 @@ def quorate_endpoint(pytestconfig: pytest.Config) -> Iterator[str]:
             server.wait()
 
 
-def _address(server: "subprocess.Popen[bytes]", log: Path) -> str:
+def _address(server: subprocess.Popen[bytes], log: Path) -> str:
     deadline = time.monotonic() + _START_SECONDS
     while server.poll() is None and time.monotonic() < deadline:
         line, is_whole, _ = log.read_text().partition("ready client=")[2].partition("\n")

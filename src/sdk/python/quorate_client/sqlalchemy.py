@@ -6,11 +6,9 @@ class Note(Base):
 session.scalars(select(Note).where(permitted(quorate, session, Note, "view", "user:ann")))
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Coroutine, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, overload
+from typing import Any, Unpack, overload
 
 import sqlalchemy
 from sqlalchemy import types
@@ -29,9 +27,6 @@ from ._relationships import Context, ContextualRelationships
 from ._results import Filter
 from ._steps import Flow
 from ._sync import Client
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 __all__ = ["Permitted", "assert_filter_matches_checks", "permitted"]
 
