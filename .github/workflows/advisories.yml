@@ -16,5 +16,6 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
+      - uses: ./.github/actions/python
       - run: make test-deny
         env: { TEST_MAY_SKIP: none }

@@ -25,12 +25,10 @@ jobs:
         # A test upgrades from the chart of an earlier commit.
         with: { persist-credentials: false, fetch-depth: 0 }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
-      # Debian 12's Node is too old for the tests of filters.
       - uses: actions/setup-node@v4
-        with: { node-version: 22 }
-      # The tests fetch Helm, Compose, a Kubernetes API server and an S3 server with micromamba.
-      - uses: mamba-org/setup-micromamba@v2
-        with: { init-shell: none }
+        with: { node-version: 26 }
+      # Also installs micromamba, with which the tests fetch Helm, Compose, a Kubernetes API server and an S3 server.
+      - uses: ./.github/actions/python
       - run: .ci/run
         # A hosted runner keeps no build directory.
         env: { CARGO_INCREMENTAL: "0" }

@@ -21,6 +21,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
+      - uses: ./.github/actions/python
+      - uses: actions/setup-node@v4
+        with: { node-version: 26 }
       - id: pages
         uses: actions/configure-pages@v5
       - run: make docs

@@ -27,6 +27,9 @@ jobs:
       - name: The tag is the version
         run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: rustup component add llvm-tools
+      - uses: ./.github/actions/python
+      - uses: actions/setup-node@v4
+        with: { node-version: 26 }
       - run: make doc dist
       - name: The binary was built from a profile
         run: test -s dist/quorate-*.profdata

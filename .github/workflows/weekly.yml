@@ -28,11 +28,14 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
+      - uses: actions/setup-node@v4
+        with: { node-version: 26 }
       - name: New seeds; to repeat the run, export these variables
         shell: bash
         run: |
           seed=$(shuf -i 1-1000000000 -n 1)
           printf '%s\n' "PROPTEST_RNG_SEED=$seed" "FIRST=$seed" | tee -a "$GITHUB_ENV" "$GITHUB_STEP_SUMMARY"
+      - uses: ./.github/actions/python
       - run: make test
       # All cases and seeds, of which `.ci/run` tries only some.
       - run: make test-seeds TEST_PROFILE=dev
@@ -60,4 +63,5 @@ jobs:
           target/quick/quorate permission check document:budget view user:ivo --key quorate-dev
           kill $!
       - run: deploy/make-certificates "$RUNNER_TEMP/certificates" node-1=127.0.0.1
+      - uses: ./.github/actions/python
       - run: make docs
