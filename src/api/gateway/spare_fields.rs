@@ -13,21 +13,36 @@ use crate::methods::Method;
 use crate::quotas::MemoryShare;
 
 const PACKAGE: &str = "authzed.api.v1";
+pub(super) const OPENFGA_WRITE: &str = "openfga.v1.WriteRequest";
 /// Spare in every query that lacks them, by their names in lower case and without underscores.
 const SPARE: [&str; 6] =
     ["context", "withtracing", "withdebug", "optionallimit", "optionalconcretelimit", "optionaltransactionmetadata"];
 
-/// The JSON of a query without its spare fields; `None` if `text` is not the JSON of a query, or `share` has no
+/// The JSON of a request without its spare fields; `None` if the request has none, `text` is not JSON, or `share` has no
 /// memory for its tree.
 pub(super) fn without_spare_fields(request: &MessageDescriptor, text: &[u8], share: &mut MemoryShare) -> Option<Json> {
     const OBJECT_BYTES: usize = 800;
     let objects = text.iter().filter(|byte| **byte == b'{').count();
-    if !is_query(request) || share.reserve(text.len() + objects * OBJECT_BYTES).is_err() {
+    if !(is_query(request) || request.full_name() == OPENFGA_WRITE)
+        || share.reserve(text.len() + objects * OBJECT_BYTES).is_err()
+    {
         return None;
     }
     let mut json = serde_json::from_slice(text).ok()?;
-    remove(request, &mut json);
+    if request.full_name() == OPENFGA_WRITE {
+        remove_from_deletions(&mut json);
+    } else {
+        remove(request, &mut json);
+    }
     Some(json)
+}
+
+/// Programs delete the tuples that they have read, with their conditions, and OpenFGA's SDK for JavaScript passes these on.
+fn remove_from_deletions(write: &mut Json) {
+    let keys = write.pointer_mut("/deletes/tuple_keys").and_then(Json::as_array_mut);
+    for key in keys.into_iter().flatten().filter_map(Json::as_object_mut) {
+        key.remove("condition");
+    }
 }
 
 fn is_query(request: &MessageDescriptor) -> bool {

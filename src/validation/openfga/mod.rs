@@ -18,7 +18,7 @@ mod tuples;
 /// Parses the tuples of a YAML list, or of a file with such a list under `tuples`, with their lines; `None` for any
 /// other text.
 pub fn tuples_of(text: &str) -> Option<Result<Vec<(usize, Tuple)>, ValidationProblem>> {
-    let says = |line: &&str| !(line.trim().is_empty() || line.starts_with('#') || line.starts_with("---"));
+    let says = |line: &&str| !(line.trim().is_empty() || line.trim_start().starts_with('#') || line.starts_with("---"));
     let lines = text.trim_start_matches('\u{feff}').lines().filter(says);
     let is_list = lines.clone().next().is_some_and(|line| line.trim_start().starts_with('-'));
     let names = |name: &str| !is_list && lines.clone().any(|line| line.starts_with(name));
@@ -156,6 +156,8 @@ mod tests {
                 Some(1),
             ),
             (format!("tuple_file: more.yaml\ntuples:\n{tuple}\n"), Some(0)),
+            (format!("  # indented\n  {tuple}\n"), Some(1)),
+            ("- key: {user: 'user:a', relation: r, object: 'doc:1'}\n  condition: {name: c}\n".to_owned(), Some(0)),
             ("relationships: a".to_owned(), None),
         ] {
             let found = tuples_of(&text).map(|found| found.map_or(0, |tuples| tuples.len()));

@@ -31,8 +31,14 @@ pub(super) fn list(node: Node<'_>) -> Result<Vec<LocatedTuple>, ValidationProble
 pub(super) fn printed(node: Node<'_>) -> Result<Vec<LocatedTuple>, ValidationProblem> {
     let read = |item: Node<'_>| {
         let members = item.members("a tuple")?;
-        let key = members.iter().find(|(name, _)| name.text == "key").map_or(item, |(_, key)| *key);
-        Ok(LocatedTuple { tuple: tuple(key)?, line: item.line(), file: None })
+        let key = members.iter().find(|(name, _)| name.text == "key").map(|(_, key)| *key);
+        let other = members.iter().find(|(name, _)| name.text != "key" && name.text != "timestamp");
+        if let Some((name, _)) = other.filter(|_| key.is_some()) {
+            let problem =
+                format!("{:?} stands beside `key`, where only `timestamp` may; indent or remove it", name.text);
+            return Err(ValidationProblem::at_line(name.line, problem));
+        }
+        Ok(LocatedTuple { tuple: tuple(key.unwrap_or(item))?, line: item.line(), file: None })
     };
     node.list("tuples")?.into_iter().map(read).collect()
 }

@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json};
 use tonic::{Code, Status};
 
 use crate::gateway::json;
+use crate::gateway::spare_fields::OPENFGA_WRITE;
 use crate::quotas::MemoryShare;
 
 /// The parser of a request for this path and query.
@@ -19,7 +20,10 @@ pub(super) fn parser(
 ) -> impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static {
     let has_body = *verb == Method::POST || *verb == Method::PUT || *verb == Method::PATCH;
     move |descriptor, body, share| {
-        let mut message = if has_body {
+        // A misspelled field of a write would drop a condition, or the deletions.
+        let mut message = if descriptor.full_name() == OPENFGA_WRITE {
+            json::parse(descriptor, body, share)?
+        } else if has_body {
             json::parse_known(descriptor, body, share)?
         } else {
             in_query(&descriptor, &parameters(&query)?, share)?
@@ -106,6 +110,19 @@ mod tests {
         }
         let refused = message("ReadChangesRequest", &Method::GET, "type=a&page_size=x", "").expect_err("no number");
         assert_eq!(refused.message(), "the query parameter page_size has an invalid value: \"x\"");
+    }
+
+    #[test]
+    fn a_write_refuses_unknown_fields_except_the_condition_of_a_deletion() {
+        let write = |body: &str| message("WriteRequest", &Method::POST, "", body);
+        for (body, field) in [
+            (r#"{"writes":{"tuple_keys":[{"user":"user:anne","conditon":{"name":"small"}}]}}"#, "conditon"),
+            (r#"{"writes":{"tuple_keys":[]},"delete":{"tuple_keys":[{"user":"user:anne"}]}}"#, "delete"),
+        ] {
+            assert!(write(body).expect_err(field).message().contains(field));
+        }
+        let as_read = write(r#"{"deletes":{"tuple_keys":[{"user":"user:anne","condition":{"name":"small"}}]}}"#);
+        assert_eq!(as_read.expect("valid"), r#"{"deletes":{"tuple_keys":[{"user":"user:anne"}]},"store_id":"S"}"#);
     }
 
     #[test]
