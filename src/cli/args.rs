@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn a_key_can_be_bound_to_a_type_of_openfgas_models() {
         for (name, is_valid) in [("document", true), ("Document", true), ("a b", false), ("Document#can-view", false)] {
-            let words = ["quorate", "key", "create", "gateway", "--scope", "edge", "--type", name];
+            let words = ["quorate", "key", "create", "gateway", "--scope", "edge", "--only-type", name];
             assert_eq!(Cli::try_parse_from(words).is_ok(), is_valid, "{name}");
         }
     }

@@ -253,9 +253,13 @@ fn without(text: &str, name: &str) -> Result<(KeyEntry, usize, String), String> 
     let new = document.to_string();
     let entry = entries.remove(at);
     // Checks that no other key is lost.
-    let left: Vec<_> = parse(&new)?.into_iter().map(|(entry, _)| entry).collect();
-    if left != entries {
+    let (left, issuers) = parse_all(&new)?;
+    if !left.iter().map(|(entry, _)| entry).eq(&entries) {
         return Err(format!("cannot be changed without touching other keys; remove {name} with an editor"));
+    }
+    // A node refuses a file without keys, and would keep accepting the removed one.
+    if left.is_empty() && issuers.is_empty() {
+        return Err(format!("has no other key than {name}, which is not removed; create another key first"));
     }
     Ok((entry, left.len(), new))
 }
@@ -386,10 +390,13 @@ mod tests {
         let error = KeyEntry::remove("b", &path).expect_err("it is gone").to_string();
         assert!(error.contains("no key named b"), "{error}");
         assert_eq!(std::fs::read_to_string(&path).expect("text"), text);
-        let inline = format!("key = [{{ name = \"d\", hash = \"{}\", scopes = [\"read\"] }}]", "ab".repeat(32));
-        std::fs::write(&path, inline).expect("writable");
-        assert_eq!(KeyEntry::remove("d", &path).expect("it is there").1, 0);
-        assert_eq!(KeyEntry::list(&path).expect("still a file of keys"), []);
+        let inline =
+            |name: &str| format!("{{ name = \"{name}\", hash = \"{}\", scopes = [\"read\"] }}", name.repeat(64));
+        std::fs::write(&path, format!("key = [{}, {}]", inline("d"), inline("e"))).expect("writable");
+        assert_eq!(KeyEntry::remove("d", &path).expect("it is there").1, 1);
+        let error = KeyEntry::remove("e", &path).expect_err("the last key").to_string();
+        assert!(error.contains("create another key first"), "{error}");
+        assert_eq!(KeyEntry::list(&path).expect("still a file of keys").len(), 1);
     }
 
     #[test]

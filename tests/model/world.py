@@ -227,10 +227,11 @@ class World:
                 raise Violation("an undo from before a move", f"{refused}")
         if index < 0 or not self.model.writes[index].changed:
             return
-        ran = self.cluster.try_run("relationship", "undo", "--yes", "--require-complete", "--json", *self.undo_arguments[index])
+        ran = self.cluster.try_run("relationship", "undo", "--yes", "--json", *self.undo_arguments[index])
         *lines, summary = [json.loads(line) for line in ran.stdout.splitlines()] or [{}]
         remaining = ["{resource}#{relation}@{subject}".format_map(line) for line in lines if line["remains"]]
-        if summary.get("remaining") != len(remaining) or ran.returncode != bool(remaining or summary["undecided"]):
+        is_incomplete = remaining or any(line["result"] == "new_access" for line in lines)
+        if summary.get("remaining") != len(remaining) or ran.returncode != (1 if summary["undecided"] else 9 if is_incomplete else 0):
             raise Violation("the answer of an undo", f"{ran}")
         self.judge_undo(index, remaining, printed_undo(summary))
 
@@ -428,13 +429,13 @@ class World:
         body = {"subjects": [reference(f"user:{person}")], "reason": "incident", "origin": "last"}
         self.cluster.in_store("then").call("/quorate/v1/subjects/suspend", body)
         copied.suspend((person, "last", False), FOREVER, may_resume=False)
-        self.cluster.run("store", "delete", "then")
+        self.cluster.run("store", "delete", "then", "--yes")
         restore = ["store", "restore", "then", "--from=latest", f"--at={zookie}"]
         if self.cluster.try_run(*restore).returncode != 0:
             self.cluster.run("backup", "create", "--to=latest")
             self.cluster.run(*restore)
         compare_state(self.cluster.in_store("then"), copied)
-        self.cluster.run("store", "delete", "then")
+        self.cluster.run("store", "delete", "then", "--yes")
 
     def move_store(self) -> None:
         """Runs `store move`. The sequence continues at the new cluster, with the same keys, database and edge directory."""

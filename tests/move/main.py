@@ -61,7 +61,7 @@ def checks_keep_working_and_restrictions_arrive(deployment: Deployment, language
     store.refuses(store.one, f"store unseal {store.name}", "--force")
     run("subject resume user:late --all-stores")
     store.refuses(store.two, f"permission check doc:0 viewer user:ann --at {copied_at[0]}", "moved here")
-    run(f"store delete {store.name}")
+    run(f"store delete {store.name} --yes")
     store.run(store.two, f"store move {store.name} --yes --switch true --to 127.0.0.1:{store.one.clients[0]}")
     assert [store.check(cluster.gateways[0], 0, "bob") for cluster in [store.one, store.two]] == [True, None]
     assert store.hand_over(store.one.gateways[0], SIZE, retried) == 200 and store.check(store.one.gateways[0], SIZE, "bob") is False

@@ -90,7 +90,7 @@ def a_write_without_a_key_passes_the_proxy_of_a_dead_node(stores: list[Store]) -
         sidecar.start([cluster.direct[follower]] * 3, cluster.gateways)
         cluster.kill(follower)
         endpoints = f"--endpoint=127.0.0.1:{sidecar.grpc},127.0.0.1:{cluster.proxy.grpc}"
-        delete = [cluster.binary, "store", "delete", stores[0].name, endpoints, f"--key={KEY}"]
+        delete = [cluster.binary, "store", "delete", stores[0].name, "--yes", endpoints, f"--key={KEY}"]
         subprocess.run(delete, env=cluster.environment, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
     restart(cluster, follower)
 

@@ -2,7 +2,7 @@
 //! ignores every unknown field, so programs send these unnoticed.
 //!
 //! Invariant: no removed field could have narrowed a filter, named a subject, or asked for a fresher answer. Writes and
-//! deletions have no spare fields.
+//! deletions have no spare fields, except the condition of a tuple that OpenFGA's `Write` deletes.
 
 use prost_reflect::{Kind, MessageDescriptor};
 use quorate_convert::descriptors;

@@ -27,6 +27,8 @@ pub enum Exit {
     NewerZookie,
     /// A zookie is of another cluster than the one that it was compared with.
     ForeignZookie,
+    /// An undo has left access, or has held back a change that would grant new access.
+    Incomplete,
     /// Ctrl-C ended the command before it was done.
     Interrupted,
     /// A service manager, or `kill`, ended the command before it was done.
@@ -45,6 +47,7 @@ impl Exit {
             Self::DamagedZookie => 6,
             Self::NewerZookie => 7,
             Self::ForeignZookie => 8,
+            Self::Incomplete => 9,
             // 128 plus the number of the signal, as shells do.
             Self::Interrupted => 130,
             Self::Terminated => 143,
@@ -203,7 +206,7 @@ impl Failure {
             Exit::NewerZookie => "NEWER_ZOOKIE",
             Exit::ForeignZookie => "FOREIGN_ZOOKIE",
             Exit::Interrupted | Exit::Terminated => "INTERRUPTED",
-            Exit::Done | Exit::Failed | Exit::Denied => "FAILED",
+            Exit::Done | Exit::Failed | Exit::Denied | Exit::Incomplete => "FAILED",
         });
         let mut error =
             json!({ "code": reason, "message": self.message, "hint": self.hint, "exit_code": self.exit.code() });

@@ -35,7 +35,7 @@ Examples:
   quorate subject suspend --file leavers.csv --reason left
 
 Every query about a suspended subject is denied, whatever relationships say; they stay as they are. To change the \
-reason or the end, repeat the command; it names the suspensions that become shorter. The key needs the scope `suspend`.
+reason or the end, repeat the command; a suspension that lasts longer stays, unless you add --shorten. The key needs the scope `suspend`.
 
 A file has one subject a line, or is a table with the column `subject`, or with `subject_type` and `subject_id`. If a \
 line cannot be read, nobody is suspended. More than 1,000 subjects are sent in parts; if the store refuses an id, \
@@ -78,6 +78,9 @@ enum SubjectCommand {
         /// When it ends by itself: 2026-12-01T10:00:00Z, or from now: 30m, 12h, 7d [default: never]
         #[arg(long, value_name = "TIME", value_parser = parse_until)]
         until: Option<UtcTime>,
+        /// Also replace suspensions that last longer
+        #[arg(long, requires = "until")]
+        shorten: bool,
     },
     /// End the suspension of subjects
     #[command(after_help = RESUME_EXAMPLES)]
@@ -147,12 +150,15 @@ async fn send_parts(
         let unawaited = target.connection(flags);
         let awaited = awaits.ask(&unawaited);
         let clusters = [unawaited.open(TIMEOUT)?, awaited.open(TIMEOUT)?];
-        let needs_room = target.is_in_all_stores() && subjects.len() > limits::SUSPENDED_PER_CALL;
-        let parts = subjects.chunks(limits::SUSPENDED_PER_CALL / if needs_room { 2 } else { 1 });
         let mut zookie = String::new();
-        for part in parts {
+        for part in subjects.chunks(limits::SUSPENDED_PER_CALL) {
             // A failed wait ends the command, so only the last call waits by itself.
-            let sent = send(&clusters[usize::from(done + part.len() == total)], target, to_wire(target, part)).await;
+            let sent = send(
+                &clusters[usize::from(done + part.len() == total)],
+                target,
+                part.iter().map(object_to_wire).collect(),
+            )
+            .await;
             zookie = sent.map_err(|failure| match done {
                 0 => failure,
                 _ => failure.at(format_args!("after the first {done} of {total} subjects")),
@@ -174,17 +180,6 @@ async fn finish(
     let ((connection, zookie), earlier) = writes.split_last().expect("a command has at least one subject");
     document["zookie"] = json!(zookie);
     awaits.all_done(earlier, connection, zookie, document, format!("{text}\nzookie: {zookie}")).await
-}
-
-fn to_wire(target: &Target, part: &[ObjectRef]) -> Vec<ObjectReference> {
-    // Nodes add the names in the other language too, but those of earlier builds do not.
-    let other_form = |subject: &ObjectRef| escaped_object(subject).or_else(|| unescaped_object(subject));
-    let mut others: Vec<ObjectRef> = part.iter().filter(|_| target.is_in_all_stores()).filter_map(other_form).collect();
-    if !others.is_empty() && part.len() + others.len() > limits::SUSPENDED_PER_CALL {
-        note("warning: with so many subjects in one command, nodes of earlier builds cover only the names as given");
-        others.clear();
-    }
-    part.iter().cloned().chain(others).map(|subject| object_to_wire(&subject)).collect()
 }
 
 fn parse_suspendable(text: &str) -> Result<ObjectRef, String> {
@@ -209,15 +204,21 @@ fn parse_until(text: &str) -> Result<UtcTime, &'static str> {
 pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
     match args.command {
-        SubjectCommand::Suspend { target, reason, until } => suspend(connection, &target, reason, until).await,
+        SubjectCommand::Suspend { target, reason, until, shorten } => {
+            let key_use = if shorten { KeyUse::RetriesThatMayShorten } else { KeyUse::Retries };
+            suspend(connection, &target, reason, until, key_use).await
+        }
         SubjectCommand::Resume(target) => resume(connection, &target).await,
         SubjectCommand::List { all_stores } => list(connection, all_stores).await,
     }
 }
 
 /// The subjects to suspend. A flag counts before the file, since a list may be copied to another store. Only lines like those of
-/// `subject list --json` are obeyed: in an export of staff, `store` means something else, and must not keep anybody in.
+/// `subject list --json` choose their own target. In an export of staff, `store` may mean something else, so a row that names another
+/// store needs a flag.
 fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
+    const OTHER_STORE: &str = "the row names another store than the command; name the store with --store or --all-stores, and \
+                               keep only its rows, or rename the column `store`";
     let flags = args.target(connection);
     let (mut overruled, mut elsewhere) = (None, None);
     let groups = args.groups(&flags, |listed| {
@@ -228,6 +229,10 @@ fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<V
             ..listed.clone()
         };
         let target = flags.as_listed(&obeyed)?;
+        let named = flags.as_listed(&ListedSubject { origin: None, ..listed.clone() });
+        if !is_of_list && named.is_ok_and(|named| !target.stores.include(&named.stores)) {
+            return Err(OTHER_STORE.to_owned());
+        }
         if !flags.as_listed(listed).is_ok_and(|named| named == target) {
             overruled.get_or_insert(listed.line);
         }
@@ -252,6 +257,7 @@ async fn suspend(
     args: &TargetArgs,
     reason: String,
     until: Option<UtcTime>,
+    key_use: KeyUse,
 ) -> Result<Exit, Failure> {
     let groups = groups_to_suspend(connection, args)?;
     let end = until.map(|until| quorate_convert::from_timestamp(until.millis().unwrap_or_default()));
@@ -264,8 +270,6 @@ async fn suspend(
             explain_new_write(error)
         }
     };
-    // A suspension without an end shortens none.
-    let key_use = if until.is_some() { KeyUse::RetriesThatMayShorten } else { KeyUse::Retries };
     let mut answer = SuspendResponse::default();
     let mut warned_of = BTreeSet::new();
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
@@ -321,10 +325,8 @@ async fn suspend(
     let scope = if groups.iter().all(|it| it.target.is_in_all_stores()) { " in all stores" } else { "" };
     let mut end = until.map(|until| format!(" until {until:.0}")).unwrap_or_default();
     if !longer.is_empty() {
-        end = format!(
-            " at least{end}\nthis key may not resume, so the longer suspension stays for {}",
-            longer.join(", ")
-        );
+        let why = if matches!(key_use, KeyUse::Retries) { "without --shorten," } else { "this key may not resume, so" };
+        end = format!(" at least{end}\n{why} the longer suspension stays for {}", longer.join(", "));
     }
     let shortened: Vec<Value> = answer.shortened.iter().map(to_json).collect();
     let document = json!({

@@ -21,6 +21,16 @@ pub(crate) enum Stores {
     All,
 }
 
+impl Stores {
+    pub(crate) fn include(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::All, _) => true,
+            (Self::One(None), Self::One(Some(store))) if store.is_default() => true,
+            _ => self == other,
+        }
+    }
+}
+
 /// Which of a subject's suspensions is meant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Target {

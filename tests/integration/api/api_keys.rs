@@ -115,7 +115,7 @@ async fn keys_are_listed_and_removed_and_never_shown() {
     let again = run(&["key", "remove", "billing", "--from", &file, "--json"], LIMIT).await;
     assert!(again.code == Some(1) && again.err.starts_with("{\"error\":"), "{again:?}");
     let last = run(&["key", "remove", "importer", "--from", &file], LIMIT).await;
-    assert!(last.code == Some(0) && last.err.contains("no keys left"), "{last:?}");
+    assert!(last.code == Some(1) && last.err.contains("create another key first"), "{last:?}");
     let made = run(&["key", "create", "new", "--scope", "read", "--json", "--append-to", &file], LIMIT).await;
     assert!(
         made.json()["key"].as_str().is_some_and(|key| key.starts_with("quorate_")) && made.err.is_empty(),

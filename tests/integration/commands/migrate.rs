@@ -293,7 +293,7 @@ async fn a_read_only_target_refuses_the_writes_of_openfga_too() {
     for (code, text) in [post("write", &grant), post("authorization-models", &model)] {
         assert!(code == 400 && text.contains("the store is read-only"), "{code} {text}");
     }
-    let deleted = run_at(&here, 0, &["store", "delete", &store]).await;
+    let deleted = run_at(&here, 0, &["store", "delete", &store, "--yes"]).await;
     assert!(deleted.code == Some(1) && deleted.err.contains("the store is read-only"), "{deleted:?}");
     done(run_at(&here, 0, &["store", "promote", &store]).await);
     assert_eq!(post("write", &grant).0, 200);

@@ -180,10 +180,10 @@ async fn a_suspension_covers_escaped_ids_and_only_a_key_that_may_resume_shortens
         "{deleted:?}"
     );
 
-    let alarmed = site.run(&keys[0], "subject suspend user:tom --reason logins --until 1h").await;
+    let alarmed = site.run(&keys[0], "subject suspend user:tom --reason logins --until 1h --shorten").await;
     assert!(alarmed.code == Some(0) && alarmed.out.contains("longer suspension stays for user:tom"), "{alarmed:?}");
     assert_eq!(site.documents("subject list").await[0]["until"], Value::Null);
-    site.done("subject suspend user:tom --reason leave --until 1h").await;
+    site.done("subject suspend user:tom --reason leave --until 1h --shorten").await;
     assert_ne!(site.documents("subject list").await[0]["until"], Value::Null);
 }
 
@@ -490,7 +490,7 @@ async fn a_migration_follows_new_models_and_names_the_copy_of_a_deleted_store() 
         arrives("doc:2 view user:tom").await;
         source.done(&write("now.fga")).await;
         arrives("doc:1 view user:tom").await;
-        source.done(&format!("store delete {id}")).await;
+        source.done(&format!("store delete {id} --yes")).await;
     };
     let follow = format!("{copy} --follow");
     let (followed, ()) = tokio::join!(target.run(KEY, &follow), changes);

@@ -273,7 +273,7 @@ async fn a_review_names_the_writes_that_lifted_or_shortened_a_suspension() {
         (KEY, "suspend user:cat --reason pause --until 3s"),
         (&desk, "resume user:ann"),
         (&desk, "resume user:dan --all-stores"),
-        (&desk, "suspend user:bob --reason soon --until 3s"),
+        (&desk, "suspend user:bob --reason soon --until 3s --shorten"),
     ] {
         done(cluster, key, &format!("subject {line}")).await;
     }

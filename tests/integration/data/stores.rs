@@ -83,7 +83,7 @@ async fn a_store_is_a_tenants_own_until_it_is_deleted() {
     assert!(at(0, &["store", "list"]).await.out.contains("Acme Wiki"));
     assert_eq!(listed.out.matches("display_name").count(), 1, "the other one has its own name: {listed:?}");
 
-    done(&at(1, &["store", "delete", "acme"]).await);
+    done(&at(1, &["store", "delete", "acme", "--yes"]).await);
     // That brings the node up to date.
     done(&at(0, &["store", "list"]).await);
     let gone = in_store(0, &id, &check).await;
@@ -102,7 +102,7 @@ async fn a_person_confirms_the_deletion_of_a_store_and_a_script_does_not() {
         ("kept", "n\n", &[][..], false, false),
         ("agreed", "y\n", &[][..], false, true),
         ("forced", "", &["--yes"][..], false, true),
-        ("scripted", "", &[][..], true, true),
+        ("scripted", "", &[][..], true, false),
     ] {
         assert_eq!(run_at(&cluster, 0, &["store", "create", name]).await.code, ALLOWED);
         let terminal = openpty(None, None).expect("the system has pseudo-terminals");

@@ -93,7 +93,7 @@ async fn commands_show_suspended_subjects_and_since_when() {
     assert!(everybody.out.contains("user:*") && everybody.out.contains("tom"), "tom is the exception: {everybody:?}");
 
     // With an end, it goes by itself.
-    done(&cluster, &format!("{SUSPEND} --until 2s")).await;
+    done(&cluster, &format!("{SUSPEND} --until 2s --shorten")).await;
     eventually("the suspension has ended", SETTLE_LIMIT, async || match allows(&cluster, 0).await {
         Ok(true) => Ok(()),
         other => Err(other),
@@ -238,8 +238,11 @@ async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_
         &format!("subject suspend --reason fraud {}", file("#,subject,store\r\n1,user:tom,Oslo 2\r\n2,user:eve,\r\n")),
     )
     .await;
-    let staff = file(r#"{"subject":"user:eve","store":"oslo"}"#);
-    done(&cluster, &format!("subject suspend --reason fraud {staff}")).await;
+    for staff in [r#"{"subject":"user:eve","store":"portal"}"#, "subject,store\nuser:ada,default\nuser:eve,portal\n"] {
+        let refused = command(&cluster, &format!("subject suspend --reason fraud {}", file(staff))).await;
+        assert!(refused.code == Some(2) && refused.err.contains("names another store"), "{refused:?}");
+    }
+    done(&cluster, &format!("subject suspend --reason fraud {}", file("subject,store\nuser:eve,default\n"))).await;
     let fraud = listed("fraud").await;
     assert_eq!(fraud.len(), 2);
     for flags in ["user:tom --store portal", "user:eve --origin hr", "user:tom --all-stores"] {
@@ -261,6 +264,9 @@ async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_
     assert!(unclear.code == Some(2) && unclear.err.contains("give both, or rename it"), "{unclear:?}");
 
     let on_leave = format!("subject suspend --reason leave --until 30d {}", file("user:ada\nuser:tom\n"));
+    assert_eq!(command(&cluster, &format!("{on_leave} --json")).await.json()["longer_suspended"], json!(["user:tom"]));
+    assert_eq!(listed("fraud").await, fraud);
+    let on_leave = format!("{on_leave} --shorten");
     let ran = command(&cluster, &on_leave).await;
     assert!(
         ran.err.contains("shortens the suspension of user:tom, which was without an end (reason: fraud)"),
@@ -268,7 +274,7 @@ async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_
     );
     assert_eq!(ran.err.matches("shortens").count(), 1, "{ran:?}");
     assert_eq!(command(&cluster, &format!("{on_leave} --json")).await.json()["shortened"], json!([]));
-    let earlier = command(&cluster, "subject suspend user:ada --reason leave --until 1d --json").await.json();
+    let earlier = command(&cluster, "subject suspend user:ada --reason leave --until 1d --shorten --json").await.json();
     assert_eq!(earlier["shortened"][0]["subject"], "user:ada", "{earlier}");
 
     let schema = file("definition robot {}");

@@ -104,15 +104,15 @@ async fn two_writes_are_undone_in_turn_and_an_incomplete_undo_is_reported() {
     let too_early = store.undo(&first).await;
     let last_line = too_early.out.lines().last().unwrap();
     assert!(last_line.starts_with("incomplete") && last_line.contains("clearance@int:5"), "{too_early:?}");
-    assert_eq!(too_early.code, Some(0));
-    let required = store.undo(&format!("{first} --require-complete --json")).await;
+    assert_eq!(too_early.code, Some(9));
+    let required = store.undo(&format!("{first} --json")).await;
     let summary: Value = serde_json::from_str(required.out.lines().last().unwrap()).unwrap();
-    assert_eq!((required.code, &summary["remaining"], &summary["complete"]), (Some(1), &json!(2), &json!(false)));
-    let unconfirmed = store.run(&format!("relationship undo {first} --require-complete")).await;
-    assert!(unconfirmed.code == Some(1) && unconfirmed.out.contains("incomplete"), "{unconfirmed:?}");
+    assert_eq!((required.code, &summary["remaining"], &summary["complete"]), (Some(9), &json!(2), &json!(false)));
+    let unconfirmed = store.run(&format!("relationship undo {first}")).await;
+    assert!(unconfirmed.code == Some(9) && unconfirmed.out.contains("incomplete"), "{unconfirmed:?}");
 
     for write in [second, first] {
-        let undone = store.undo(&format!("{write} --require-complete")).await;
+        let undone = store.undo(&write).await;
         assert_eq!(undone.code, Some(0), "{undone:?}");
     }
     assert!(store.denies("account:1 read user:tom").await && store.denies(TOM_PAYS).await);
@@ -130,17 +130,17 @@ async fn the_undo_of_one_write_of_an_import_names_the_others() {
     let last = store.write("import in.txt --batch 1").await;
     let undone = store.undo(&last).await;
     let last_line = undone.out.lines().last().unwrap();
-    assert!(undone.code == Some(0) && last_line.starts_with("incomplete: this is one of several"), "{undone:?}");
-    let required = store.undo(&format!("{last} --require-complete --json")).await;
+    assert!(undone.code == Some(9) && last_line.starts_with("incomplete: this is one of several"), "{undone:?}");
+    let required = store.undo(&format!("{last} --json")).await;
     let summary: Value = serde_json::from_str(required.out.lines().last().unwrap()).unwrap();
-    assert_eq!((required.code, &summary["complete"]), (Some(1), &json!(false)));
+    assert_eq!((required.code, &summary["complete"]), (Some(9), &json!(false)));
 
     let rest = summary["undo_operation"].as_str().unwrap().trim_start_matches("quorate ");
-    store.done(&format!("{rest} --yes --require-complete")).await;
+    store.done(&format!("{rest} --yes")).await;
     for who in people {
         assert!(store.denies(&format!("account:1 signer user:{who}")).await);
     }
-    assert_eq!(store.undo(&format!("{last} --require-complete")).await.code, Some(0));
+    assert_eq!(store.undo(&last).await.code, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,7 +157,8 @@ async fn an_undo_restores_no_grant_without_its_ban() {
     store.write("delete account:1#banned@user:tom").await;
     let undone = store.undo(&accident).await;
     assert!(undone.out.contains("may allow account:1#pay@user:tom") && store.denies(TOM_PAYS).await, "{undone:?}");
-    store.undo(&format!("{accident} --allow-new-access")).await;
+    assert_eq!(undone.code, Some(9), "a restoration is held back");
+    assert_eq!(store.undo(&format!("{accident} --allow-new-access")).await.code, Some(0));
     assert!(!store.denies(TOM_PAYS).await);
 }
 
@@ -193,9 +194,9 @@ async fn a_ban_stays_while_a_request_can_name_a_version_that_reads_it() {
         store.write_schema(&newer).await;
         let ban = store.write("touch account:1#banned@user:tom").await;
         store.write("touch account:1#banned@user:tom").await;
-        let undone = store.undo(&format!("{ban} --require-complete")).await;
+        let undone = store.undo(&ban).await;
         assert!(
-            undone.code == Some(1) && undone.out.contains("speaks against the undo; access may remain"),
+            undone.code == Some(9) && undone.out.contains("speaks against the undo; access may remain"),
             "{undone:?}"
         );
         assert!(!store.denies("account:1 banned user:tom").await);
@@ -203,8 +204,8 @@ async fn a_ban_stays_while_a_request_can_name_a_version_that_reads_it() {
         // Applications of the newer version may take it for a right, so it does not return against a revocation either.
         let deletion = store.write("delete account:1#banned@user:tom").await;
         store.write("delete account:1#banned@user:tom").await;
-        let undone = store.undo(&format!("{deletion} --require-complete")).await;
-        assert!(undone.code == Some(1) && store.denies("account:1 banned user:tom").await, "{undone:?}");
+        let undone = store.undo(&deletion).await;
+        assert!(undone.code == Some(9) && store.denies("account:1 banned user:tom").await, "{undone:?}");
     }
 }
 

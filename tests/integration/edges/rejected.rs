@@ -80,7 +80,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     assert_eq!(with_copy.allows(QUERY).await, Ok(true));
     let (sound, mutant) = sound_and_mutant(&address, KEY, &FLAGS).await;
 
-    must(&["store", "delete", "acme"]).await;
+    must(&["store", "delete", "acme", "--yes"]).await;
     // These were away, so only the refusal of their streams tells them.
     for (home, answer) in [(sound, Err(Code::Unavailable)), (mutant, Ok(true))] {
         let edge = Edge::in_directory(home, &address, KEY, &FLAGS).await;

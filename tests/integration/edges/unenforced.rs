@@ -126,7 +126,7 @@ async fn a_repeated_command_waits_although_it_changes_nothing() {
         "relationship delete --subject-type user --subject-id tom --skip-owned".to_owned(),
         // A source owns all that this can match, so nothing is sent.
         "relationship delete --resource-type group --skip-owned".to_owned(),
-        format!("relationship undo {grant} --require-complete"),
+        format!("relationship undo {grant}"),
         "subject resume user:tom".to_owned(),
     ];
     let cluster = &cluster;

@@ -368,7 +368,7 @@ async fn a_search_for_an_email_address_shows_its_grant_and_the_changes_that_ende
     for store in ["default", "acme"] {
         done(cluster, &format!("schema write {home}/next.zed --store {store}")).await;
     }
-    done(cluster, "store delete acme").await;
+    done(cluster, "store delete acme --yes").await;
     trail_with(&directory.path().join("trail0"), r#""action":"delete""#).await;
     let until = format!(" until {end}");
     for (files, expected) in [

@@ -114,7 +114,9 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
     let home = TempDir::new().unwrap();
     let file = home.path().join("keys.toml");
     let docs = create(&file, "docs --scope read,write,schema,admin,suspend,audit --only-type document").await;
-    let earlier = create(&file, "earlier --scope edge,read --type document").await;
+    // An entry of 1.7.0, whose `types` limit only the scope edge.
+    let earlier = create(&file, "earlier --scope edge,read").await;
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + "types = [\"document\"]\n").unwrap();
     let narrow =
         create(&file, "narrow --scope read,write --only-call read=CheckPermission --only-store write=acme").await;
     let cluster = cluster_with(&file, 1).await;

@@ -134,7 +134,7 @@ async fn every_kind_of_change_has_its_time_key_and_reason() {
         if events.contains("\"expire\"") && events.contains("\"suspension_end\"") { Ok(()) } else { Err(events) }
     })
     .await;
-    must(&cluster, 0, &["store", "delete", "acme"]).await;
+    must(&cluster, 0, &["store", "delete", "acme", "--yes"]).await;
 
     let lines = whole(node).await;
     assert_continuous(&lines);

@@ -13,9 +13,8 @@ use list::ListArgs;
 use only::OnlyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_line};
-use quorate_core::model::{SourceName, StoreRef, TypeName};
-use quorate_runtime::security::{IssuerEntry, KeyEntry, Scope};
-use quorate_validation::text_format::relationship_syntax::parse_type;
+use quorate_core::model::{SourceName, StoreRef};
+use quorate_runtime::security::{KeyEntry, Scope};
 use serde_json::{Value, json};
 
 /// The arguments of `quorate key`.
@@ -55,7 +54,7 @@ Examples:
   quorate key create importer --scope read --scope write --scope schema
   quorate key create acme-app --scope read,write --store acme      for this store only
   quorate key create crm-connector --scope connect --source crm    writes what this source owns
-  quorate key create gateway --scope edge --type document --points 20
+  quorate key create gateway --scope edge --only-type document --points 20
   quorate key create docs --scope read,write --only-type document,folder
   quorate key create web --scope read --only-call CheckPermission
   quorate key create pay --scope read,write --only-type write=payment
@@ -80,9 +79,6 @@ pub(super) struct CreateArgs {
     /// Source that the key can connect with the scope `connect`; repeat the flag for several [default: all sources]
     #[arg(long, value_name = "SOURCE", value_delimiter = ',', value_parser = parse_source)]
     source: Vec<SourceName>,
-    /// With scope edge: resource type that its enforcement points may decide about; repeat the flag for several [default: all]
-    #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = parse_type)]
-    types: Vec<TypeName>,
     #[command(flatten)]
     only: OnlyArgs,
     /// With scope edge: maximum enforcement points at the same time [default: as many as the cluster may have]
@@ -109,10 +105,8 @@ pub(super) fn create(args: CreateArgs, json: bool) -> Result<Exit, Failure> {
     let (key, entry) = KeyEntry::generate(&args.name, &scopes);
     let stores = Some(args.store).filter(|stores| !stores.is_empty());
     let sources = Some(args.source).filter(|sources| !sources.is_empty());
-    let types = Some(args.types).filter(|types| !types.is_empty());
-    if (types.is_some() || args.points.is_some()) && !scopes.contains(&Scope::Edge) {
-        let failure = Failure::usage("--type and --points are for keys with --scope edge");
-        return Err(failure.hint("--only-type limits other scopes to types"));
+    if args.points.is_some() && !scopes.contains(&Scope::Edge) {
+        return Err(Failure::usage("--points is for keys with --scope edge"));
     }
     // The other scopes are not limited to sources, although the flag looks as if they were. With the scope schema, a key
     // registers and removes only these; with the scope suspend, it has only these as origins.
@@ -123,7 +117,6 @@ pub(super) fn create(args: CreateArgs, json: bool) -> Result<Exit, Failure> {
     let entry = KeyEntry {
         stores,
         sources,
-        types,
         points: args.points,
         rate: args.rate,
         burst: args.burst,
@@ -134,10 +127,6 @@ pub(super) fn create(args: CreateArgs, json: bool) -> Result<Exit, Failure> {
     entry.check().map_err(|problem| Failure::usage(format!("the entry {problem}")))?;
     if !json {
         only::warnings(&entry).iter().for_each(|problem| note(format_args!("warning: {problem}")));
-        if entry.types.is_some() && scopes.iter().any(|scope| *scope != Scope::Edge && !entry.only.contains_key(scope))
-        {
-            note("note: --type limits only the scope edge; --only-type limits the others, too");
-        }
     }
     match &args.append_to {
         Some(path) => {
@@ -213,7 +202,7 @@ Examples:
   quorate key remove billing --from /etc/quorate/keys.toml
 
 Nodes reload the file within 30 seconds, or at once on SIGHUP. Remove the key on every node. The key's open watches \
-and exports end within two seconds of the reload.";
+and exports end within two seconds of the reload. The last key of a file cannot be removed: create another key first.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = REMOVE_EXAMPLES)]
@@ -233,12 +222,6 @@ pub(super) fn remove(args: &RemoveArgs, json: bool) -> Result<Exit, Failure> {
         print_line(json!({ "removed": to_json(&entry), "left": left }))?;
     } else {
         print_line(format_args!("{} is removed from {}", entry.name, args.from.display()))?;
-    }
-    if left == 0 && IssuerEntry::list(&args.from).is_ok_and(|issuers| issuers.is_empty()) {
-        note(
-            "warning: the file has no keys left. Nodes without keys in client.keys keep using their current ones, \
-             including the removed key: add another key",
-        );
     }
     Ok(Exit::Done)
 }
@@ -262,7 +245,7 @@ mod tests {
                 "crm --scope read --source crm",
                 "--source is for keys with --scope connect or schema, and for those that suspend",
             ),
-            ("crm --scope read --type document", "--type and --points are for keys with --scope edge"),
+            ("crm --scope read --points 3", "--points is for keys with --scope edge"),
         ] {
             let line = Line::try_parse_from(["create"].into_iter().chain(words.split(' ')));
             let Ok(Line { args }) = line else { panic!("{words} are known flags") };

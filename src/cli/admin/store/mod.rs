@@ -271,7 +271,7 @@ Examples:
   quorate store delete acme
   quorate store delete 01ARYZ6S410000000000000007 --yes
 
-On a terminal, the command asks for confirmation. It does not ask with --yes, or if its input or output is redirected.
+The command asks for confirmation. Without a terminal, it needs --yes.
 
 The key needs the scope `admin`. A deleted store cannot be used or read any more, not even at an earlier state. Only \
 `quorate store restore` brings it back, from a backup. Its name can be used again. Its disk space is freed once history no longer contains it.";
@@ -313,8 +313,12 @@ async fn confirm_deletion(cluster: &Connection, which: &StoreRef) -> Result<Stri
 async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     // A script that was started from a terminal inherits its input, but often captures the output.
-    let asks = !args.yes && io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
-    let store = if asks { confirm_deletion(&cluster, &args.which).await? } else { args.which.to_string() };
+    let can_ask = io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+    if !args.yes && !can_ask {
+        let failure = Failure::usage("the store was not deleted: confirmation needs a terminal");
+        return Err(failure.hint("add --yes to delete without confirmation"));
+    }
+    let store = if args.yes { args.which.to_string() } else { confirm_deletion(&cluster, &args.which).await? };
     let request = DeleteStoreRequest { store };
     let answer = cluster.write(async |node| node.stores().delete_store(request.clone()).await).await?;
     let store = require_store(answer.store)?;

@@ -22,12 +22,12 @@ use super::written_range::WrittenRange;
 const EXAMPLES: &str = "\
 Examples:
   quorate relationship undo $ZOOKIE --dry-run
-  quorate relationship undo $ZOOKIE --reason mistake --yes --require-complete
+  quorate relationship undo $ZOOKIE --reason mistake --yes
   quorate relationship undo $ZOOKIE --operation 5f0c2a9e41d7b386 --since $BEFORE    as an import printed it
 
 Pass the zookie that the write returned, not the previous zookie. An undo never gives access to someone who has none now and \
 had none before the write. It also never restores a relationship that was revoked again after the write. An undo removes the \
-access that the write granted; if it cannot, the last line lists the relationships that still grant that access. Undo several \
+access that the write granted; if it cannot, the last line lists the relationships that still grant that access, and the exit code is 9. So it is if the undo holds back a change that would grant new access. Undo several \
 writes newest first. The command shows what it would do and asks; --yes does not ask. History must still have the write: by \
 default for a day. If the command is interrupted, repeat it.";
 
@@ -58,9 +58,6 @@ pub(super) struct UndoArgs {
     /// Revert without asking
     #[arg(long)]
     yes: bool,
-    /// Exit with 1 if access may remain that the write or its operation granted
-    #[arg(long)]
-    require_complete: bool,
     /// Also restore relationships that grant new access in combination with later writes or schemas
     #[arg(long)]
     allow_new_access: bool,
@@ -89,13 +86,13 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
         if plan.restored + plan.deleted == 0 {
             let document = plan.to_json(connection, false);
             let done = args.awaits.done(connection, &plan.zookie, document, "nothing was changed").await;
-            let exit = plan.conclude(connection, args.require_complete, true)?;
+            let exit = plan.conclude(connection, true)?;
             return done.map(|_| exit);
         }
         if !may_undo()? {
             let exit = args.awaits.declined("nothing was changed")?;
-            plan.conclude(connection, args.require_complete, false)?;
-            return Ok(if args.require_complete { Exit::Failed } else { exit });
+            plan.conclude(connection, false)?;
+            return Ok(exit);
         }
     }
     let mut output = Output::new();
@@ -110,12 +107,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     let text = tally.to_text(args.dry_run);
     if args.dry_run {
         print_answer(connection.json, document, text)?;
-        return tally.conclude(connection, args.require_complete, false);
+        return tally.conclude(connection, false);
     }
     written.add_undo_command(connection, &mut document);
     let done = args.awaits.done(connection, &tally.zookie, document, format!("{text}\nzookie: {}", tally.zookie)).await;
     written.print_undo_command(connection);
-    let exit = tally.conclude(connection, args.require_complete, true)?;
+    let exit = tally.conclude(connection, true)?;
     done.map(|done| if done == Exit::Done { exit } else { done })
 }
 
@@ -285,7 +282,7 @@ impl Tally {
     }
 
     /// Names what remains, in the last line, and returns the exit code. `is_final` unless this was only a plan.
-    fn conclude(&self, connection: &ConnectionArgs, requires_complete: bool, is_final: bool) -> Result<Exit, Failure> {
+    fn conclude(&self, connection: &ConnectionArgs, is_final: bool) -> Result<Exit, Failure> {
         let has_failed = self.undecided > 0 && is_final;
         if has_failed {
             note(format_args!(
@@ -306,7 +303,13 @@ impl Tally {
                 self.first_remaining.join(", ")
             ))?;
         }
-        Ok(if has_failed || (requires_complete && !self.is_complete()) { Exit::Failed } else { Exit::Done })
+        Ok(if has_failed {
+            Exit::Failed
+        } else if !self.is_complete() || self.new_access > 0 {
+            Exit::Incomplete
+        } else {
+            Exit::Done
+        })
     }
 
     fn to_text(&self, is_dry_run: bool) -> String {

@@ -94,7 +94,7 @@ async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
     shipper.stop().await;
     let shipper = place.ship(&cluster, &["--encrypt-to", OTHER_PUBLIC]);
     shipper.says("wrote the full backup").await;
-    assert_eq!(run_at(&cluster, 0, &["store", "delete", "acme"]).await.code, Some(0));
+    assert_eq!(run_at(&cluster, 0, &["store", "delete", "acme", "--yes"]).await.code, Some(0));
     shipper.stop().await;
     let restore = ["store", "restore", "acme", "--from", &place.address, "--at", &at, "--decrypt-with", &key];
     let refused = run_at(&cluster, 0, &restore).await;

@@ -77,7 +77,7 @@ async fn a_store_is_restored_from_a_backup_taken_after_its_deletion() {
         let place = Place::directory();
         let noon = a_day(&cluster, &place, language).await;
         done(&cluster, &format!("backup create --to {}", place.address)).await;
-        done(&cluster, "store delete acme").await;
+        done(&cluster, "store delete acme --yes").await;
         let early = format!("store restore acme --from {} --at {noon} --as early", place.address);
         let refused = ran(&cluster, &early).await;
         assert!(refused.code == Some(1) && refused.err.contains("ends before the store's deletion"), "{refused:?}");
@@ -106,7 +106,7 @@ async fn a_store_is_restored_from_a_continuous_backup() {
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
     restore(&cluster, &place, &noon, "beside").await;
     assert_eq!(viewers(&cluster, "acme").await, ["ann", "max", "late"]);
-    done(&cluster, "store delete acme").await;
+    done(&cluster, "store delete acme --yes").await;
     shipper.stop().await;
     let refused = ran(&cluster, &format!("store restore acme --from {} --at {early}", place.address)).await;
     assert!(refused.code == Some(1) && refused.err.contains("no store acme at that time"), "{refused:?}");
@@ -123,7 +123,7 @@ async fn a_store_is_restored_with_its_last_suspensions_after_its_history_is_coll
     let noon = a_day(&cluster, &place, "spicedb").await;
     // This one begins after the base, and ends before its log.
     done(&cluster, &format!("backup create --to {}", place.address)).await;
-    done(&cluster, "store delete acme").await;
+    done(&cluster, "store delete acme --yes").await;
     let later = write(&cluster, 0, TOM).await;
     eventually("the end of that history", LIMIT, async || {
         write(&cluster, 0, ANN).await;
@@ -148,11 +148,11 @@ async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
     let noon = a_day(&cluster, &place, "spicedb").await;
     write(&cluster, 0, TOM).await;
     let evening = now().await;
-    done(&cluster, "store delete acme").await;
+    done(&cluster, "store delete acme --yes").await;
     shipper.stop().await;
     place.restore(&mut cluster, &["--at", &evening]).await;
     done(&cluster, "subject suspend user:ann --reason theft --store acme").await;
-    done(&cluster, "store delete acme").await;
+    done(&cluster, "store delete acme --yes").await;
     let again = format!("store restore acme --from {} --at {noon}", place.address);
     let refused = ran(&cluster, &again).await;
     assert!(refused.code == Some(1) && refused.err.contains("only a backup of another cluster"), "{refused:?}");

@@ -147,13 +147,13 @@ async fn a_deleted_store_closes_its_tables_whether_the_output_runs_or_starts() {
     let Some(tenant) = Tenant::new().await else { return };
     let mut output = tenant.start().await;
     tenant.lists("tom", "1").await;
-    tenant.must(&["store", "delete", "acme"]).await;
+    tenant.must(&["store", "delete", "acme", "--yes"]).await;
     tenant.is_closed("store").await;
     tenant.create_store("doc:2#viewer@user:tom").await;
     tenant.lists("tom", "2").await;
 
     output.kill().await.expect("it runs");
-    tenant.must(&["store", "delete", "acme"]).await;
+    tenant.must(&["store", "delete", "acme", "--yes"]).await;
     let ran = run_command(tenant.command("run", &tenant.key), SETTLE_LIMIT).await;
     assert!(ran.code == Some(2) && ran.err.contains("are closed"), "{ran:?}");
     tenant.is_closed("store").await;
@@ -223,7 +223,7 @@ async fn rows_that_cannot_be_written_close_the_tables() {
 
     // The database is down when the store is deleted.
     tenant.tables.postgres.stop().await;
-    tenant.must(&["store", "delete", "acme"]).await;
+    tenant.must(&["store", "delete", "acme", "--yes"]).await;
     tenant.tables.postgres.run().await;
     tenant.is_closed("store").await;
 }

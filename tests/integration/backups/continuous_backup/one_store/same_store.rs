@@ -56,7 +56,7 @@ impl Site {
     /// Deletes a store, and restores it as it was just before. Returns that time too.
     async fn delete_and_restore(&self, store: &str) -> (Ran, String) {
         let then = now().await;
-        self.done(&format!("store delete {store}")).await;
+        self.done(&format!("store delete {store} --yes")).await;
         self.back_up().await;
         (self.done(&self.restore_line(store, &then)).await, then)
     }
@@ -214,11 +214,11 @@ async fn the_suspensions_of_a_deleted_copy_are_named_if_the_restore_lacks_them()
     site.create_acme().await;
     site.done("subject suspend user:max --reason theft --store acme").await;
     let (_, then) = site.delete_and_restore("acme").await;
-    site.done("store delete acme").await;
+    site.done("store delete acme --yes").await;
     let second = site.done(&site.restore_line("acme", &then)).await;
     assert_eq!(second.json()["deleted_copies"], json!([]), "Max is suspended in every copy");
     site.done("subject suspend user:tom --reason fraud --store acme").await;
-    site.done("store delete acme").await;
+    site.done("store delete acme --yes").await;
     let third = site.done(&site.restore_line("acme", &then)).await;
     assert!(third.err.contains("1 suspension that the new store lacks: user:tom."), "{third:?}");
     let copy = json!({ "id": second.json()["id"], "name": "acme", "suspensions": 1, "subjects": ["user:tom"] });
@@ -236,7 +236,7 @@ async fn a_deleted_copy_is_reported_under_any_name_and_after_its_history() {
     let restore = async |name: &str| site.done(&format!("{} --as {name}", site.restore_line("acme", &then))).await;
     restore("first").await;
     site.done("subject suspend user:tom --reason fraud --store first").await;
-    site.done("store delete first").await;
+    site.done("store delete first --yes").await;
     let later = write(&site.cluster, 0, TOM).await;
     eventually("the end of that history", LIMIT, async || {
         write(&site.cluster, 0, ANN).await;
@@ -245,7 +245,7 @@ async fn a_deleted_copy_is_reported_under_any_name_and_after_its_history() {
     .await;
     eventually("the removal of the deleted store", LIMIT, async || {
         let second = restore("second").await;
-        site.done("store delete second").await;
+        site.done("store delete second --yes").await;
         let copies = second.json()["deleted_copies"].clone();
         assert_eq!((&copies[0]["name"], &copies[0]["suspensions"]), (&json!("first"), &json!(1)), "{second:?}");
         if second.err.contains("History no longer has the subjects") { Ok(()) } else { Err(second.err) }
