@@ -89,7 +89,7 @@ test-dist: packages-test-dist dist
 	$(LIMITED) tests/depth/run $(MEASURED)
 
 ## test-peers: the official suites of SpiceDB's clients, `zed`, examples for Go and Java, and gateways in front of an application.
-## Not in CI: it needs Go 1.26.5, buf, Maven and a JDK 17
+## Not in CI: it needs Go 1.27, buf, Maven 3.10 and Java 25
 test-peers: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/third-party/run $(PROGRAM)
@@ -106,7 +106,7 @@ test-proxies: packages-test-slow
 	$(LIMITED) tests/proxies/run $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)
 
 ## test-go-java: the connection files and examples for Go and Java while nodes fail, and plain clients behind HAProxy.
-## ARGS=plain selects a part. Not in CI: it needs Go, Maven, a JDK 17, and buf or micromamba
+## ARGS=plain selects a part. Not in CI: it needs Go 1.27, Maven 3.10, Java 25, and buf or micromamba
 test-go-java: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/sdk/go-java $(PROGRAM) "$(CARGO_TARGET_DIR)/tools" $(ARGS)

@@ -1,5 +1,5 @@
 // Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
-// Needs com.authzed.api:authzed, io.grpc:grpc-stub and com.google.protobuf:protobuf-java.
+// Needs Java 25, com.authzed.api:authzed, io.grpc:grpc-stub and com.google.protobuf:protobuf-java.
 // Import io.grpc:grpc-bom, so that all parts of gRPC have one version.
 // Health checks also need io.grpc:grpc-services at run time. Without it, gRPC silently makes none.
 
@@ -276,7 +276,7 @@ public final class QuorateConnection {
         Context outer = attempt.attach();
         try {
             return stub.withDeadline(withinDeadline(stub, 5_000)).watch(probe.build()).hasNext();
-        } catch (StatusRuntimeException error) {
+        } catch (StatusRuntimeException _) {
             return false;
         } finally {
             attempt.detachAndCancel(outer, null);
@@ -381,7 +381,7 @@ public final class QuorateConnection {
         @Override
         public void refresh() {
             if (isResolving.compareAndSet(false, true)) {
-                CompletableFuture.runAsync(this::resolve, background).whenComplete((done, error) -> isResolving.set(false));
+                CompletableFuture.runAsync(this::resolve, background).whenComplete((_, _) -> isResolving.set(false));
             }
         }
 

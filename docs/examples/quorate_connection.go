@@ -1,19 +1,18 @@
 // Copy this file into your package: a connection to Quorate that survives a crashed, frozen or partitioned node.
-// Needs Go 1.24 and github.com/authzed/authzed-go v1.4.0, or later versions.
+// Needs Go 1.27 and github.com/authzed/authzed-go v1.11.0, or later versions.
 
 package main
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	v1 "github.com/authzed/authzed-go/proto/authzed/api/v1"
 	"google.golang.org/grpc"
@@ -152,7 +151,8 @@ func Revoke[In, Out any](ctx context.Context, method Method[In, Out], request In
 // Retry is Call with your own times.
 func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In, timeout, retryFor time.Duration) (Out, error) {
 	if given, _ := metadata.FromOutgoingContext(ctx); len(given.Get(idempotencyKey)) == 0 {
-		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, randomIdempotencyKey())
+		// Nodes remember the key of a Suspend or an undo only if it is a UUID of version 4.
+		ctx = metadata.AppendToOutgoingContext(ctx, idempotencyKey, uuid.NewV4().String())
 	}
 	end := time.Now().Add(retryFor)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
@@ -168,14 +168,6 @@ func Retry[In, Out any](ctx context.Context, method Method[In, Out], request In,
 		case <-time.After(pause):
 		}
 	}
-}
-
-// randomIdempotencyKey returns a UUID of version 4. Nodes remember the key of a Suspend or an undo only in this form.
-func randomIdempotencyKey() string {
-	var id [16]byte
-	rand.Read(id[:]) // It never returns an error.
-	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 }
 
 // CallList returns all results of a method such as LookupResources, or an error: never a part of the list.
@@ -219,7 +211,7 @@ func resetAsUnavailable(err error) error {
 // It returns when ctx ends, the connection is closed, handle fails, a snapshot breaks, a node refuses the watch, no node has
 // accepted it for a minute, or streams still time out without a message after a change has waited for 35 seconds.
 func CallWatch(ctx context.Context, client v1.WatchServiceClient, request *v1.WatchRequest, handle func(*v1.WatchResponse) error) error {
-	request = proto.Clone(request).(*v1.WatchRequest)
+	request = proto.CloneOf(request)
 	request.OptionalUpdateKinds = append(request.OptionalUpdateKinds, v1.WatchKind_WATCH_KIND_INCLUDE_CHECKPOINTS)
 	canResume, lastOpen := true, time.Now()
 	var isSilent bool         // A node has accepted the last stream, but no message came.

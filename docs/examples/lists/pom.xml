@@ -7,10 +7,9 @@
   <version>1</version>
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <maven.compiler.release>17</maven.compiler.release>
-    <!-- The versions that SpiceDB's client uses. -->
-    <protobuf.version>4.29.2</protobuf.version>
-    <grpc.version>1.69.0</grpc.version>
+    <maven.compiler.release>25</maven.compiler.release>
+    <protobuf.version>4.37.1</protobuf.version>
+    <grpc.version>1.86.0</grpc.version>
   </properties>
   <!-- Gives one version to all parts of gRPC, also to those that SpiceDB's client brings along. -->
   <dependencyManagement>
@@ -53,17 +52,17 @@
     <dependency>
       <groupId>org.springframework.data</groupId>
       <artifactId>spring-data-jpa</artifactId>
-      <version>4.0.9</version>
+      <version>4.2.1</version>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
-      <version>42.7.7</version>
+      <version>42.7.15</version>
     </dependency>
     <dependency>
       <groupId>org.hibernate.orm</groupId>
       <artifactId>hibernate-core</artifactId>
-      <version>7.1.0.Final</version>
+      <version>7.4.18.Final</version>
     </dependency>
   </dependencies>
   <build>
@@ -71,17 +70,17 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.2</version>
+        <version>5.1.14</version>
         <configuration>
-          <protocVersion>${protobuf.version}</protocVersion>
-          <binaryMavenPlugins>
-            <binaryMavenPlugin>
+          <protoc>${protobuf.version}</protoc>
+          <plugins>
+            <plugin kind="binary-maven">
               <groupId>io.grpc</groupId>
               <artifactId>protoc-gen-grpc-java</artifactId>
               <version>${grpc.version}</version>
               <options>@generated=omit</options>
-            </binaryMavenPlugin>
-          </binaryMavenPlugins>
+            </plugin>
+          </plugins>
           <sourceDirectories><sourceDirectory>proto</sourceDirectory></sourceDirectories>
           <includes><include>quorate/v1/*.proto</include></includes>
           <!-- It needs ReflectionSchemaDiff, which version 1.2.0 of SpiceDB's client lacks. -->
@@ -92,7 +91,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.1</version>
+        <version>3.16.0</version>
       </plugin>
     </plugins>
   </build>
