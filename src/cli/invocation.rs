@@ -240,8 +240,6 @@ fn length_of_option(path: &[&Command], word: &OsStr, more: &[OsString]) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
     use crate::cli::args::Cli;
 

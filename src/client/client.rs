@@ -221,7 +221,7 @@ impl Client {
     /// let (emil, id) = (Object::new("user", "emil"), Column::new("d.id", ColumnType::Text));
     /// let condition = client.filter(&Filter::new("document", "view", &emil, Dialect::Postgresql, id)).await?;
     /// // Bind each of `condition.parameters` as a string.
-    /// let query = format!("SELECT title FROM documents d WHERE {}", condition.text);
+    /// let query = format!("SELECT title FROM (SELECT * FROM documents d WHERE {}) AS d", condition.text);
     /// # Ok(()) }
     /// ```
     ///

@@ -107,7 +107,6 @@ impl Changes {
     /// }
     /// # Ok(()) }
     /// ```
-    #[must_use]
     pub fn into_stream(self) -> BoxStream<'static, Result<Change, Error>> {
         self.0
     }

@@ -271,7 +271,7 @@ relationships = ["photo:{id}#level@int:{level}", "photo:{id}#label@string:{label
                 subject: SubjectRef::kept("user", id, "").expect("valid"),
             });
             let caveat = CaveatUse { name: "limit".to_owned(), context_json: context.to_owned() };
-            tuple.qualifiers.caveat = Some(caveat).filter(|_| !context.is_empty());
+            tuple.qualifiers.caveat = (!context.is_empty()).then_some(caveat);
             let gives = wire::RowGives { relationships: vec![from_tuple(&tuple)], ..Default::default() };
             let change = Some(row_change::Change::Gives(gives));
             (tuple.text_bytes(), wire::RowChange { change, ..wire::RowChange::default() })

@@ -93,7 +93,7 @@ mod tests {
     fn variables_can_exempt_a_host_and_an_unusable_proxy_is_not_skipped() {
         let destination: HttpUrl = "https://localhost:8443".parse().expect("valid");
         let has_proxy = |proxy: &str, exempt: &str| {
-            let variables = Matcher::builder().https(proxy.to_owned()).no(exempt.to_owned()).build();
+            let variables = Matcher::builder().https(proxy.to_owned()).no(exempt.to_owned()).build_lossy();
             server_from_variables(&variables, &destination).map(|server| server.is_some())
         };
         assert_eq!(has_proxy("http://127.0.0.1:3128", ""), Ok(true));

@@ -315,7 +315,7 @@ mod tests {
         let follower = Arc::new(Follower { committed, applied, apply: watch::Sender::new(apply), distance });
         let applying = Arc::clone(&follower);
         tokio::spawn(async move {
-            for index in 1.. {
+            for index in 1..=u64::MAX {
                 applying.committed.subscribe().wait_for(|committed| *committed >= index).await.unwrap();
                 let takes = applying.apply.subscribe().wait_for(Option::is_some).await.unwrap().unwrap();
                 sleep(takes).await;

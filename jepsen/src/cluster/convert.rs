@@ -142,7 +142,7 @@ pub(super) fn from_wire(relationship: &api::Relationship) -> Option<Qualifiers> 
     if let Some(caveat) = &relationship.optional_caveat {
         let Some(Kind::NumberValue(least)) = caveat.context.as_ref()?.fields.get(LEAST)?.kind else { return None };
         // The harness writes only small whole numbers, so nothing is cut off.
-        terms.level = Some(least as u32).filter(|_| caveat.caveat_name == CAVEAT);
+        terms.level = (caveat.caveat_name == CAVEAT).then_some(least as u32);
         terms.level?;
     }
     if let Some(at) = &relationship.optional_expires_at {

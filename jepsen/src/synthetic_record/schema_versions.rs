@@ -100,7 +100,7 @@ impl Simulation {
         let found = if kept.is_released(index) {
             Some((index, state))
         } else {
-            Some((last, latest)).filter(|_| !matches!(mode, Mode::Exact(_)) && kept.is_released(last))
+            (!matches!(mode, Mode::Exact(_)) && kept.is_released(last)).then_some((last, latest))
         };
         let queries = QUERIES.map(Relationship::of).to_vec();
         let outcome = match found {

@@ -155,7 +155,7 @@ fn not_enforced(zookie: Zookie, nodes: Option<String>, points: Option<String>) -
     };
     let message = format!(
         "the write is stored, but the deadline came before it was enforced everywhere ({who}); keep waiting with \
-         WaitEnforced or `quorate edge wait {zookie}`"
+         WaitEnforced or `quorate edge wait {zookie}`, in the store of the write"
     );
     let mut error = Error::new(ErrorCode::NotEnforced, message).with("zookie", zookie);
     error.details.extend(nodes.map(|nodes| ("missing_nodes", nodes)));

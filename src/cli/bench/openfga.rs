@@ -150,11 +150,11 @@ fn translated(operation: &Operation, store: &str, freshness: ConsistencyPreferen
 }
 
 fn compare(measured: &[LoadResult]) -> ComparisonSummary {
-    let costs = |pair: &[LoadResult]| {
+    let costs = |pair: &[LoadResult; 2]| {
         let each = |half: &LoadResult| half.server.map(|server| half.each(server.processor)).unwrap_or_default();
         (each(&pair[0]), each(&pair[1]))
     };
-    let costs: Vec<(f64, f64)> = measured.chunks_exact(2).map(costs).collect();
+    let costs: Vec<(f64, f64)> = measured.as_chunks::<2>().0.iter().map(costs).collect();
     let ratio = |(one, other): &(f64, f64)| other / one.max(1e-3);
     let line = |cost: &(f64, f64)| {
         let (one, other) = cost;

@@ -101,17 +101,17 @@ impl ShadowTotals {
 
     /// For people, a line for each level.
     fn lines(&self, measured: &[LoadResult]) -> Vec<String> {
-        let line = |pair: &[LoadResult]| {
+        let line = |pair: &[LoadResult; 2]| {
             let [without, with] = [&pair[0], &pair[1]].map(|half| time(half.measurements.quantile(0.99)));
             format!("p99 {without} without a shadow, {with} with one: {:.2} times", ratio(&pair[0], &pair[1]))
         };
         let tried = format!("the shadow tried {} checks, and dropped {}", self.compared, self.dropped);
-        measured.chunks_exact(2).map(line).chain([tried]).collect()
+        measured.as_chunks::<2>().0.iter().map(line).chain([tried]).collect()
     }
 
     /// For programs.
     fn json(&self, measured: &[LoadResult]) -> Value {
-        let ratios: Vec<f64> = measured.chunks_exact(2).map(|pair| ratio(&pair[0], &pair[1])).collect();
+        let ratios: Vec<f64> = measured.as_chunks::<2>().0.iter().map(|pair| ratio(&pair[0], &pair[1])).collect();
         json!({ "compared": self.compared, "dropped": self.dropped, "p99_ratios": ratios })
     }
 }

@@ -77,6 +77,18 @@ impl NoWaitArgs {
     pub fn ask(self, connection: &ConnectionArgs) -> ConnectionArgs {
         if self.no_wait { connection.clone() } else { connection.awaiting(WaitFor::Revocations) }
     }
+
+    /// Waits for the state `unchanged`, in which a command found nothing to do: an earlier run's wait may have failed.
+    pub async fn await_unchanged(
+        self,
+        connection: &ConnectionArgs,
+        unchanged: Option<String>,
+    ) -> Result<Exit, Failure> {
+        if let Some(zookie) = unchanged.filter(|_| !self.no_wait) {
+            require_enforced(connection, &zookie).await?;
+        }
+        Ok(Exit::Done)
+    }
 }
 
 /// The flags of commands that can also wait for a grant.

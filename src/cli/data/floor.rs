@@ -74,11 +74,12 @@ pub(super) async fn run(args: FloorArgs) -> Result<Exit, Failure> {
             let apply = |all: &mut FloorsByType| {
                 all.extend(floors.iter().map(|floor| (floor.object_type.to_string(), floor.least)));
             };
-            change(&waits.ask(connection), &apply, &names).await
+            let zookie = change(&waits.ask(connection), &apply, &names).await?;
+            waits.await_unchanged(connection, zookie).await
         }
         FloorCommand::Unset { types } => {
             let apply = |all: &mut FloorsByType| all.retain(|name, _| !types.iter().any(|gone| gone.as_str() == name));
-            change(connection, &apply, &[]).await
+            change(connection, &apply, &[]).await.map(|_| Exit::Done)
         }
         FloorCommand::List => {
             let answer = read(&connection.open(DEFAULT_TIMEOUT)?).await?;
@@ -165,12 +166,13 @@ fn to_json(least: &Least) -> Value {
 /// The number of attempts if other changes come first.
 const ATTEMPTS: usize = 5;
 
-/// Applies `change` to the floors and prints them. Warns of types in `named` that the schema does not define.
-pub(super) async fn change(
+/// Applies `change` to the floors and prints them. Warns of types in `named` that the schema does not define. If the floors were
+/// already as wanted, returns the zookie of that state.
+async fn change(
     connection: &ConnectionArgs,
     change: &dyn Fn(&mut FloorsByType),
     named: &[String],
-) -> Result<Exit, Failure> {
+) -> Result<Option<String>, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     for _ in 0..ATTEMPTS {
         let current = read(&cluster).await?;
@@ -192,12 +194,13 @@ pub(super) async fn change(
                 Err(error) => return Err(error.into()),
             }
         };
-        print(connection.json, version, &floors, &zookie.unwrap_or_default().token)?;
+        let zookie = zookie.unwrap_or_default().token;
+        print(connection.json, version, &floors, &zookie)?;
         warn_of_loose_floors(floors.iter().filter(|(name, _)| named.contains(name)), ceiling);
         for name in unknown(&cluster, named).await {
             note(format_args!("note: the schema has no type {name}; the floor takes effect once it has"));
         }
-        return Ok(Exit::Done);
+        return Ok((floors == before).then_some(zookie));
     }
     Err(Failure::new("the floors were not changed: others changed them at the same time")
         .hint("`quorate floor list` shows them; try again"))

@@ -161,6 +161,9 @@ async fn send_parts(
             .await;
             zookie = sent.map_err(|failure| match done {
                 0 => failure,
+                _ if failure.reason() == Some("NOT_ENFORCED") => {
+                    failure.hint("repeat the command to wait for all stores")
+                }
                 _ => failure.at(format_args!("after the first {done} of {total} subjects")),
             })?;
             done += part.len();

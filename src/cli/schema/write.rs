@@ -89,7 +89,7 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
     if args.dry_run {
         let plan = write_plan::ask(connection, source).await?;
         let refusal = plan.refusal();
-        let limit = Some(UNASKED_PROOFS).filter(|_| !args.requirement.is_given());
+        let limit = (!args.requirement.is_given()).then_some(UNASKED_PROOFS);
         let compared = Comparison::with_active(connection, source, limit).await;
         plan.print(connection.json, compared.as_ref())?;
         return refusal.map_or_else(|| diff::conclude(&args.requirement, compared, connection.json), Err);

@@ -128,7 +128,7 @@ const NOT_JSON: &str = "is not JSON; have Debezium write it with org.apache.kafk
 fn open(bytes: &[u8]) -> Result<Option<(Option<&str>, &str)>, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| NOT_JSON.to_owned())?;
     let Ok(raw) = serde_json::from_str::<Raw<'_>>(text) else {
-        return Ok(Some((None, text)).filter(|_| text.trim() != "null"));
+        return Ok((text.trim() != "null").then_some((None, text)));
     };
     match (raw.len(), raw.get("schema"), raw.get("payload")) {
         (2, Some(schema), Some(payload)) => {

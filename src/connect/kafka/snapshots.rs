@@ -104,7 +104,7 @@ impl DebeziumSnapshots {
     pub(super) fn unfinished(&self) -> Option<(u64, impl Iterator<Item = &String>)> {
         let begun = |known: &TableSnapshots| known.topics.values().min().copied();
         let (position, last) = self.known.iter().max_by_key(|(_, known)| begun(known))?;
-        Some((*position, last.topics.keys())).filter(|_| !last.has_ended || last.complete.len() < last.topics.len())
+        (!last.has_ended || last.complete.len() < last.topics.len()).then_some((*position, last.topics.keys()))
     }
 }
 

@@ -232,7 +232,7 @@ impl Tables {
     pub(super) fn bound(&mut self) -> Vec<(String, Arc<BoundTable>)> {
         let news = |table: &mut Table| {
             let is_new = std::mem::take(&mut table.is_new);
-            Some((table.name.to_string(), table.bound.clone()?)).filter(|_| is_new)
+            is_new.then_some((table.name.to_string(), table.bound.clone()?))
         };
         self.tables.values_mut().filter_map(news).collect()
     }

@@ -409,7 +409,7 @@ mod tests {
     fn changes_of_a_compressed_transaction_have_the_order_of_their_partition() {
         for counted in [true, false] {
             let mut order = VersionOrder::default();
-            let change = |number| Some(number).filter(|_| counted);
+            let change = |number| counted.then_some(number);
             let before = in_binlog(&mut order, 0, 100, 1, 1, change(1));
             let inserted = in_binlog(&mut order, 0, 500, 1, 2, change(1));
             let deleted = in_binlog(&mut order, 0, 500, 1, 2, change(3));

@@ -175,7 +175,7 @@ fn insert(
                 let more = insert(&mut inner.children[at].node, own, sorter, bytes, visit);
                 if !more.is_empty() {
                     is_append &= at + 1 == inner.children.len();
-                    inner.children.insert_many(at + 1, more);
+                    inner.children.splice(at + 1..at + 1, more);
                 }
             }
             let right = split_inner(&mut inner.children, is_append);

@@ -166,7 +166,7 @@ mod tests {
             ("Zoë \0", "Zo=C3=AB=20=00", "Zo=C3=AB=20=00"),
         ] {
             assert_eq!([IdEscaping::Full.escape(text), IdEscaping::Minimal.escape(text)], [full, minimal]);
-            let expected = [minimal, full].map(|id| Some(id.to_owned()).filter(|_| full != minimal));
+            let expected = [minimal, full].map(|id| (full != minimal).then_some(id.to_owned()));
             assert_eq!([other(full), other(minimal)], expected, "{text}");
         }
         // No variant makes these.

@@ -126,7 +126,7 @@ pub(super) fn answer(granted_or_not: Result<Grant, DeniedResponse>) -> wire::Che
         }
         Err(DeniedResponse { code, text }) => {
             let challenge = (http::header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            let headers = Some(challenge).filter(|_| code == StatusCode::UNAUTHORIZED);
+            let headers = (code == StatusCode::UNAUTHORIZED).then_some(challenge);
             let denied = wire::DeniedHttpResponse {
                 status: Some(wire::HttpStatus { code: code.as_u16().into() }),
                 headers: headers.iter().map(|(name, value)| overwriting(name, value)).collect(),

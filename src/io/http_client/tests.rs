@@ -55,7 +55,7 @@ impl Server {
 
     /// This server as the proxy for `destination`, as a variable with a password names it.
     fn as_proxy_in_variables(&self, destination: &HttpUrl) -> Option<ProxyServer> {
-        let variables = Matcher::builder().all(format!("http://ann:secret@{}", self.address)).build();
+        let variables = Matcher::builder().all(format!("http://ann:secret@{}", self.address)).build_lossy();
         server_from_variables(&variables, destination).expect("usable")
     }
 

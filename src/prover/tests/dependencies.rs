@@ -11,7 +11,7 @@ pub(super) type MemberName = (TypeName, RelationName);
 /// The members that stand on the right side of one of their own exclusions, however remotely, where also the relationships of
 /// `other` can be stored.
 pub(super) fn self_excluding(schema: &Schema, other: &Schema) -> BTreeSet<MemberName> {
-    let other = Some(other).filter(|_| schema.invalid_tuples == InvalidTuples::Never);
+    let other = (schema.invalid_tuples == InvalidTuples::Never).then_some(other);
     let mut edges = BTreeMap::new();
     for definition in schema.definitions.values() {
         for (name, member) in &definition.members {

@@ -323,7 +323,7 @@ mod tests {
     fn cluster(count: u64, link: impl Fn(u64, u64) -> LinkLatency) -> Latencies {
         let report = |id: u64| VoterReport {
             links: (1..=count).filter(|to| *to != id).map(|to| (NodeId(to), link(id.min(to), id.max(to)))).collect(),
-            follows: Some(NodeId(1)).filter(|_| id != 1),
+            follows: (id != 1).then_some(NodeId(1)),
             ..VoterReport::default()
         };
         Latencies {

@@ -115,7 +115,7 @@ impl EnforcementPoints {
         let leases = self.as_leader(|leader_leases, _| {
             // The state is current only if this node still leads in the same term: otherwise another leader may have
             // fenced points in between.
-            let asked = Some(arrived).filter(|_| is_current && term == Some(leader_leases.leases.term()));
+            let asked = (is_current && term == Some(leader_leases.leases.term())).then_some(arrived);
             let grant = |renewal: &Renewal| {
                 leader_leases.leases.confirm(renewal.instance, renewal.confirmed);
                 leader_leases.point_nodes.insert(renewal.instance, from);

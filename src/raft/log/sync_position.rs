@@ -64,7 +64,7 @@ impl SyncFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             content => content?,
         };
-        let slots = content.chunks_exact(RECORD_BYTES).enumerate();
+        let slots = content.as_chunks::<RECORD_BYTES>().0.iter().enumerate();
         let records = slots.filter_map(|(slot, record)| Some((slot, SyncPosition::decode(record)?)));
         let (slot, found) = records.max_by_key(|(_, synced)| synced.sequence).unzip();
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;

@@ -135,7 +135,7 @@ fn client(connection: &PeerConnection) -> PeerServiceClient<Channel> {
 async fn deliver(connection: &PeerConnection, rpc: Rpc, address: &str, envelope: Envelope) -> Result<Reply, CallError> {
     let envelope = match connection.over_stream(address, envelope).await {
         Ok(outcome) => return outcome,
-        Err(envelope) => envelope,
+        Err(envelope) => *envelope,
     };
     let mut client = client(connection);
     let outcome = match rpc {
@@ -476,18 +476,16 @@ impl PeerConnection {
     }
 
     /// Sends `envelope` over the stream, and waits for the outcome. Returns the envelope if it must be a call.
-    async fn over_stream(&self, address: &str, envelope: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
+    async fn over_stream(&self, address: &str, envelope: Envelope) -> Result<Result<Reply, CallError>, Box<Envelope>> {
         // A payload that is too long for a message would end the stream.
         if !self.lane.has_stream() || envelope.payload.len() > RECORD_BYTES {
-            return Err(envelope);
+            return Err(Box::new(envelope));
         }
         let sent = {
             let mut stream = self.stream.lock();
             match &*stream {
-                StreamState::Open(open) if !open.is_closed() => {
-                    Ok(open.send(envelope).map_err(|envelope| *envelope)?)
-                }
-                StreamState::Opening => return Err(envelope),
+                StreamState::Open(open) if !open.is_closed() => Ok(open.send(envelope)?),
+                StreamState::Opening => return Err(Box::new(envelope)),
                 StreamState::Open(_) | StreamState::Absent => {
                     *stream = StreamState::Opening;
                     Err(envelope)
@@ -502,10 +500,10 @@ impl PeerConnection {
 
     /// Opens the stream with its first message, and waits for the outcome. The other node accepts or refuses the stream
     /// after that message.
-    async fn open_stream(&self, address: &str, first: Envelope) -> Result<Result<Reply, CallError>, Envelope> {
+    async fn open_stream(&self, address: &str, first: Envelope) -> Result<Result<Reply, CallError>, Box<Envelope>> {
         let opening = StreamOpening(&self.stream);
         let (stream, requests) = MessageStream::new(address.to_owned());
-        let pending = stream.send(first).map_err(|envelope| *envelope)?;
+        let pending = stream.send(first)?;
         match client(self).exchange(requests).await {
             Ok(response) => {
                 self.runtime.spawn(stream.receive(response.into_inner(), self.abandoned.clone()));

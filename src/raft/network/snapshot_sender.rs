@@ -152,7 +152,7 @@ async fn count_as_in_flight(
         while arrived < target && Instant::now() < deadline {
             sleep(DRAIN_INTERVAL).await;
             // This query itself may wait in those buffers.
-            let Ok(Some(have)) = received_bytes(peers, to, address, files).await else { break };
+            let Ok(have) = received_bytes(peers, to, address, files).await else { break };
             let bytes: u64 = have.iter().sum();
             if bytes > arrived {
                 (arrived, deadline) = (bytes, Instant::now() + DRAIN_SILENCE);

@@ -500,7 +500,7 @@ fn count_bounded<L: Clone + Hash + Eq>(
     }
     // Two concurrent first events may count their label set twice, which does no harm.
     let one_more = |count| (count < max).then_some(count + 1);
-    let has_room = labelled.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+    let has_room = labelled.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
     family.get_or_create(&if has_room { own } else { other() }).inc();
 }
 

@@ -325,9 +325,9 @@ fn announcement(config: &NodeConfig) -> Announcement {
 /// Why a member whose state is at `level` serves no data, and the remedy.
 fn unserved_level(level: FeatureLevel) -> String {
     format!(
-        "this node is at feature level {level}, and serves data only from level {} on. A leader of this version raises the \
-         level by itself, once a majority of the voters runs; if the leader runs an earlier version, run `quorate cluster \
-         upgrade`",
+        "this node is at feature level {level}, and serves data only from level {} on. A node that joins gets there when \
+         it has received the cluster's data. Otherwise a leader of this version raises the level by itself, once a majority of the \
+         voters runs; if the leader runs an earlier version, run `quorate cluster upgrade`",
         FeatureLevel::OLDEST_SERVED
     )
 }

@@ -90,7 +90,7 @@ impl EnforcementService {
             // The zookie of a change in all stores is one of the default store.
             let in_all =
                 views.suspensions().last_change(SuspensionScope::AllStores, at).filter(|_| store == StoreId::DEFAULT);
-            let store = Some(store).filter(|_| in_all != Some(at));
+            let store = (in_all != Some(at)).then_some(store);
             // The time limit of requests is shorter than the wait for a silent node, and a client that sets none would wait.
             let deadline = match call.stream_deadline {
                 Some(_) => call.deadline,

@@ -54,9 +54,7 @@ impl Shift {
             return Self::of_attribute(schema, of, key, from, to);
         }
         let ([old], [new]) = (from.0, to.0) else {
-            return Ok(Self::of_order(
-                Some(to.0.len().cmp(&from.0.len())).filter(|_| from.0.is_empty() || to.0.is_empty()),
-            ));
+            return Ok(Self::of_order((from.0.is_empty() || to.0.is_empty()).then_some(to.0.len().cmp(&from.0.len()))));
         };
         if old.key != new.key {
             return Ok(Self::of_order(None));
@@ -323,7 +321,7 @@ impl<'a> Effects<'a> {
         }
         let member = member_of(key);
         let RelationUse { permits, restricts, .. } = self.use_of(&member)?;
-        let id = Some(&key.resource.object_id).filter(|_| by == Precision::Tuples && permits && restricts);
+        let id = (by == Precision::Tuples && permits && restricts).then_some(&key.resource.object_id);
         let mut influences = Vec::new();
         for version in
             self.versions.iter().filter(|it| it.schema.member(member.0.as_str(), member.1.as_str()).is_some())

@@ -370,7 +370,7 @@ impl<'a> Planner<'a> {
         let skips_own = is_whole || self.request.dry_run || (cursor.pass == Pass::Giving && !cursor.has_remainder);
         let keys: Vec<&TupleKey> = suspects.iter().map(|suspect| part[suspect.position].key()).collect();
         let before = self.earlier.active_schema()?;
-        let earlier = Some(before.plan.schema()).filter(|_| !self.request.allows_new_access);
+        let earlier = (!self.request.allows_new_access).then_some(before.plan.schema());
         let earlier = if Mutant::UndoIgnoresWiderSchema.is_on() { None } else { earlier };
         let search = NewAccess {
             effects: &self.effects,

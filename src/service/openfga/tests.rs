@@ -10,7 +10,7 @@ use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, StoreUlid, SubjectRef,
     TimestampMs, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
-use quorate_state_machine::{CommandBody, OpenfgaChange, OpenfgaWrite};
+use quorate_state_machine::{CommandBody, FeatureLevel, OpenfgaChange, OpenfgaWrite};
 
 use super::*;
 use crate::testing::{TestNode, call};

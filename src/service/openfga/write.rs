@@ -152,7 +152,7 @@ impl OpenfgaService {
         };
         let (model, at) = validated?;
         check_size(write, self.limits.max_tuples_per_write)?;
-        Ok((model, Some(at).filter(|_| write.model.is_none() && !write.writes.is_empty())))
+        Ok((model, (write.model.is_none() && !write.writes.is_empty()).then_some(at)))
     }
 }
 

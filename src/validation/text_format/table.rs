@@ -14,7 +14,7 @@ use super::fields::{FIELD_NAMES, FieldRules, FieldValues, RelationshipField, is_
 use super::line_reader::{LONGEST_LINE, LineError, Records, is_comment, read_line};
 use super::relationship_syntax::NamingRules;
 
-pub(super) const DIVIDERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(super) const DIVIDERS: [u8; 4] = *b",;\t|";
 /// The maximum number of lines above the header.
 const MAX_TITLES: u64 = 50;
 

@@ -176,7 +176,8 @@ async fn a_filter_has_the_described_columns() -> Result<(), Error> {
         .placeholder_offset(1)
         .fully_consistent();
     let condition = client.filter(&filter).await?;
-    let query = format!("SELECT title FROM documents d WHERE d.created_at > $1 AND {}", condition.text);
+    let query =
+        format!("SELECT title FROM (SELECT * FROM documents d WHERE {}) AS d WHERE created_at > $1", condition.text);
 
     assert_eq!(query.matches("$1").count(), 1, "{query}");
     assert!(query.contains(r#""d"."folder_id""#) && query.contains(r#""d"."id""#) && query.contains("$2"), "{query}");

@@ -141,11 +141,11 @@ async fn clocks_that_jump_and_come_back_leave_nothing_behind() {
     shows(&cluster, "quorate_clock_jump_seconds", 9e7).await;
     write(&cluster).await;
     // A restart does not turn the jump into downtime.
-    for node in 0..3 {
-        let file = cluster.nodes[node].data.join("clock-jump");
+    for node in &mut cluster.nodes[0..3] {
+        let file = node.data.join("clock-jump");
         eventually("the doubt is on disk", SETTLE_LIMIT, async || file.metadata()).await;
-        cluster.nodes[node].kill();
-        cluster.nodes[node].start().await;
+        node.kill();
+        node.start().await;
     }
     write(&cluster).await;
     for node in 0..3 {

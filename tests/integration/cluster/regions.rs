@@ -141,9 +141,9 @@ async fn voters_in_the_home_region_stand_for_election_first() {
     let mut cluster = Cluster::form_each(5, Settings { flags, ..Settings::default() }, adapt).await;
     make_home(&cluster, "north").await;
     // Elections depend on what a node knew when it was started.
-    for index in 3..5 {
-        assert!(cluster.nodes[index].stop().await.success());
-        assert_eq!(cluster.nodes[index].start().await, "member");
+    for node in &mut cluster.nodes[3..5] {
+        assert!(node.stop().await.success());
+        assert_eq!(node.start().await, "member");
     }
     let led_abroad =
         |cluster: &Cluster| [3, 4].map(|index| cluster.nodes[index].log().matches("this node leads").count());

@@ -155,6 +155,7 @@ async fn commands_and_the_rust_client_wait_for_each_write_that_can_take_access_a
         "relationship delete --resource-type document --relation owner --in-steps --yes",
         "subject suspend user:eve --reason test",
         "floor set document=1m",
+        "floor set document=1m",
         &format!("relationship import {bans}"),
         &format!("schema write {schema}"),
     ] {

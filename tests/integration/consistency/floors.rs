@@ -167,11 +167,11 @@ async fn a_floor_set_through_one_node_is_honoured_on_all_and_lasts() {
     let error = cluster.client(0).consistency.set_floors(stale).await.expect_err("the version is another by now");
     assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::Aborted, Some("SERIALIZATION_FAILURE")));
 
-    for node in 0..4 {
-        cluster.nodes[node].kill();
+    for node in &mut cluster.nodes[0..4] {
+        node.kill();
     }
-    for node in 0..4 {
-        assert_eq!(cluster.nodes[node].start().await, "member");
+    for node in &mut cluster.nodes[0..4] {
+        assert_eq!(node.start().await, "member");
     }
     cluster.leader().await;
     for node in 0..4 {

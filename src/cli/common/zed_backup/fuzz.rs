@@ -45,7 +45,7 @@ fn a_backup_is_read_or_refused() {
         read(bytes);
         // Use the same bytes as changes to a valid file: each has a position and a new value.
         let mut changed = SMALL.clone();
-        for change in bytes.chunks_exact(3) {
+        for change in bytes.as_chunks::<3>().0 {
             let at = usize::from(u16::from_be_bytes([change[0], change[1]])) % changed.len();
             changed[at] = change[2];
         }

@@ -296,7 +296,7 @@ impl World {
             Step::Elect | Step::Reelect => {
                 only_if(self.leader.term <= scenario.elections)?;
                 if step == Step::Elect {
-                    self.deposed = Some(self.leader.clone()).filter(|_| scenario.has(Hazard::DeposedLeader));
+                    self.deposed = scenario.has(Hazard::DeposedLeader).then_some(self.leader.clone());
                     self.leader.grantor = LeaseGrantor::default();
                 }
                 self.leader.term += 1;

@@ -68,7 +68,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn run_call(&mut self, call: &CallPlan, at: Node) -> Result<CallResult, CheckError> {
-        let mut values = SmallVec::<[Option<ArgumentValue>; 4]>::new();
+        let mut values = SmallVec::<Option<ArgumentValue>, 4>::new();
         let mut invalid = None;
         for operand in &call.operands {
             let value = match self.operand(operand, at)? {
@@ -172,7 +172,7 @@ impl Reader<'_> {
         let limit = if of.is_set { limits::VALUES_PER_SET } else { 1 };
         let now = self.conditions.now().earliest;
         let meter = &mut self.meter;
-        let mut values = SmallVec::<[ArgumentValue; 1]>::new();
+        let mut values = SmallVec::<ArgumentValue, 1>::new();
         let mut is_usable = true;
         // The look-up counts as one read, which covers the first row. Each further row counts as another read.
         meter.read()?;

@@ -4,7 +4,6 @@ mod stream;
 
 use std::collections::HashMap;
 
-use futures::FutureExt as _;
 use quorate_core::model::{Lineage, NodeId};
 use tonic::transport::Endpoint;
 use tonic_types::{ErrorDetails, StatusExt as _};

@@ -76,7 +76,7 @@ proptest! {
         let traits = Some(TraitFilter { caveat: None, expires });
         let filter = TupleFilter { relation: Some(key(0, 0).relation), traits, ..TupleFilter::default() };
         let now = Applier::open(Arc::clone(&store)).unwrap().state().cluster_time;
-        let matches = look(&store, &filter, Some(now).filter(|_| kind == 0), max_count);
+        let matches = look(&store, &filter, (kind == 0).then_some(now), max_count);
         let (condition, removed) = if kind == 0 { (Some(matches.clone()), None) } else { (None, Some(matches.clone())) };
         let found = PrescanResult { at: store.applied(), conditions: vec![condition], removed };
         let looked_at = store.applied();
