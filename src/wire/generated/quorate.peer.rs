@@ -15,8 +15,8 @@ pub struct StreamReply {
     /// The number of the message that this is the reply to. Replies come in any order.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// Whether the node hands the appends of this stream to Raft in the order of their numbers, so that the next one may be sent
-    /// before the last one is answered. Earlier versions do not.
+    /// Always set: the node hands the appends of this stream to Raft in the order of their numbers. Without this field, a leader
+    /// of 1.7.0 sends the next append only when the last one is answered.
     #[prost(bool, tag = "5")]
     pub keeps_order: bool,
     #[prost(oneof = "stream_reply::Content", tags = "2, 3, 4")]
