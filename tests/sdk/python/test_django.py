@@ -205,6 +205,56 @@ def test_a_filter_refuses_another_model_and_a_truth_test(client: Client) -> None
         Note.objects.filter(ann and models.Q(id__gt=0))
 
 
+def test_a_filter_below_or_or_not_is_refused(client: Client) -> None:
+    ann, parent = (permitted(client, Note, "view", "user:ann", through=path) for path in ("", "reply_to"))
+    notes, by_bob = Note.objects, models.Q(author="bob")
+    queries = [notes.filter(it) for it in (models.Q(ann) & models.Q(id=1) | by_bob, by_bob ^ models.Q(ann), ~ann, ann | parent)]
+    queries += [notes.exclude(ann), notes.filter(ann) | notes.filter(by_bob), notes.filter(id__in=notes.exclude(ann))]
+    queries += [notes.annotate(visible=ann).filter(it) for it in (models.Q(visible=False), models.Q(visible=True) | by_bob)]
+    joined = models.FilteredRelation("reply_to", condition=models.Q(parent) | models.Q(reply_to__author="bob"))
+    for query in *queries, notes.annotate(joined=joined).filter(joined__author="bob"):
+        with pytest.raises(InvalidRequest, match="only by AND"):
+            ids(query)
+    with pytest.raises(InvalidRequest, match="only by AND"):
+        notes.exclude(ann).update(author="eve")
+
+
+def test_a_filtered_subquery_below_or_or_not_is_refused(client: Client) -> None:
+    visible, by_bob = Note.objects.filter(permitted(client, Note, "view", "user:ann")), models.Q(author="bob")
+    for condition in models.Q(id__in=visible), models.Q(models.Exists(visible.filter(id=models.OuterRef("id")))):
+        for query in Note.objects.filter(condition | by_bob), Note.objects.exclude(condition):
+            with pytest.raises(InvalidRequest, match="only by AND"):
+                ids(query)
+        assert ids(pickle.loads(pickle.dumps(Note.objects.filter(condition, by_bob | models.Q(id=4))))) == [2]
+
+
+def test_an_or_that_cannot_reach_the_filter_is_accepted(client: Client) -> None:
+    ann, either = permitted(client, Note, "view", "user:ann"), models.Q(author="x") | models.Q(author="bob")
+    notes = Note.objects.filter(ann)
+    for query in notes.filter(either), notes.exclude(author="ann"), notes.filter(id__in=Note.objects.filter(either)):
+        assert ids(query) == [2]
+    for related in notes.filter(either), notes.order_by("id")[:5]:
+        org = Org.objects.prefetch_related(models.Prefetch("note_set", related, to_attr="visible")).get()
+        assert [it.id for it in org.visible] == [2]
+
+
+def test_an_or_of_filters_for_the_same_rows_is_accepted(client: Client) -> None:
+    ann, bob = (permitted(client, Note, "view", user) for user in ("user:ann", "user:bob"))
+    assert ids(Note.objects.filter(models.Q(ann) | models.Q(bob, id=4))) == [1, 2, 4]
+    assert ids(Note.objects.filter(ann) | Note.objects.filter(bob, id=4)) == [1, 2, 4]
+
+
+def test_a_filter_that_is_a_value_may_stand_anywhere(client: Client) -> None:
+    ann, last = permitted(client, Note, "view", "user:ann"), models.Q(id=4)
+    flagged = Note.objects.annotate(visible=ann)
+    assert [it.id for it in flagged.filter(models.Q(id=1) | last) if it.visible] == [1]
+    assert ids(flagged.filter(visible=True)) == [1, 2]
+    masked = Note.objects.annotate(shown=models.Case(models.When(models.Q(ann), then="author")))
+    assert ids(masked.filter(models.Q(shown="bob") | last)) == [2, 4]
+    counted = Note.objects.values("author").annotate(visible=models.Count("id", filter=models.Q(ann)))
+    assert counted.exclude(visible=0).count() == 2
+
+
 def test_a_path_that_leads_to_no_row_selects_nothing(client: Client) -> None:
     client.set_attribute("user:ann", "staff", True)
     for path, expected in ("reply_to", [2, 3, 4]), ("reply_to__reply_to", [3, 4]):

@@ -29,6 +29,7 @@ class Note(Base):
     author: Mapped[str]
     reply_to: Mapped[int | None] = mapped_column(sa.ForeignKey("notes.note id"))
     replies: Mapped[list[Note]] = relationship()
+    parent: Mapped[Note] = relationship(remote_side=id, viewonly=True)
 
 
 class Org(Base):
@@ -169,6 +170,119 @@ def test_a_text_with_a_loose_or_is_refused_beside_a_filter(client: Client, sessi
         session.query(Note).filter(ann).filter(loose).all()
     for safe in "(author = ')' OR (author = 'bob'))", "author = 'bob' AND author != 'a or b'":
         assert session.scalars(ids.where(ann, sa.text(safe))).all() == [2]
+
+
+def test_a_loose_or_is_refused_at_every_level_above_a_filter(client: Client, session: Session) -> None:
+    ann, ids = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id)
+    session.add(Org(id=ORG))
+    visible = ids.where(ann).cte()
+
+    def statements(text: Any) -> list[Any]:
+        of_orgs = ids.select_from(Org)
+        return [
+            ids.where(Note.id.in_(ids.where(ann)), text),
+            ids.where(Note.id.in_(sa.select(visible.c.id)), text),
+            ids.where(Note.id.in_(of_orgs.join(Org.notes.and_(ann))), text),
+            ids.join(Org, Org.id == Note.org_id).where(Note.id < 3, Org.notes.any(ann), text),
+            of_orgs.join(Note, sa.and_(Note.org_id == Org.id, ann, text)),
+            of_orgs.join(Org.notes.and_(ann, text)),
+            ids.where(ann).where(lambda: text),
+            ids.group_by(Note.id).having(ann, text),
+        ]
+
+    for statement in statements(sa.text("author = 'x' OR author = 'bob'")):
+        with pytest.raises(InvalidRequest, match="bypass the filter"):
+            session.execute(statement)
+    for statement in statements(sa.text("(author = 'x' OR author = 'bob')")):
+        assert session.scalars(statement).all() == [2]
+
+
+def test_an_or_in_a_lambda_is_refused_beside_a_filter(client: Client, session: Session) -> None:
+    visible = sa.select(Note.id).where(permitted(client, session, Note, "view", "user:ann"))
+    with pytest.raises(InvalidRequest, match="bypass the filter"):
+        session.execute(visible.where(lambda: (Note.author == "x") | (Note.author == "bob")))
+    assert session.scalars(visible.where(lambda: (Note.author != "x") & (Note.author == "bob"))).all() == [2]
+
+
+def test_an_or_that_cannot_reach_the_filter_is_accepted(client: Client, session: Session) -> None:
+    ann, ids = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id)
+    session.add(Org(id=ORG))
+    loose: Any = sa.text("author = 'x' OR author = 'bob'")
+    visible, reply = aliased(Note, sa.select(Note).where(ann).subquery()), aliased(Note)
+    statements: list[Any] = [
+        ids.where(ann, sa.or_(Note.author == "x", Note.author == "bob")),
+        ids.where(ann, sa.or_(Note.author == "x", loose)),
+        ids.where(ann, sa.or_(Note.author == "x", Note.author == "bob").label("either")),
+        ids.where(ann, ~Note.author.in_(["Ann"])),
+        ids.where(ann, Note.id.in_(ids.where(loose))),
+        ids.where(ann, sa.case((loose, 1), else_=0) == 1),
+        ids.select_from(Org).join(Org.notes.and_(ann)).where(loose),
+        sa.select(visible.id).where(loose),
+        sa.select(visible.id).where(sa.exists().where(reply.id == visible.reply_to) | (visible.author == "x")),
+    ]
+    for statement in statements:
+        assert session.scalars(statement).all() == [2]
+
+
+@pytest.mark.skipif(not hasattr(sa, "tstring"), reason="SQLAlchemy 2.0 has no t-strings")
+def test_a_t_string_is_a_text(client: Client, session: Session) -> None:
+    ann, ids, author = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id), "bob"
+    loose = sa.text("0 OR 1")
+    for template in t"author = {author} OR author = {author}", t"id > 0 AND {loose}":
+        with pytest.raises(InvalidRequest, match="bypass the filter"):
+            session.execute(ids.where(ann, sa.tstring(template)))
+    with pytest.raises(InvalidRequest, match="only by AND"):
+        session.execute(ids.where(sa.tstring(t"NOT {ann}")))
+    assert session.scalars(ids.where(ann, sa.tstring(t"(author = {author} OR author = {'a or b'})"))).all() == [2]
+
+
+def test_a_filter_below_or_or_not_is_refused(client: Client, session: Session) -> None:
+    ann, ids, by_bob = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id), Note.author == "bob"
+    reply = aliased(Note)
+    conditions: list[Any] = [sa.or_(ann, by_bob), ann & (Note.id > 0) | by_bob, ~ann, ~(ann & by_bob), ann.is_(False), ann.is_not(True)]
+    conditions += [Note.id.in_(ids.where(ann)) | by_bob, Note.id.not_in(ids.where(ann)), ~Org.notes.any(ann)]
+    conditions += [ann | permitted(client, session, reply, "view", "user:ann")]
+    for condition in conditions:
+        statements: list[Any] = [ids.where(condition), ids.join(reply, condition), sa.select(ids.where(condition).subquery())]
+        for statement in *statements, sa.delete(Note).where(condition):
+            with pytest.raises(InvalidRequest, match="only by AND"):
+                session.execute(statement)
+    assert session.scalars(ids.where(ann.is_(True), by_bob)).all() == [2]
+
+
+def test_an_or_of_filters_for_the_same_rows_is_accepted(client: Client, session: Session) -> None:
+    ann, bob = (permitted(client, session, Note, "view", user) for user in ("user:ann", "user:bob"))
+    assert sorted(session.scalars(sa.select(Note.id).where(ann | bob & (Note.id > 3), Note.id > 0))) == [1, 2, 4]
+
+
+def test_a_filter_that_is_a_value_may_stand_anywhere(client: Client, session: Session) -> None:
+    ann, ids = permitted(client, session, Note, "view", "user:ann"), sa.select(Note.id).order_by(Note.id)
+    flags = ids.with_only_columns(sa.case((ann | (Note.id == 4), 1), else_=0))
+    assert session.scalars(flags).all() == [1, 1, 0, 1]
+    assert session.scalars(ids.where((sa.case((ann, Note.author), else_="") == "bob") | (Note.id == 4))).all() == [2, 4]
+
+
+def test_contains_eager_is_refused_where_a_reload_would_drop_the_filter(client: Client, session: Session) -> None:
+    ann, eager = permitted(client, session, Note, "view", "user:ann"), sa.orm.contains_eager
+    visible, parent = aliased(Note, sa.select(Note).where(ann).subquery()), aliased(Note)
+    parents, to_parent = permitted(client, session, parent, "view", "user:ann"), Note.parent.of_type(parent)
+    statements: list[Any] = [
+        sa.select(Org).join(Org.notes).where(ann).options(eager(Org.notes)),
+        sa.select(Org).join(Org.notes.and_(ann)).options(eager(Org.notes)),
+        sa.select(Org).join(Org.notes.of_type(visible)).options(eager(Org.notes.of_type(visible))),
+        sa.select(Org).join(Org.notes).join(to_parent).where(parents).options(eager(Org.notes).contains_eager(to_parent)),
+        sa.select(Note).outerjoin(to_parent.and_(parents)).options(eager(to_parent)),
+    ]
+    for statement in statements:
+        with pytest.raises(InvalidRequest, match="query of their own"):
+            session.execute(statement)
+    to_replies = Note.replies.of_type(aliased(Note))
+    notes = sa.select(Note).order_by(Note.id)
+    assert [it.id for it in session.scalars(notes.join(to_replies).where(ann).options(eager(to_replies))).unique()] == [1, 2]
+    for joined in notes.join(to_parent.and_(parents)), notes.outerjoin(to_parent).where(parents):
+        replies = session.scalars(joined.options(eager(to_parent))).all()
+        session.commit()
+        assert [it.parent.id for it in replies] == [1, 2]
 
 
 def test_concrete_inheritance_is_refused(client: Client, session: Session) -> None:

@@ -43,6 +43,17 @@ def require_dialect(made_for: Dialect, database: str) -> None:
         raise InvalidRequest(f"this filter was made for {made_for}, but the query runs in {database}")
 
 
+def filtered_rows[Rows](operands: Sequence[set[Rows]], *, is_or: bool, is_not: bool) -> set[Rows]:
+    """The rows that a condition keeps filtered, given those of its operands. Raises if the condition undoes a filter."""
+    rows = set[Rows]().union(*operands)
+    if rows and (is_not or is_or and any(it != rows for it in operands)):
+        raise InvalidRequest(
+            "a filter below OR or NOT would select forbidden rows: combine it only by AND, or give each branch of the OR a filter "
+            "for the same model"
+        )
+    return rows
+
+
 def fits(model: type, other: type, key_names: Callable[[Any], list[str]]) -> bool:
     """Whether a filter for `model` is right for the rows of `other`, a class of the same hierarchy.
 

@@ -12,12 +12,14 @@ from typing import Any, Unpack, overload
 import django
 from django.core.exceptions import FieldDoesNotExist
 from django.db import connections, models, router
+from django.db.models.expressions import NegatedExpression
+from django.db.models.lookups import Exact, In, IsNull
 
 from ._async import AsyncClient, Pending
 from ._columns import ColumnType
 from ._django_subclasses import returned_subclasses
 from ._errors import InvalidRequest
-from ._models import FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
+from ._models import FilterOptions, Model, dialect_of, fill, filtered_rows, fits, require_dialect, require_fitting
 from ._references import Name
 from ._relationships import Context, ContextualRelationships
 from ._results import Filter
@@ -33,6 +35,8 @@ if django.VERSION < (5, 2):
 
 class _Condition(models.Func):
     output_field = models.BooleanField()
+    outer_queries: tuple[Any, ...] = ()
+    """Those that the filter's query is a subquery of. The compiler of a subquery does not know them."""
 
     def __init__(self, model: type[models.Model], through: str, described: Model, result: Filter) -> None:
         super().__init__(*described.expressions)
@@ -45,7 +49,9 @@ class _Condition(models.Func):
     def resolve_expression(self, query: Any = None, *args: Any, **kwargs: Any) -> Any:
         # Django resolves a subquery again, within the outer query.
         if self.is_resolved:
-            return super().resolve_expression(query, *args, **kwargs)
+            resolved = super().resolve_expression(query, *args, **kwargs)
+            resolved.outer_queries = (*self.outer_queries, query)
+            return resolved
         self._require_path_from(query.model)
         # After `values()`, an annotation may have the name of a column, and Django would prefer the annotation.
         annotations, query.annotations = query.annotations, {}
@@ -69,6 +75,11 @@ class _Condition(models.Func):
 
     def as_sql(self, compiler: Any, connection: Any, *_: Any, **__: Any) -> Any:
         require_dialect(self.dialect, connection.vendor)
+        for query in filter(None, (compiler.query, *self.outer_queries)):
+            _filtered_rows(query.where)
+            for join in query.alias_map.values():
+                if join.filtered_relation:
+                    _filtered_rows(join.filtered_relation.resolved_condition)
         parameters: list[Any] = []
 
         def column(at: int) -> Any:
@@ -81,6 +92,26 @@ class _Condition(models.Func):
             return "%s"
 
         return fill(self.filter.condition, lambda text: text.replace("%", "%%"), column, parameter), parameters
+
+
+def _filtered_rows(node: Any) -> set[Any]:
+    """The id columns that `node` filters. Raises if it undoes a filter. A CASE or an aggregate is a value, and selects no rows."""
+    if isinstance(node, _Condition):
+        column: Any = node.source_expressions[0]
+        return {(column.alias, column.target)}
+    if isinstance(node, models.Exists | In):
+        subquery = node.rhs if isinstance(node, In) else node
+        return _filtered_rows(getattr(getattr(subquery, "query", subquery), "where", None))
+    if isinstance(node, models.Case | models.Aggregate) or not hasattr(node, "get_source_expressions"):
+        return set()
+    is_not = (
+        getattr(node, "negated", False)
+        or isinstance(node, NegatedExpression)
+        or (isinstance(node, Exact) and node.rhs is False)
+        or (isinstance(node, IsNull) and node.rhs is True)
+    )
+    is_or = getattr(node, "connector", None) in ("OR", "XOR")
+    return filtered_rows([_filtered_rows(it) for it in node.get_source_expressions()], is_or=is_or, is_not=is_not)
 
 
 # A lookup, since Django compares any other expression with True in MySQL, which then uses no index.

@@ -7,21 +7,22 @@ session.scalars(select(Note).where(permitted(quorate, session, Note, "view", "us
 """
 
 import re
-from collections.abc import Coroutine, Iterable, Iterator
+from collections.abc import Coroutine, Iterator
 from typing import Any, Unpack, overload
 
 import sqlalchemy
 from sqlalchemy import types
 from sqlalchemy.ext.compiler import compiles
-from sqlalchemy.orm import Load
+from sqlalchemy.orm import Load, RelationshipProperty
 from sqlalchemy.sql import operators, visitors
+from sqlalchemy.sql.elements import GroupedElement
 from sqlalchemy.sql.util import ClauseAdapter, _deep_annotate
 from sqlalchemy.sql.visitors import InternalTraversal
 
 from ._async import AsyncClient, Pending
 from ._columns import ColumnType
 from ._errors import InvalidRequest
-from ._models import Dialect, FilterOptions, Model, dialect_of, fill, fits, require_dialect, require_fitting
+from ._models import Dialect, FilterOptions, Model, dialect_of, fill, filtered_rows, fits, require_dialect, require_fitting
 from ._references import Name
 from ._relationships import Context, ContextualRelationships
 from ._results import Filter
@@ -70,10 +71,14 @@ def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
     # "default" is the dialect of str(query).
     if compiler.dialect.name != "default":
         require_dialect(element.dialect, compiler.dialect.name)
-    _refuse_loader_criteria(element, compiler.statement)
-    for level in compiler.stack[-1:]:
-        for criteria in ("_where_criteria", "_having_criteria"):
-            _refuse_loose_or(getattr(level["selectable"], criteria, ()), element.dialect)
+    # The stack has the queries around the filter, with the joins and criteria that the ORM has added.
+    joins = [it for level in compiler.stack for it in level["asfrom_froms"] if isinstance(it, sqlalchemy.Join)]
+    _refuse_loaders(element, compiler, joins)
+    for join in joins:
+        _filtered_rows(join.onclause, element.dialect)
+    for level in compiler.stack:
+        for clause in _where_and_having(level["selectable"]):
+            _filtered_rows(clause, element.dialect)
     condition = fill(
         element.condition,
         compiler.post_process_text,
@@ -83,37 +88,108 @@ def _compile(element: Permitted, compiler: Any, **options: Any) -> str:
     return "(" + " AND ".join([condition, *(compiler.process(it, **options) for it in element.criteria)]) + ")"
 
 
-def _refuse_loader_criteria(element: Permitted, statement: Any) -> None:
-    """SQLAlchemy reloads a collection without its criteria: after `merge`, and with `and_()` after each commit."""
-    loads = (load for option in getattr(statement, "_with_options", ()) if isinstance(option, Load) for load in option.context)
-    parts = (part for load in loads for criterion in load._extra_criteria for part in visitors.iterate(criterion))
-    if "for_loader_criteria" in element._annotations or any(isinstance(part, Permitted) for part in parts):
+def _refuse_loaders(element: Permitted, compiler: Any, joins: list[Any]) -> None:
+    """SQLAlchemy reloads related rows without their criteria: after `merge`, and mostly after each commit too."""
+    options = getattr(compiler.statement, "_with_options", ())
+    loads = [load for option in options if isinstance(option, Load) for load in option.context]
+    if (
+        "for_loader_criteria" in element._annotations
+        or any(_has_filter(criterion) for load in loads for criterion in load._extra_criteria)
+        or any(_reloads_forbidden_rows(load, element, compiler, joins) for load in loads if "eager_from_alias" in load.local_opts)
+    ):
         raise InvalidRequest(
-            "SQLAlchemy can drop a filter that is in `with_loader_criteria` or in a loader's `and_()`, and then loads forbidden "
-            "rows: select the related rows in a query of their own, with the filter in its `where`"
+            "SQLAlchemy can drop a filter that is in `with_loader_criteria`, in a loader's `and_()` or on the rows of "
+            "`contains_eager`, and then loads forbidden rows: select the related rows in a query of their own, with the filter in "
+            "its `where`"
         )
 
 
-def _refuse_loose_or(criteria: Iterable[Any], dialect: Dialect) -> None:
+def _reloads_forbidden_rows(load: Any, element: Permitted, compiler: Any, joins: list[Any]) -> bool:
+    """For a `contains_eager`. A single related row is safe if the query drops its parent whenever the filter rejects it."""
+    alias = load.local_opts["eager_from_alias"]
+    target = alias if isinstance(alias, sqlalchemy.FromClause) else load.path[-1].selectable
+    tables = set(target._from_objects)
+    if tables.isdisjoint(element.operands[0]._from_objects) and not _has_filter(target):
+        return False
+    if any(isinstance(it, RelationshipProperty) and it.uselist for it in load.path.path):
+        return True
+    clauses = (clause for level in compiler.stack for clause in _where_and_having(level["selectable"]))
+    required = {table for clause in clauses for it in _filtered_rows(clause, element.dialect) for table in it._from_objects}
+    return tables.isdisjoint(required) and any(it.isouter and not tables.isdisjoint(it.right._from_objects) for it in joins)
+
+
+def _has_filter(element: Any) -> bool:
+    return any(isinstance(it, Permitted) for it in visitors.iterate(element))
+
+
+def _where_and_having(statement: Any) -> list[Any]:
+    clauses = (getattr(statement, name, ()) for name in ("_where_criteria", "_having_criteria"))
+    return [sqlalchemy.and_(*criteria) for criteria in clauses if criteria]
+
+
+def _filtered_rows(node: Any, dialect: Dialect) -> set[Any]:
+    """The id columns that `node` filters. Raises if it undoes a filter. A CASE or an aggregate is a value, and selects no rows."""
+    if isinstance(node, Permitted):
+        return {node.operands[0]}
+    if isinstance(node, sqlalchemy.Case | sqlalchemy.FunctionFilter | sqlalchemy.TableClause):
+        return set()
+    if isinstance(node, sqlalchemy.Select):
+        return {rows for it in _restrictions(node) for rows in _filtered_rows(it, dialect)}
+    is_or = _is_or(node)
+    rows = filtered_rows([_filtered_rows(it, dialect) for it in node.get_children()], is_or=is_or, is_not=_may_negate(node))
+    if rows and not is_or:
+        _refuse_loose_or(_unparenthesized_text(node), dialect)
+    return rows
+
+
+def _restrictions(subquery: Any) -> Iterator[Any]:
+    """What decides the rows of a subquery. A table that only its WHERE names may belong to the outer query."""
+    yield from _where_and_having(subquery)
+    yield from subquery._from_obj
+    yield from {table for column in subquery._raw_columns for table in column._from_objects}
+    for target, on, *_ in subquery._setup_joins:
+        for it in target, on:
+            yield from [it] if isinstance(it, sqlalchemy.ClauseElement) else getattr(it, "_extra_criteria", ())
+
+
+def _is_or(node: Any) -> bool:
+    return isinstance(node, sqlalchemy.BooleanClauseList) and node.operator is operators.or_ and len(node.clauses) > 1
+
+
+def _may_negate(node: Any) -> bool:
+    if isinstance(node, sqlalchemy.UnaryExpression):
+        return node.operator in (operators.inv, operators.is_false)
+    if not isinstance(node, sqlalchemy.BinaryExpression):
+        return getattr(node, "__visit_name__", "") == "tstring"
+    if node.operator in (operators.eq, operators.is_, operators.is_not_distinct_from):
+        return isinstance(node.right, sqlalchemy.False_ | sqlalchemy.Null)
+    if node.operator in (operators.ne, operators.is_not, operators.is_distinct_from):
+        return isinstance(node.right, sqlalchemy.True_)
+    return node.operator is operators.not_in_op
+
+
+def _unparenthesized_text(node: Any) -> str:
+    """The texts in `node` that SQLAlchemy does not enclose."""
+    if isinstance(node, GroupedElement | sqlalchemy.Case | sqlalchemy.Cast | sqlalchemy.FunctionFilter | sqlalchemy.Selectable | Permitted):
+        return ""
+    if isinstance(node, sqlalchemy.ColumnClause):
+        return node.name if node.is_literal else ""
+    if node.__visit_name__ in ("textclause", "tstring_text"):
+        return str(node.text)
+    # An `or_` gets no parentheses in a lambda or a t-string.
+    return "… OR …" if _is_or(node) else "\n".join(map(_unparenthesized_text, node.get_children()))
+
+
+def _refuse_loose_or(text: str, dialect: Dialect) -> None:
     """SQLAlchemy puts no parentheses around a text, so `FILTER AND a OR b` would select every row with `b`."""
-    conjuncts = list(_conjuncts(criteria))
-    if not any(isinstance(it, Permitted) for it in conjuncts):
-        return
-    for it in conjuncts:
-        text = it.text if isinstance(it, sqlalchemy.TextClause) else it.name if getattr(it, "is_literal", False) else ""
-        outside, count = _QUOTED.sub(" ", text), 1
-        while count:
-            outside, count = _INNERMOST_PARENTHESES.subn(" ", outside)
-        if re.search(r"\bx?or\b|\|\|" if dialect == "mysql" else r"\bor\b", outside, re.IGNORECASE):
-            raise InvalidRequest(f"the OR in {text!r} would bypass the filter: put the whole text into parentheses, or use `or_`")
-
-
-def _conjuncts(criteria: Iterable[Any]) -> Iterator[Any]:
-    for it in criteria:
-        if isinstance(it, sqlalchemy.BooleanClauseList) and it.operator is operators.and_:
-            yield from _conjuncts(it.clauses)
-        else:
-            yield it
+    outside, count = _QUOTED.sub(" ", text), 1
+    while count:
+        outside, count = _INNERMOST_PARENTHESES.subn(" ", outside)
+    if re.search(r"\bx?or\b|\|\|" if dialect == "mysql" else r"\bor\b", outside, re.IGNORECASE):
+        raise InvalidRequest(
+            f"the OR in {' '.join(text.split())!r} would bypass the filter: put the whole text into parentheses, or use `or_` "
+            "outside of a lambda or a t-string"
+        )
 
 
 @overload
