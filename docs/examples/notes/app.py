@@ -56,7 +56,8 @@ class Notes:
 
     def newest(self, user: str, size: int, before: float) -> Answer:
         visible = self.quorate.filter("note", "view", ("user", user), dialect="sqlite", columns=COLUMNS)
-        query = f"SELECT id, number FROM notes WHERE {visible.condition} AND number < ? ORDER BY number DESC LIMIT ?"
+        notes = f"(SELECT * FROM notes WHERE {visible.condition}) AS notes"
+        query = f"SELECT id, number FROM {notes} WHERE number < ? ORDER BY number DESC LIMIT ?"
         rows = self.db.execute(query, [*visible.parameters, before, size]).fetchall()
         return 200, {"notes": [note for note, _ in rows], "cursor": rows[-1][1] if len(rows) == size else None}
 
