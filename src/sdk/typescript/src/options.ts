@@ -102,10 +102,11 @@ export function requireOptions(options: unknown, names: readonly string[], what 
   }
 }
 
-/** Options in a spare argument would be lost, and with them perhaps a ban. */
-export function refuseSpareArguments(given: IArguments, count: number): void {
-  if (given.length <= count) return;
-  throw new InvalidRequest(`this call takes ${count} arguments, but got ${given.length}: put all options into one object`);
+/** A spare argument would be lost, and with it perhaps a ban. The index and the array that `map` adds are no loss. */
+export function refuseSpareArguments(given: IArguments, count: number, remedy = 'put all options into one object'): void {
+  const isFromMap = given.length === 3 && typeof given[1] === 'number' && Array.isArray(given[2]);
+  if (given.length <= count || (count === 1 && isFromMap)) return;
+  throw new InvalidRequest(`this call takes ${count} argument${count === 1 ? '' : 's'}, but got ${given.length}: ${remedy}`);
 }
 
 export function requireText(what: string, given: unknown): string {

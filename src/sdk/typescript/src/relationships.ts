@@ -98,6 +98,7 @@ export function create(resource: ObjectName, relation: string, subject: SubjectN
 
 /** Deletes the relationship, if it exists. */
 export function remove(resource: ObjectName, relation: string, subject: SubjectName): Update {
+  refuseSpareArguments(arguments, 3, 'call it once for each relationship');
   return update(core.RelationshipUpdate_Operation.DELETE, resource, relation, subject, {});
 }
 
@@ -132,6 +133,7 @@ function update(
 
 /** The relationships that have all the given parts. A subject matches exactly: `group:eng` is not `group:eng#member`. */
 export function matching(pattern: Pattern): Matching {
+  refuseSpareArguments(arguments, 1, 'put all parts into one object');
   requireOptions(pattern, PATTERN, 'the parts of a pattern');
   // On the wire, an empty part matches anything: a deletion would then empty a whole type.
   const parts = Object.entries(pattern);
@@ -160,11 +162,13 @@ export function matching(pattern: Pattern): Matching {
 
 /** The write fails with `PreconditionFailed` unless a relationship matches. */
 export function mustExist(pattern: Matching): Precondition {
+  refuseSpareArguments(arguments, 1, 'call it once for each pattern');
   return precondition(permissions.Precondition_Operation.MUST_MATCH, pattern);
 }
 
 /** The write fails with `PreconditionFailed` if a relationship matches. */
 export function mustNotExist(pattern: Matching): Precondition {
+  refuseSpareArguments(arguments, 1, 'call it once for each pattern');
   return precondition(permissions.Precondition_Operation.MUST_NOT_MATCH, pattern);
 }
 
