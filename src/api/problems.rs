@@ -294,7 +294,9 @@ fn voter_problem(voters: usize, answering: usize) -> Option<Problem> {
     let message = match voters {
         _ if answering > majority => return None,
         _ if answering < majority => {
-            let message = format!("{answering} of {voters} voters answer, which is no majority: writes are refused");
+            let message = format!(
+                "{answering} of {voters} voters answer, which is no majority: writes and linearizable reads are refused"
+            );
             return Some(ProblemKind::NoMajority.about_cluster(message));
         }
         1 => "the cluster has one voter: without it, nothing can be written or restored but from a backup; add two",

@@ -174,13 +174,12 @@ async fn a_write_of_unknown_outcome_is_repeated_under_its_key() {
     let unknown = || fail(ErrorCode::OutcomeUnknown, Effect::Unknown);
     let node = MockNode::start([unknown(), unknown(), Reply::Succeed]).await;
     let client = client([&node.endpoint], LONG);
-    let first = write();
-    for write in [&first, &first, &write(), &write().idempotency_key("order-7")] {
-        assert_eq!(client.write(write).await.unwrap(), ZOOKIE);
+    for write in [write(), write(), write().idempotency_key("order-7")] {
+        assert_eq!(client.write(&write).await.unwrap(), ZOOKIE);
     }
     let keys = node.received(KEY);
-    assert_eq!(keys.len(), 6);
-    assert!(keys[..4].iter().all(|key| *key == keys[0]) && keys[4] != keys[0] && keys[5] == "order-7", "{keys:?}");
+    assert_eq!(keys.len(), 5);
+    assert!(keys[..3].iter().all(|key| *key == keys[0]) && keys[3] != keys[0] && keys[4] == "order-7", "{keys:?}");
 }
 
 #[tokio::test]

@@ -26,7 +26,9 @@ const NOTHING: HeaderValue = HeaderValue::from_static("-");
 
 /// The headers and their values for a request that may pass.
 pub(crate) fn granted(grant: &Grant) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-    let value = |text: String| HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()).unwrap_or(NOTHING);
+    let value = |text: String| {
+        HeaderValue::try_from(text.into_bytes()).ok().filter(|value| !value.is_empty()).unwrap_or(NOTHING)
+    };
     let (decision, answered) = match grant {
         Grant::Open => ("open", None),
         Grant::Answered { item, zookie } => ("allowed", Some((item, zookie))),

@@ -68,7 +68,7 @@ pub(crate) fn headers(given: &[(&str, &str)]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
         let name = http::HeaderName::try_from(*name).expect("a name");
-        headers.append(name, (*value).parse().expect("a value"));
+        headers.append(name, http::HeaderValue::from_bytes(value.as_bytes()).expect("a value"));
     }
     headers
 }

@@ -10,7 +10,7 @@ import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from .network import free_ports
 from .processes import Processes, wait_for
@@ -26,7 +26,7 @@ class Postgres(Processes):
     this server for that one."""
 
     def __init__(
-        self, *settings: str, primary: Postgres | None = None, standby_host: str = "127.0.0.2", system_identifier: int = 0
+        self, *settings: str, primary: Self | None = None, standby_host: str = "127.0.0.2", system_identifier: int = 0
     ) -> None:
         # Debian has the programs in a directory of their own for each version.
         initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 TICKS = os.sysconf("SC_CLK_TCK")
 # Settings of the caller's shell do not reach the servers, except the one that a machine with a nearly full disk needs.
@@ -17,9 +17,11 @@ SETTINGS, PASSED_ON = ("QUORATE_", "ETCD", "PG"), ("QUORATE_DISK_RESERVE_PERCENT
 
 # A node's number, or a name.
 Key = int | str
+# Not a type parameter: the checks of deploy/ also run with the Python of Debian 12.
+T = TypeVar("T")
 
 
-def wait_for[T](what: str, holds: Callable[[], T | None], seconds: float = 60, pause: float = 0.02) -> T:
+def wait_for(what: str, holds: Callable[[], T | None], seconds: float = 60, pause: float = 0.02) -> T:  # noqa: UP047
     """The first true value of `holds`. Raises TimeoutError if there is none in time."""
     deadline = time.monotonic() + seconds
     while not (found := holds()):

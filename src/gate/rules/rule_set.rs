@@ -305,7 +305,7 @@ impl Example {
         let mut headers = HeaderMap::new();
         for (name, value) in table.named("headers")? {
             let name = header_name(&Placed { at: value.at, value: name })?;
-            let text = HeaderValue::try_from(&value.value);
+            let text = HeaderValue::from_bytes(value.value.as_bytes());
             headers.append(name, text.map_err(|_| SpannedError::new(value.at, "a header cannot have this value"))?);
         }
         let claims = Some(table.json("claims")?).filter(|claims| !claims.is_empty());

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions, ViewSource as _};
 use quorate_core::model::NodeIdentity;
 use quorate_raft::{
@@ -10,6 +11,7 @@ use quorate_raft::{
     ReplicaOptions,
 };
 use quorate_runtime::config::NodeConfig;
+use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::{LastHour, LocalityLabels, METRICS};
 use quorate_service::Services;
 use quorate_state_machine::{FeatureLevel, NodeAddress, SupportedLevels};
@@ -300,9 +302,15 @@ impl Node {
         let applied = settings.clone();
         self.services.explain_absence(move || unserved_level(applied.borrow().level));
         tokio::spawn(async move {
-            let is_reached = settings.wait_for(|it| it.level >= FeatureLevel::OLDEST_SERVED).await.is_ok();
-            if is_reached {
-                attach();
+            loop {
+                let reached = settings.wait_for(|it| it.level >= FeatureLevel::OLDEST_SERVED).map(|it| it.is_ok());
+                match tokio::time::timeout(UNSERVED_LEVEL_WARNING_INTERVAL, reached).await {
+                    Ok(true) => return attach(),
+                    Ok(false) => return,
+                    Err(_) => {
+                        log_warn!(reason = %unserved_level(settings.borrow().level), "this node serves no data yet")
+                    }
+                }
             }
         });
     }
@@ -321,6 +329,8 @@ impl Node {
 fn announcement(config: &NodeConfig) -> Announcement {
     Announcement { levels: SupportedLevels::supported_here(), locality: config.node.locality() }
 }
+
+const UNSERVED_LEVEL_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why a member whose state is at `level` serves no data, and the remedy.
 fn unserved_level(level: FeatureLevel) -> String {

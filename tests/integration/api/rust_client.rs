@@ -262,8 +262,8 @@ async fn a_revocation_denies_and_a_resumption_allows_again() -> Result<(), Error
     let (plan, budget, emil) = (document("plan"), document("budget"), Object::new("user", "emil"));
     client.write(&Write::new().touch(&plan, "viewer", &emil).touch(&budget, "viewer", &emil)).await?;
 
-    let revocation = Write::new().delete(&plan, "viewer", &emil).await_enforced();
-    client.with_timeout(Duration::from_secs(60)).write(&revocation).await?;
+    let revocation = Write::new().delete(&plan, "viewer", &emil);
+    client.write(&revocation).await?;
 
     client.suspend(&Suspension::new([&emil], "token stolen")).await?;
     client.resume(&Resumption::new([&emil])).await?;

@@ -28,8 +28,8 @@ CASES: dict[str, tuple[str, Step]] = {
     "backup": ("backup", partial(stopped.check_backup, "backup")),
     "continuous": ("continuous", partial(stopped.check_backup, "continuous")),
 }
-# The archives that even the oldest release has.
-REQUIRED = ("nodes", "backup")
+# Each archive, and the major and minor version from which every release has it.
+FIRST_VERSIONS = {"nodes": (0, 1), "backup": (0, 1), "continuous": (1, 0), "killed": (1, 7), "sources": (1, 7)}
 # Each writer, by the archive that it writes last.
 WRITERS: dict[str, Step] = {"nodes": stopped.write, "killed": killed.write, "sources": sources.write}
 # Backups store their location, and RocksDB stores the host's name. Writers show them these, in place of this machine's.
@@ -95,7 +95,7 @@ def main() -> int:
         f"{release.name}/{case}"
         for case, (archive, _) in CASES.items()
         for release in releases
-        if archive in REQUIRED or (release / f"{archive}.tar.xz").exists()
+        if tuple(map(int, release.name.split(".")[:2])) >= FIRST_VERSIONS[archive]
     ]
     selected = [name for name in names if any(text in name for text in args.only)]
     if not selected:

@@ -253,7 +253,7 @@ function summary({ errors, isReading, since, whyShort, cutAt, writes, words, upT
   const lead = (...text) => h("p", { class: "lead" }, text);
   if (isReading) return lead("Reading the last hour. Writes may still be missing…");
   const kind = words.length > 0 ? "matching writes" : "writes";
-  const shown = cutAt > 0 ? [`The newest ${KEPT} lines. Search, or list the whole hour: `, command(inStore("watch --at 1h")), "."] : `${writes.length > 0 ? "All" : "No"} ${kind} since ${timeText(since)}.`;
+  const shown = cutAt > 0 ? [`The newest ${KEPT} lines. Search, or list all: `, command(inStore(`watch --at ${since}`)), "."] : `${writes.length > 0 ? "All" : "No"} ${kind} since ${timeText(since)}.`;
   return [lead(shown, " New writes appear live", upTo > 0 && ` (now at index ${upTo})`, "."), whyShort && cutAt === 0 && h("p", { class: "notice short" }, whyShort)];
 }
 

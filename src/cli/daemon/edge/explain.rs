@@ -117,7 +117,7 @@ fn request(text: &str) -> Result<(String, String), String> {
 fn header(text: &str) -> Result<(http::HeaderName, http::HeaderValue), String> {
     let (name, value) = text.split_once(':').ok_or("write NAME: VALUE")?;
     let name = http::HeaderName::try_from(name.trim()).map_err(|error| error.to_string())?;
-    Ok((name, http::HeaderValue::try_from(value.trim()).map_err(|error| error.to_string())?))
+    Ok((name, http::HeaderValue::from_bytes(value.trim().as_bytes()).map_err(|error| error.to_string())?))
 }
 
 fn claim(text: &str) -> Result<(String, String), String> {

@@ -72,10 +72,16 @@ pub(super) async fn run(mut args: WatchArgs) -> Result<Exit, Failure> {
     args.filter.spell(&args.connection).await?;
     let mut watch = Watch {
         after: match (&args.zookie, args.at) {
-            (Some(zookie), _) => zookie.clone(),
             (None, Some(time)) => zookie_at(&args.connection, time).await?,
-            (None, None) if args.existing => String::new(),
-            (None, None) => newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await?,
+            (zookie, _) => {
+                // This waits for a quorum. Its errors count only if the zookie is needed: a key may be limited to `Watch`.
+                let newest = newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await;
+                match zookie {
+                    Some(zookie) => zookie.clone(),
+                    None if args.existing => String::new(),
+                    None => newest?,
+                }
+            }
         },
         printer: Printer::new(args.connection.json, args.checkpoints, args.records || args.at.is_some()),
         cluster: args.connection.with_metadata(metadata::WATCH_RECORDS, "true").open_streams()?,

@@ -9,17 +9,26 @@ use super::columns::ColumnNames;
 use super::condition::{Column, ColumnTest, Comparison, Order, RowCondition};
 use crate::caveat::ValueType;
 
-/// The query for an index whose fields have these `names`. The search fails if one of them is unmapped, or of the type `text`.
+/// The query for an index whose fields have these `names`. The search fails if one of them is unmapped, is of the type `text`, or rounds doubles.
 pub fn elasticsearch_query(condition: &RowCondition, names: &ColumnNames) -> Value {
     let query = of_condition(condition, names);
-    let tested = condition.tests().into_iter().map(|test| names.of(&test.column));
-    let fields: BTreeSet<&str> = tested.filter(|field| *field != "_id").collect();
+    let columns = || condition.tests().into_iter().map(|test| &test.column);
+    let fields: BTreeSet<&str> = columns().map(|column| names.of(column)).filter(|field| *field != "_id").collect();
+    let doubles = columns().filter(|column| column.value_type() == ValueType::Double);
+    let doubles: BTreeSet<&str> = doubles.map(|column| names.of(column)).collect();
     if fields.is_empty() {
         return query;
     }
     let mut clauses = vec![query, mapping_assertion(&fields)];
     clauses.extend(fields.into_iter().filter_map(is_indexed));
+    clauses.extend(doubles.into_iter().map(double_assertion));
     json!({ "bool": { "filter": clauses } })
+}
+
+/// Fails the search unless the field is a `double`, since no other numeric type can hold this bound. The default mapping is `float`,
+/// or `long` if the first value was whole, and then `100.99` is at most 100.
+fn double_assertion(field: &str) -> Value {
+    not(json!({ "range": { field: { "gt": 1.79e308 } } }))
 }
 
 /// The default mapping's subfield `team.keyword` omits a value of over 256 characters, which would then pass a ban as NULL.

@@ -293,7 +293,11 @@ fn a_search_engine_gets_the_same_condition() {
         json!({ "filter": [{ "exists": { "field": "label" } }], "must_not": [{ "terms": { "label": ["x", "y"] } }] });
     let condition = json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } });
     let functions = ["label", "weight"].map(|field| json!({ "random_score": { "seed": 0, "field": field } }));
-    assert_eq!(query, json!({ "bool": { "filter": [condition, { "function_score": { "functions": functions } }] } }));
+    let is_double = json!({ "bool": { "must_not": [{ "range": { "weight": { "gt": 1.79e308 } } }] } });
+    assert_eq!(
+        query,
+        json!({ "bool": { "filter": [condition, { "function_score": { "functions": functions } }, is_double] } })
+    );
 }
 
 /// The positions of those `cells` of an id column that pass if Ann has `relation` on the documents `ids`, and owns all rows if
