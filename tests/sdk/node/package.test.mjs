@@ -308,6 +308,17 @@ test('updates, patterns and preconditions compare by their content', () => {
   assert.deepEqual(touch(...ann, { expiresAt: runInNewContext('new Date(1)') }), touch(...ann, { expiresAt: new Date(1) }));
 });
 
+test('a spare subject or pattern is refused, but not the index that map adds', () => {
+  const patterns = [{ resource: 'note:7' }, { subject: 'user:bob' }];
+  assert.throws(() => sdk.remove('note:7', 'viewer', 'user:ann', 'user:bob'), InvalidRequest);
+  assert.throws(() => matching(...patterns), InvalidRequest);
+  const both = patterns.map(matching);
+  for (const precondition of [mustExist, sdk.mustNotExist]) {
+    assert.throws(() => precondition(...both), InvalidRequest);
+    assert.deepEqual(both.map(precondition), [precondition(both[0]), precondition(both[1])]);
+  }
+});
+
 test('a filter without await throws, and so does a form that would be wrong', async (t) => {
   const quorate = await connect(t);
   const query = ['note', 'view', 'user:ann'];
