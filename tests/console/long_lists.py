@@ -135,8 +135,8 @@ def the_undo_of_an_operation_undoes_all_of_it(browser: Browser) -> None:
         browser.sees("All writes since", "[role=status] .lead")
         browser.sees("This operation may have earlier writes", ".undo")
         [preview] = texts(browser, ".undo code")
-        printed = subprocess.run([BINARY, *shlex.split(preview)[1:]], capture_output=True, text=True, timeout=60, check=True).stdout
-        assert printed.splitlines()[-1].endswith(f"to undo all: {whole}"), (printed.splitlines()[-1], whole)
+        ran = subprocess.run([BINARY, *shlex.split(preview)[1:]], capture_output=True, text=True, timeout=60, check=False)
+        assert ran.returncode == 9 and ran.stdout.endswith(f"to undo all: {whole}\n"), (ran, whole)
         browser.reload()
 
         quorate("relationship", "delete", "--resource-type", "document", "--in-steps", "--yes", "--reason", "emptied", *flag)

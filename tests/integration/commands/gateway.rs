@@ -143,7 +143,9 @@ async fn floors_and_the_check_before_a_change_are_there_over_http() {
     let raised = || {
         let request = gateway.agent.post(format!("http://{}/v1/permissions/check", gateway.address));
         let request = request.header("Authorization", format!("Bearer {KEY}"));
-        let response = request.send(query.to_string()).expect("the gateway answers");
+        let mut fast = query.clone();
+        fast["consistency"] = json!({ "minimizeLatency": true });
+        let response = request.send(fast.to_string()).expect("the gateway answers");
         assert_eq!(response.status().as_u16(), 200);
         response.headers().get("quorate-consistency-raised").map(|value| value.to_str().expect("text").to_owned())
     };

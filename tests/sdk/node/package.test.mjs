@@ -245,6 +245,22 @@ test('a fixed value is spelled as its column needs, and queries nest', async (t)
   const { text, values } = sql`${'first'} ${sql`'$1' ${visible} ${['x']}`}${sql``} ${null}`;
   assert.deepEqual(values, ['first', ...visible.parameters, ['x'], null]);
   assert.deepEqual([...new Set(text.match(/'?\$\d+/g))], ['$1', "'$1", '$2', '$3', '$4', '$5', '$6']);
+
+  const bypasses = [
+    () => sql`SELECT * FROM notes WHERE ${visible} AND a OR b`,
+    () => sql`SELECT * FROM notes WHERE ${sql`a or b`} AND (${visible.into(sql)})`,
+    () => sql`SELECT * FROM notes WHERE ${visible} AND CASE WHEN a THEN b END IS DISTINCT FROM c OR d`,
+    () => sql`SELECT * FROM pages JOIN notes ON a OR b AND ${visible}`,
+    () => sql`SELECT * FROM notes WHERE NOT (a AND ${visible})`,
+  ];
+  for (const bypass of bypasses) assert.throws(bypass, /would bypass the filter/, String(bypass));
+  const harmless = [
+    () => sql`SELECT a OR b FROM notes WHERE ${visible} AND (a OR b) AND NOT c AND d = 'x or y' ORDER BY a OR b -- or`,
+    () => sql`SELECT * FROM (SELECT * FROM notes WHERE ${visible}) AS notes WHERE a OR b`,
+    () => sql`SELECT * FROM pages WHERE note IS NULL OR note IN (SELECT id FROM notes WHERE ${visible})`,
+    () => sql`SELECT * FROM notes WHERE a AND (${visible} OR ${visible})`,
+  ];
+  for (const query of harmless) assert.doesNotThrow(query, String(query));
 });
 
 test('a watch ends quietly when its signal aborts or its client closes', async (t) => {

@@ -8,6 +8,7 @@ import * as wire from '../generated/quorate/v1/filter_pb.js';
 import { InvalidRequest, QuorateError } from './errors.js';
 import { type CheckOptions, invalid, optionalText, requireObject, requireOptions, toFlag } from './options.js';
 import type { Names, ObjectName } from './references.js';
+import { FILTER, refuseBypass } from './sql_guard.js';
 
 export type ColumnType =
   'text' | 'integer' | 'double' | 'boolean' | 'uuid' | 'uuid-hex' | 'uuid-bytes' | 'timestamp' | 'timestamptz';
@@ -134,26 +135,31 @@ const templates = new WeakMap<object, [parts: readonly string[], inserted: unkno
 export function sql(parts: TemplateStringsArray, ...inserted: unknown[]): Query {
   if (!Array.isArray(parts)) throw new InvalidRequest('`sql` is a template tag: write sql`…`, without parentheses');
   const query: Query = { text: '', values: [] };
-  append(query, parts, inserted);
+  refuseBypass(append(query, parts, inserted));
   templates.set(query, [parts, inserted]);
   return query;
 }
 
-function append(query: Query, parts: readonly string[], inserted: unknown[]): void {
+/** Returns the appended text, with `FILTER` for each filter, and without parameters. */
+function append(query: Query, parts: readonly string[], inserted: unknown[]): string {
+  let outline = `${parts[0]}`;
   query.text += parts[0];
   for (const [at, given] of inserted.entries()) {
     if (types.isPromise(given)) throw invalid('a value in `sql`', 'a filter or a parameter', given);
     const template = templates.get(given as object);
     if (template) {
-      append(query, ...template);
+      outline += append(query, ...template);
     } else if (given instanceof Filter) {
       query.text += given.after(query.values.length);
       query.values = query.values.concat(given.parameters);
+      outline += FILTER;
     } else {
       query.text += `$${query.values.push(given)}`;
     }
     query.text += parts[at + 1];
+    outline += ` ${parts[at + 1]}`;
   }
+  return outline;
 }
 
 export type PlanOperand = { operator: string; operands: PlanOperand[] } | { name: string } | { value: JsonValue };
