@@ -20,6 +20,9 @@ from collections.abc import Iterator
 
 CLEANING_UP_S = 60
 PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
+# System calls, since a Python that was built for old kernels lacks `os.pidfd_open`. All architectures have these numbers.
+PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434
+LIBC = ctypes.CDLL(None)
 # Rust's test runner has no limit, and on stable Rust no output for programs. It does name a test that has become slow, if it has
 # more than one thread.
 SLOW = re.compile(rb"test (\S+) has been running for over (\d+) seconds")
@@ -90,7 +93,7 @@ def end_descendants() -> None:
     """Asks the tests' processes to end, waits while they clean up, and kills the rest. Misses a daemon that detached earlier."""
     # A process can start another at any moment, and then exit; a subreaper inherits such orphans. The runner becomes a subreaper
     # only here, since it reaps nothing while tests run, and a stopped daemon would stay a zombie.
-    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    LIBC.prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     processes = list(open_descendants(os.getpid()))
     send(processes, signal.SIGTERM)
     send(processes, signal.SIGCONT)  # Tests pause nodes.
@@ -106,8 +109,8 @@ def end_descendants() -> None:
 def open_descendants(pid: int) -> Iterator[int]:
     """A descriptor for each process that `pid` started, directly or not."""
     for child in children(pid):
-        with contextlib.suppress(OSError):  # The child has ended meanwhile.
-            yield os.pidfd_open(child)
+        if (process := LIBC.syscall(*map(ctypes.c_long, (PIDFD_OPEN, child, 0)))) >= 0:  # Else the child has ended meanwhile.
+            yield process
         yield from open_descendants(child)
 
 
@@ -122,8 +125,7 @@ def children(pid: int) -> list[int]:
 
 def send(processes: list[int], number: int) -> None:
     for process in processes:
-        with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(process, number)
+        LIBC.syscall(*map(ctypes.c_long, (PIDFD_SEND_SIGNAL, process, number, 0, 0)))
 
 
 if __name__ == "__main__":
