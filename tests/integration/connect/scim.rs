@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -15,7 +15,7 @@ use super::stop;
 use crate::edges::process::Edge;
 use crate::harness::{
     Authority, Cluster, Fault, KEY, Ran, SETTLE_LIMIT, binary, eventually, exchange, exchange_over_tls, filter, fully,
-    run, run_at, touch, within,
+    run, run_at, send_over_tls, touch, within,
 };
 
 mod interruptions;
@@ -93,6 +93,11 @@ impl Provider {
     }
 
     async fn call_with(&self, token: &str, to: &Connector, line: &str, body: &Value) -> (u16, Value) {
+        within(line, 3 * SETTLE_LIMIT, async { self.send(token, to, line, body).await.await }).await
+    }
+
+    /// Sends a request, and returns the future of its status and body.
+    async fn send(&self, token: &str, to: &Connector, line: &str, body: &Value) -> BoxFuture<'static, (u16, Value)> {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let body = body.to_string();
         // In this version, a response ends with its connection, and is not in chunks.
@@ -100,10 +105,12 @@ impl Provider {
             "{method} /scim/v2{path} HTTP/1.0\r\nauthorization: Bearer {token}\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
         );
-        let response =
-            within(line, 3 * SETTLE_LIMIT, exchange_over_tls(&to.address, &self.authority, request.as_bytes())).await;
-        let (head, body) = response.split_once("\r\n\r\n").expect("a response");
-        (head[9..12].parse().expect("a status"), serde_json::from_str(body).unwrap_or_default())
+        let response = send_over_tls(&to.address, &self.authority, request.as_bytes()).await;
+        Box::pin(async move {
+            let response = response.await;
+            let (head, body) = response.split_once("\r\n\r\n").expect("a response");
+            (head[9..12].parse().expect("a status"), serde_json::from_str(body).unwrap_or_default())
+        })
     }
 
     /// A call that must succeed.
@@ -115,8 +122,7 @@ impl Provider {
 
     /// Creates a user, and returns its id.
     async fn user(&self, to: &Connector, name: &str) -> String {
-        let user = json!({ "userName": format!("{name}@example.com"), "externalId": name, "active": true });
-        self.call(to, "POST /Users", user).await["id"].as_str().expect("an id").to_owned()
+        self.call(to, "POST /Users", new_user(name)).await["id"].as_str().expect("an id").to_owned()
     }
 
     async fn group(&self, to: &Connector, name: &str, members: &[&String]) -> String {
@@ -129,6 +135,10 @@ impl Provider {
         let operations = json!({ "Operations": [{ "op": "Replace", "path": "active", "value": active }] });
         self.call(to, &format!("PATCH /Users/{id}"), operations).await;
     }
+}
+
+fn new_user(name: &str) -> Value {
+    json!({ "userName": format!("{name}@example.com"), "externalId": name, "active": true })
 }
 
 async fn members(cluster: &Cluster) -> Vec<String> {
@@ -359,11 +369,16 @@ async fn requests_that_wait_share_an_entry_and_one_that_changes_nothing_needs_no
     let entries_since = async |before: u64, began: Instant| {
         (cluster.assert_same_state().await - before).saturating_sub(2 * began.elapsed().as_secs())
     };
-    let names: Vec<String> = (0..USERS).map(|number| format!("u{number}")).collect();
+    let users: Vec<Value> = (0..USERS).map(|number| new_user(&format!("u{number}"))).collect();
 
     let began = Instant::now();
     let before = cluster.assert_same_state().await;
-    let ids = join_all(names.iter().map(|name| provider.user(&idp, name))).await;
+    // A running node can commit a request faster than the next one arrives.
+    cluster.nodes[0].inflict(Fault::Pause);
+    let sent = join_all(users.iter().map(|user| provider.send(TOKEN, &idp, "POST /Users", user))).await;
+    cluster.nodes[0].inflict(Fault::Resume);
+    let created = within("the responses", SETTLE_LIMIT, join_all(sent)).await;
+    let ids: Vec<&str> = created.iter().map(|(_, user)| user["id"].as_str().expect("an id")).collect();
     let entries = entries_since(before, began).await;
     assert!(entries < USERS * 3 / 4, "{entries} entries for {USERS} users");
 
@@ -381,7 +396,7 @@ async fn requests_that_wait_share_an_entry_and_one_that_changes_nothing_needs_no
 
     let deletions: Vec<String> = ids.iter().map(|id| format!("DELETE /Users/{id}")).collect();
     join_all(deletions.iter().map(|line| provider.call(&idp, line, Value::Null))).await;
-    assert_eq!(suspended(&cluster).await.len(), names.len() + 1);
+    assert_eq!(suspended(&cluster).await.len(), users.len() + 1);
     assert_eq!(provider.call(&idp, "GET /Users", Value::Null).await["totalResults"], 1);
 }
 

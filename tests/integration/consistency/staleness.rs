@@ -8,14 +8,14 @@ use tonic::{Code, Request, Status};
 use crate::harness::wire::authzed::check_permission_response::Permissionship;
 use crate::harness::wire::authzed::{CheckPermissionRequest, ZedToken};
 use crate::harness::{
-    Client, Cluster, Fault, Settings, at_least, check_item, delete, eventually, reason_of, touch, within,
+    Client, Cluster, Fault, Settings, at_least, check_item, delete, eventually, minimize, reason_of, touch, within,
 };
 
 const CHECK: &str = "document:plan#view@user:tom";
 const TUPLE: &str = "document:plan#viewer@user:tom";
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Whether node `node` allows the check, asked with these metadata.
+/// Whether node `node` allows the check, asked with `minimize_latency` and these metadata.
 async fn ask(cluster: &Cluster, node: usize, metadata: &[(&'static str, &str)]) -> Result<bool, Status> {
     ask_at(cluster.client(node), metadata.to_vec()).await
 }
@@ -26,6 +26,7 @@ async fn ask_at(mut client: Client, metadata: Vec<(&'static str, &str)>) -> Resu
         resource: item.resource,
         permission: item.permission,
         subject: item.subject,
+        consistency: minimize(),
         ..Default::default()
     });
     for (name, value) in metadata {

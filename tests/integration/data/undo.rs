@@ -173,9 +173,10 @@ async fn a_weakened_ban_that_was_touched_again_is_restored_or_the_undo_fails() {
         let stolen = store.write(&ban(1_000_000)).await;
         store.write(&ban(1_000_000)).await;
         let undone = store.undo(&stolen).await;
+        // Against a later write, even a restored ban is reported for review.
         assert_eq!(
             (undone.code, store.denies(TOM_PAYS).await),
-            (Some(i32::from(!is_ordered)), is_ordered),
+            (Some(if is_ordered { 9 } else { 1 }), is_ordered),
             "{undone:?}"
         );
     }

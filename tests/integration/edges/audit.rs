@@ -107,8 +107,12 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
         { "relationship": "group:eng#member@user:tom", "written_at": joined },
     ]);
     for (client, file, who) in [
-        (&node, &of_node, json!({ "node": 1, "edge": null, "key": "client.keys[0]" })),
-        (&edge.client, &of_edge, json!({ "node": null, "edge": "beside", "key": "client_key[0]" })),
+        (&node, &of_node, json!({ "node": 1, "edge": null, "key": "client.keys[0]", "consistency": "full" })),
+        (
+            &edge.client,
+            &of_edge,
+            json!({ "node": null, "edge": "beside", "key": "client_key[0]", "consistency": "minimize" }),
+        ),
     ] {
         check(client, "unrecorded", "group:eng#member@user:tom", None).await;
         check(client, "allowed", TOM, None).await;
@@ -116,7 +120,7 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
         assert_has(line, &who);
         let expected = json!({
             "kind": "read", "actor": "clerk", "via": "grpc", "method": "authzed.api.v1.PermissionsService/CheckPermission",
-            "what": { "check": TOM, "context": { "amount": 5 } }, "consistency": "minimize", "answer": "allowed",
+            "what": { "check": TOM, "context": { "amount": 5 } }, "answer": "allowed",
             "selected": "type", "path": path, "path_incomplete": null, "outcome": "done", "code": "OK",
         });
         assert_has(line, &expected);

@@ -113,8 +113,8 @@ async fn a_repeated_command_waits_although_it_changes_nothing() {
     cluster.nodes[follower].inflict(Fault::Pause);
     for first in [
         format!("connect sources register {}", mapping.display()),
-        format!("relationship delete {TUPLE}"),
-        format!("relationship undo {grant} --yes"),
+        format!("relationship delete {TUPLE} --no-wait"),
+        format!("relationship undo {grant} --yes --no-wait"),
     ] {
         let ran = command(&cluster, leader, &first).await;
         assert_eq!(ran.code, Some(0), "{first}: {ran:?}");

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -29,6 +30,11 @@ pub(crate) async fn exchange(address: &str, request: &[u8]) -> io::Result<String
 
 /// The same over TLS, with a server whose certificate is from `authority`.
 pub(crate) async fn exchange_over_tls(address: &str, authority: &Authority, request: &[u8]) -> String {
+    send_over_tls(address, authority, request).await.await
+}
+
+/// Sends `request`, and returns the future of its response.
+pub(crate) async fn send_over_tls(address: &str, authority: &Authority, request: &[u8]) -> BoxFuture<'static, String> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("a CA");
     let provider = Arc::new(quorate_io::crypto_provider());
@@ -43,10 +49,12 @@ pub(crate) async fn exchange_over_tls(address: &str, authority: &Authority, requ
     stream.write_all(request).await.expect("it is taken");
     // TLS keeps what the socket did not take at once, and reading does not send it.
     stream.flush().await.expect("it is sent");
-    let mut answer = Vec::new();
-    // A peer that closes without a farewell is common in HTTP/1.1.
-    let _ = stream.read_to_end(&mut answer).await;
-    String::from_utf8_lossy(&answer).into_owned()
+    Box::pin(async move {
+        let mut answer = Vec::new();
+        // A peer that closes without a farewell is common in HTTP/1.1.
+        let _ = stream.read_to_end(&mut answer).await;
+        String::from_utf8_lossy(&answer).into_owned()
+    })
 }
 
 /// The value of a node's metric; `name` is the beginning of its line, with the labels. 0 if it does not exist yet.

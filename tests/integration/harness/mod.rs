@@ -27,7 +27,7 @@ pub(crate) use command::{Ran, run, run_at, run_command, run_unread};
 pub(crate) use debezium::{Debezium, MariaDb};
 pub(crate) use directories::{copy_directory, put_back};
 pub(crate) use faults::Fault;
-pub(crate) use http::{exchange, exchange_over_tls, http, metric};
+pub(crate) use http::{exchange, exchange_over_tls, http, metric, send_over_tls};
 pub(crate) use load::{Load, longest_gap};
 pub(crate) use messages::{
     at_least, context, create, delete, exactly, filter, fully, minimize, relationship, relationship_text, touch,
