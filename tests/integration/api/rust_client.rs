@@ -173,8 +173,7 @@ async fn a_filter_has_the_described_columns() -> Result<(), Error> {
     let id = Column::new("d.id", ColumnType::Text).not_null();
     let filter = Filter::new("document", "view", &emil, Dialect::Postgresql, id)
         .column("parent", Column::new("d.folder_id", ColumnType::Integer).prefix("f"))
-        .placeholder_offset(1)
-        .fully_consistent();
+        .placeholder_offset(1);
     let condition = client.filter(&filter).await?;
     let query =
         format!("SELECT title FROM (SELECT * FROM documents d WHERE {}) AS d WHERE created_at > $1", condition.text);

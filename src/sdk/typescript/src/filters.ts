@@ -78,6 +78,8 @@ export class Filter {
 
   /** The filter as a fragment of a library with SQL templates, such as Drizzle, Kysely or postgres.js: `filter.into(sql)`. */
   into<Fragment>(tag: (parts: TemplateStringsArray, ...parameters: string[]) => Fragment): Fragment {
+    // This package's tag must see the filter, to refuse an OR beside it.
+    if ((tag as unknown) === sql && this.#suitsPg) return sql`${this}` as Fragment;
     const parts = this.#parts();
     return tag(Object.assign(parts, { raw: [...parts] }), ...this.parameters);
   }
