@@ -112,7 +112,7 @@ class Node:
 
     def reads(self, what, allowed=(0,)):
         """A check that the node answers by itself, if its state is not too old."""
-        return self.quorate("permission", "check", what, "view", "user:tom", "--consistency", "fast", "--timeout", "3s", allowed=allowed)
+        return self.quorate("permission", "check", what, "view", "user:tom", "--consistency", "minimize", "--timeout", "3s", allowed=allowed)
 
 
 class Lab(Cluster):
