@@ -2,7 +2,7 @@
 //! ignores every unknown field, so programs send these unnoticed.
 //!
 //! Invariant: no removed field could have narrowed a filter, named a subject, or asked for a fresher answer. Writes and
-//! deletions have no spare fields, except the condition of a tuple that OpenFGA's `Write` deletes.
+//! deletions have no spare fields, except those of a tuple that OpenFGA's `Write` deletes.
 
 use prost_reflect::{Kind, MessageDescriptor};
 use quorate_convert::descriptors;
@@ -37,11 +37,11 @@ pub(super) fn without_spare_fields(request: &MessageDescriptor, text: &[u8], sha
     Some(json)
 }
 
-/// Programs delete the tuples that they have read, with their conditions, and OpenFGA's SDK for JavaScript passes these on.
+/// Programs delete the tuples or database rows that they have read, and OpenFGA's SDK for JavaScript passes all their fields on.
 fn remove_from_deletions(write: &mut Json) {
     let keys = write.pointer_mut("/deletes/tuple_keys").and_then(Json::as_array_mut);
     for key in keys.into_iter().flatten().filter_map(Json::as_object_mut) {
-        key.remove("condition");
+        key.retain(|name, _| ["user", "relation", "object"].contains(&name.as_str()));
     }
 }
 

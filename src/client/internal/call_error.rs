@@ -286,7 +286,7 @@ impl CallError {
     }
 
     /// Whether a proxy has answered that it cannot reach its node.
-    pub(crate) fn is_bad_gateway(&self) -> bool {
+    pub fn is_bad_gateway(&self) -> bool {
         self.is_answer() && self.code() == Code::Unavailable && self.reason().is_none()
     }
 

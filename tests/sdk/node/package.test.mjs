@@ -251,6 +251,8 @@ test('a fixed value is spelled as its column needs, and queries nest', async (t)
     () => sql`SELECT * FROM notes WHERE ${sql`a or b`} AND (${visible.into(sql)})`,
     () => sql`SELECT * FROM notes WHERE ${visible} AND CASE WHEN a THEN b END IS DISTINCT FROM c OR d`,
     () => sql`SELECT * FROM pages JOIN notes ON a OR b AND ${visible}`,
+    () => sql`SELECT * FROM mail m WHERE ${visible} AND m.from = 1 OR m.to = 1`,
+    () => sql`SELECT * FROM notes WHERE ${visible} AND a = E'it\\'s' OR b = 'x'`,
     () => sql`SELECT * FROM notes WHERE NOT (a AND ${visible})`,
   ];
   for (const bypass of bypasses) assert.throws(bypass, /would bypass the filter/, String(bypass));
@@ -258,6 +260,7 @@ test('a fixed value is spelled as its column needs, and queries nest', async (t)
     () => sql`SELECT a OR b FROM notes WHERE ${visible} AND (a OR b) AND NOT c AND d = 'x or y' ORDER BY a OR b -- or`,
     () => sql`SELECT * FROM (SELECT * FROM notes WHERE ${visible}) AS notes WHERE a OR b`,
     () => sql`SELECT * FROM pages WHERE note IS NULL OR note IN (SELECT id FROM notes WHERE ${visible})`,
+    () => sql`SELECT NOT ${visible} AS hidden FROM notes n WHERE ${visible} AND NOT ${visible} AND (n.end IS NULL OR a)`,
     () => sql`SELECT * FROM notes WHERE a AND (${visible} OR ${visible})`,
   ];
   for (const query of harmless) assert.doesNotThrow(query, String(query));

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_refuses_unknown_fields_except_the_condition_of_a_deletion() {
+    fn a_write_refuses_unknown_fields_except_those_of_a_deleted_tuple() {
         let write = |body: &str| message("WriteRequest", &Method::POST, "", body);
         for (body, field) in [
             (r#"{"writes":{"tuple_keys":[{"user":"user:anne","conditon":{"name":"small"}}]}}"#, "conditon"),
@@ -121,7 +121,7 @@ mod tests {
         ] {
             assert!(write(body).expect_err(field).message().contains(field));
         }
-        let as_read = write(r#"{"deletes":{"tuple_keys":[{"user":"user:anne","condition":{"name":"small"}}]}}"#);
+        let as_read = write(r#"{"deletes":{"tuple_keys":[{"user":"user:anne","id":7,"condition":{"name":"small"}}]}}"#);
         assert_eq!(as_read.expect("valid"), r#"{"deletes":{"tuple_keys":[{"user":"user:anne"}]},"store_id":"S"}"#);
     }
 

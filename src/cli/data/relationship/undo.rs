@@ -339,6 +339,7 @@ impl Tally {
             "deleted": self.deleted,
             "as_before": self.as_before,
             "left": self.left,
+            "new_access": self.new_access,
             "undecided": self.undecided,
             "remaining": self.remaining,
             "complete": self.is_complete(),

@@ -72,16 +72,10 @@ pub(super) async fn run(mut args: WatchArgs) -> Result<Exit, Failure> {
     args.filter.spell(&args.connection).await?;
     let mut watch = Watch {
         after: match (&args.zookie, args.at) {
+            (Some(zookie), _) => zookie.clone(),
             (None, Some(time)) => zookie_at(&args.connection, time).await?,
-            (zookie, _) => {
-                // This waits for a quorum. Its errors count only if the zookie is needed: a key may be limited to `Watch`.
-                let newest = newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await;
-                match zookie {
-                    Some(zookie) => zookie.clone(),
-                    None if args.existing => String::new(),
-                    None => newest?,
-                }
-            }
+            (None, None) if args.existing => String::new(),
+            (None, None) => newest_zookie(&args.connection.open(DEFAULT_TIMEOUT)?).await?,
         },
         printer: Printer::new(args.connection.json, args.checkpoints, args.records || args.at.is_some()),
         cluster: args.connection.with_metadata(metadata::WATCH_RECORDS, "true").open_streams()?,
@@ -149,8 +143,11 @@ impl Watch {
                         self.after = through;
                     }
                 }
-                // An error in the first attempt is probably caused by the command line.
-                WatchEvent::Interrupted(error) if !was_opened && !error.is_of_unavailable_node() => {
+                // An error in the first attempt is probably caused by the command line. A node without a quorum
+                // does not begin the stream, which looks like a proxy without a node.
+                WatchEvent::Interrupted(error)
+                    if !was_opened && !error.is_of_unavailable_node() && !error.is_bad_gateway() =>
+                {
                     return Err(error.into());
                 }
                 WatchEvent::Interrupted(error) => match &mut notes {
