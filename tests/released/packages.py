@@ -27,15 +27,170 @@ class Excuse:
 
     file: str
     test: str
-    # There is no other kind. If a correct program could notice the change, the package is at fault.
-    kind: Literal["a test of internals", "a test of a wrong result", "an error that is now a right answer"]
+    # There is no other kind. If a correct program could notice a change that CHANGELOG.md does not list, the package is at fault.
+    kind: Literal["a listed change", "a test of internals", "a test of a wrong result", "an error that is now a right answer"]
+    # For a listed change, words of its item in CHANGELOG.md.
     reason: str
     failing: str
     instead: str
 
 
+LOADERS = "select related rows in their own filtered query, since a filter in `with_loader_criteria`, in a loader's `and_()`"
+NO_FLOORS = "a quiet watch no longer calls `GetFloors` every 20 seconds"
+PRISMA = "give `toPrisma` the database"
+RESUME = "in an outage, `resume` fails with the effect `unknown`, like other writes"
+WITH_BLOCK = "A `with` block now also ends the watches of the tasks that it started"
+
 # For the tests of the last release. Each release empties the list.
-EXCUSES: list[Excuse] = []
+EXCUSES: list[Excuse] = [
+    Excuse(
+        "tests/sdk/calls.py",
+        "a_conditional_answer_is_never_true",
+        "a listed change",
+        "A filter that would be empty for lack of a value raises `InvalidRequest`",
+        failing='dialect="sqlite")',
+        instead='dialect="sqlite", columns={"owner": "owner_id"})',
+    ),
+    Excuse(
+        "tests/sdk/calls.py",
+        "reads_are_fully_consistent_and_revocations_wait",
+        "a listed change",
+        "For the former speed, pass `wait=False`",
+        failing='client.grant("note:1", "viewer", "user:ann")',
+        instead='client.grant("note:1", "viewer", "user:ann", wait=False)',
+    ),
+    Excuse(
+        "tests/sdk/failover.py",
+        "a_resume_is_sent_once_if_its_key_is_refused",
+        "a listed change",
+        "A node now serves data only at feature level 16 or later",
+        failing="""relay.script("Resume", lose_request, below_level_16)
+        assert client.resume("user:ann")["ended"] == 1
+        relay.script("Resume", below_level_16, lose_response())
+        with raises("Unavailable", effect="unknown"):
+            client.resume("user:ann")
+        assert relay.sent("Resume", KEY_HEADER)[1:] == [None]""",
+        instead="""relay.script("Resume", lose_request)
+        assert client.resume("user:ann")["ended"] == 1""",
+    ),
+    Excuse(
+        "tests/sdk/failover.py",
+        "a_refused_resume_beside_a_dead_node_has_no_effect",
+        "a listed change",
+        RESUME,
+        failing='raises("KeyRefused", effect="none")',
+        instead='raises("KeyRefused")',
+    ),
+    Excuse(
+        "tests/sdk/faults.py",
+        "an_outage_raises_and_the_client_recovers",
+        "a listed change",
+        RESUME,
+        failing="""effect="none"):
+                store.client.resume(""",
+        instead="""effect="unknown"):
+                store.client.resume(""",
+    ),
+    Excuse(
+        "tests/sdk/lasting_failures.py",
+        "a_quiet_watch_keeps_its_stream_also_without_a_quorum",
+        "a listed change",
+        NO_FLOORS,
+        failing='wait_for("GetFloors", lambda: all(calls_of(store, "GetFloors") > before for store, before in asked))',
+        instead="wait(steps, 20)",
+    ),
+    Excuse(
+        "tests/sdk/lasting_failures.py",
+        "a_quiet_watch_keeps_its_stream_also_without_a_quorum",
+        "a listed change",
+        "A node now ends its watches when it exceeds the maximum staleness",
+        failing="assert_quiet([store for store in stores if store.driver.is_package], 12)",
+        instead="assert len(unfinished(stores, steps, 12)) == len(stores)",
+    ),
+    Excuse(
+        "tests/sdk/lasting_failures.py",
+        "a_question_for_the_zookie_holds_up_a_watch_only_briefly",
+        "a listed change",
+        NO_FLOORS,
+        failing="""relay.script("GetFloors", then=hold)
+        [changes] = running_watches(store, [relay.port])""",
+        instead="""import itertools
+        start = store.client.grant(*VIEWER)["zookie"]
+        store.client.grant(*LARGE)
+        relay.script("Watch", time_out)
+        relay.faults["GetFloors"] = itertools.repeat(hold)
+        changes = store.connect(relay.port).watch(after=start)
+        next_updates(changes, 1)""",
+    ),
+    Excuse(
+        "tests/sdk/python/test_sqlalchemy.py",
+        "test_related_rows_are_filtered_by_a_loaders_criteria",
+        "a listed change",
+        LOADERS,
+        failing="notes = session.scalars(sa.select(Note).options(load(Note.replies.and_(condition)))).unique()",
+        instead='pytest.skip("a loader takes no filter")',
+    ),
+    Excuse(
+        "tests/sdk/python/test_sqlalchemy.py",
+        "test_the_manuals_recipe_for_related_rows_outlasts_a_commit",
+        "a listed change",
+        LOADERS,
+        failing='criteria = sa.orm.with_loader_criteria(Note, permitted(client, session, Note, "view", ("user", user)))',
+        instead='pytest.skip("a loader takes no filter")',
+    ),
+    Excuse(
+        "tests/sdk/python/test_sqlalchemy.py",
+        "test_related_rows_are_tested_by_their_own_discriminator",
+        "a listed change",
+        LOADERS,
+        failing="""criteria)).unique().one()
+    assert sorted(it.id for it in getattr(folder, name)) == expected""",
+        instead=""")).unique().one()
+    related = sa.select(model).where(model.folder_id == folder.id, permitted(client, session, model, "view", "user:cleo"))
+    assert sorted(it.id for it in session.scalars(related)) == expected""",
+    ),
+    Excuse(
+        "tests/sdk/python/test_watches.py",
+        "test_a_block_of_a_used_client_ends_only_the_watches_that_it_created",
+        "a listed change",
+        WITH_BLOCK,
+        failing="await asyncio.to_thread(client.watch), await in_task(client.watch)",
+        instead="await asyncio.get_running_loop().run_in_executor(None, client.watch)",
+    ),
+    Excuse(
+        "tests/sdk/python/test_watches.py",
+        "test_nested_and_overlapping_blocks_each_end_their_own_watches",
+        "a listed change",
+        WITH_BLOCK,
+        failing="inner, other = client.watch(), asyncio.create_task(job())",
+        instead="""import contextvars
+                inner, other = client.watch(), asyncio.create_task(job(), context=contextvars.Context())""",
+    ),
+    Excuse(
+        "tests/sdk/node/package.test.mjs",
+        "a filter without await throws, and so does a form that would be wrong",
+        "a listed change",
+        PRISMA,
+        failing="condition }), /would round/",
+        instead="condition }, { dialect: 'postgresql' }), /would round/",
+    ),
+    Excuse(
+        "tests/sdk/node/package.test.mjs",
+        "no ban is lost if Prisma splits the first longest list",
+        "a listed change",
+        PRISMA,
+        failing="'key' } })",
+        instead="'key' } }, { dialect: 'postgresql' })",
+    ),
+    Excuse(
+        "docs/develop/typescript.md",
+        "import { toPrisma }",
+        "a listed change",
+        PRISMA,
+        failing="[toPrisma(plan),",
+        instead="[toPrisma(plan, { dialect: 'postgresql' }),",
+    ),
+]
 
 
 def git(*arguments: str) -> bytes:
@@ -57,6 +212,8 @@ def check_out(commit: str, tree: Path) -> str:
 
 
 def apply(excuse: Excuse, tree: Path) -> None:
+    if excuse.kind == "a listed change" and excuse.reason not in (ROOT / "CHANGELOG.md").read_text():
+        sys.exit(f"FAILED: the excuse of {excuse.test} quotes what CHANGELOG.md does not say: {excuse.reason}")
     path = tree / excuse.file
     before, name, rest = path.read_text().partition(f"def {excuse.test}(" if path.suffix == ".py" else excuse.test)
     body = re.split(r"^(?:def |test\()", rest, maxsplit=1, flags=re.MULTILINE)[0]
@@ -69,6 +226,8 @@ def apply(excuse: Excuse, tree: Path) -> None:
 
 
 def passes(tree: Path, binary: Path, arguments: list[str]) -> bool:
+    # Or the release would replace today's linters in that directory with its own.
+    os.environ.pop("CARGO_TARGET_DIR", None)
     packages = subprocess.run([tree / "tests/sdk/run", binary, "--only", "python,node", *arguments], cwd=tree, check=False)
     pytest = [f"{binary.parent}/sdk/python/bin/python", "-B", "-m", "pytest", "--quiet", "-p", "no:cacheprovider"]
     tutorial = subprocess.run(pytest, cwd=tree / "docs/examples/notes", env=os.environ | {"QUORATE": str(binary)}, check=False)
