@@ -39,9 +39,8 @@ const MUTANTS: [(&str, &str); 26] = [
     ("rows-share-nothing", "rows of a source"),
     ("position-alone", "rows of a source"),
 ];
-/// The same for bugs that only a run with local reads can show: one for each rule of leases, two of early answers, and two of
-/// nodes that a write does not wait for.
-const MUTANTS_OF_LOCAL_READS: [(&str, &str); 12] = [
+/// The same for bugs that only a run with local reads can show: one for each rule of leases, and two of early answers.
+const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
     ("write-skips-holders", "no new enemy"),
     ("reads-do-not-wait", "registers"),
     ("reads-do-not-wait", "linearizable answers"),
@@ -52,8 +51,6 @@ const MUTANTS_OF_LOCAL_READS: [(&str, &str); 12] = [
     ("read-lease-without-margin", "registers"),
     ("reverse-reads-unnoticed", "registers"),
     ("schema-change-unnoticed", "registers"),
-    ("stopped-node-answers", "the suspended stay out"),
-    ("stale-node-forgets-write", "the suspended stay out"),
 ];
 /// The bugs that only the liveness mode can show.
 const MUTANTS_OF_LIVENESS: [&str; 3] = ["follows-unresponsive-leader", "home-ignores-latency", "snapshot-starts-over"];

@@ -14,8 +14,8 @@ use tonic::{Code, Request};
 use crate::harness::wire::authzed::{Consistency, Cursor, ReadRelationshipsRequest, WriteRelationshipsRequest};
 use crate::harness::wire::cluster::{FollowRequest, FollowScope, PointQuestion, follow_request};
 use crate::harness::{
-    Client, Cluster, KEY, Proxy, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, delete, eventually, exchange, filter,
-    fully, minimize, run_at, touch, within,
+    Client, Cluster, Fault, KEY, Proxy, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, delete, eventually, exchange,
+    filter, fully, minimize, run_at, touch, within,
 };
 
 const GRANT: &str = "document:plan#viewer@user:tom";
@@ -259,6 +259,33 @@ async fn the_watch_command_leaves_a_stale_node_and_repeats_nothing() {
     proxy.cut();
     cluster.client(0).write([delete(GRANT)]).await.expect("valid");
     assert_eq!(next_change().await, format!("delete {GRANT}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watch_command_waits_for_a_quorum_at_its_start() {
+    let cluster = form(3, 1000).await;
+    cluster.others(&[0]).into_iter().for_each(|node| cluster.nodes[node].inflict(Fault::Pause));
+    eventually("the node is stale", SETTLE_LIMIT, async || match cluster.client(0).check(CHECK, minimize()).await {
+        Ok(answer) => Err(answer),
+        Err(_) => Ok(()),
+    })
+    .await;
+    let mut command = binary();
+    command.args(["watch", "--existing", "--endpoint", &cluster.nodes[0].client_address, "--key", KEY]);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut watch = tokio::process::Command::from(command).kill_on_drop(true).spawn().expect("the binary starts");
+    let mut notes = BufReader::new(watch.stderr.take().expect("piped")).lines();
+    let note = within("a note", 2 * SETTLE_LIMIT, notes.next_line()).await.expect("text").expect("a line");
+    assert!(note.starts_with("the watch was interrupted and continues"), "{note}");
+
+    cluster.others(&[0]).into_iter().for_each(|node| cluster.nodes[node].inflict(Fault::Resume));
+    let mut lines = BufReader::new(watch.stdout.take().expect("piped")).lines();
+    while !within("a line", 2 * SETTLE_LIMIT, lines.next_line())
+        .await
+        .expect("text")
+        .expect("it continues")
+        .contains(GRANT)
+    {}
 }
 
 /// An output of permission tables follows without a lease, which would bound the age of its copy.
