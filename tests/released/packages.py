@@ -38,7 +38,7 @@ class Excuse:
 LOADERS = "select related rows in their own filtered query, since a filter in `with_loader_criteria`, in a loader's `and_()`"
 NO_FLOORS = "a quiet watch no longer calls `GetFloors` every 20 seconds"
 PRISMA = "give `toPrisma` the database"
-RESUME = "in an outage, `resume` fails with the effect `unknown`, like other writes"
+RESUME = "while a node is down, `resume` can fail with the effect `unknown`, like other writes"
 WITH_BLOCK = "A `with` block now also ends the watches of the tasks that it started"
 
 # For the tests of the last release. Each release empties the list.

@@ -103,19 +103,27 @@ mod tests {
 
     #[test]
     fn a_node_that_a_write_has_not_waited_for_answers_from_no_earlier_revision() {
-        let freshness = ReplicaAge::default();
-        assert!(freshness.require_if_stale(Revision::new(7), CEILING));
-        // A read index from before the write.
-        freshness.confirm(before(1));
-        assert!(!freshness.require_if_stale(Revision::new(9), CEILING), "this write must wait");
-        assert_eq!(freshness.min_revision_within(CEILING), Some(Revision::new(7)));
+        let min_revision = || {
+            let freshness = ReplicaAge::default();
+            assert!(freshness.require_if_stale(Revision::new(7), CEILING));
+            // A read index from before the write.
+            freshness.confirm(before(1));
+            assert!(!freshness.require_if_stale(Revision::new(9), CEILING), "this write must wait");
+            freshness.min_revision_within(CEILING)
+        };
+        assert_eq!(min_revision(), Some(Revision::new(7)));
+        assert_ne!(Mutant::StaleNodeForgetsWrite.during(min_revision), Some(Revision::new(7)));
     }
 
     #[test]
     fn a_stopped_node_is_never_fresh_again() {
-        let freshness = ReplicaAge::default();
-        freshness.stop();
-        freshness.confirm(before(0));
-        assert_eq!(freshness.min_revision_within(CEILING), None);
+        let is_fresh = || {
+            let freshness = ReplicaAge::default();
+            freshness.stop();
+            freshness.confirm(before(0));
+            freshness.min_revision_within(CEILING).is_some()
+        };
+        assert!(!is_fresh());
+        assert!(Mutant::StoppedNodeAnswers.during(is_fresh));
     }
 }
