@@ -101,12 +101,16 @@ impl FeatureLevel {
     pub const KEYED_SUSPENSIONS_AND_UNDOS: Self = Self(16);
     /// A moved or restored store records which schema versions came from the original.
     pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
+    /// A restored or recovered cluster is closed to queries until an operator opens it.
+    pub const CLOSED_CLUSTERS: Self = Self(17);
+    /// In OpenFGA's `Write`, other content under a remembered idempotency key is a new write.
+    pub const REUSABLE_IDEMPOTENCY_KEYS: Self = Self(17);
 
     /// The lowest level at which a node serves data. A leader raises a lower level by itself, and a peer that does not support
     /// this level is refused. Logs and states of lower levels still open.
     pub const OLDEST_SERVED: Self = Self(16);
     /// The highest level that this binary implements.
-    pub const NEWEST: Self = Self(16);
+    pub const NEWEST: Self = Self(17);
 
     pub fn new(number: u32) -> Self {
         Self(number)
