@@ -252,7 +252,7 @@ def main() -> None:
     parser.add_argument("--only", default="", metavar="REGEX", help="only rows with such a title")
     parser.add_argument("--windows", type=int, default=3)
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep callgrind's dumps of each row's last window")
-    parser.add_argument("--write", type=Path, metavar="FILE.md", help="put the table into this page, unless rows are left out")
+    parser.add_argument("--write", type=Path, metavar="FILE.md", help="update this page, given all rows and only one build")
     arguments = parser.parse_intermixed_args()
     end_on_signals()
     builds = {name: os.path.abspath(path) for name, path in [("this", arguments.quorate), ("earlier", arguments.earlier)] if path}
@@ -275,7 +275,7 @@ def main() -> None:
     print(text := report(builds, results, arguments.windows))
     if arguments.earlier and (grown := [title for title, pair in results.items() if growth(*pair) > MOST]):
         print(f"\nGrown by over {MOST - 1:.0%}: {'; '.join(grown)}.")
-    if arguments.write and rows == ROWS:
+    if arguments.write and rows == ROWS and not arguments.earlier:
         tables.write_into(arguments.write, text, "counts")
 
 
