@@ -61,6 +61,7 @@ async fn start(directory: &Path) -> (Arc<Replica>, Revision) {
         history: HistoryOptions {
             retain: Duration::from_secs(86_400),
             retain_entries: 1_000_000,
+            max_age: None,
             remove_expired_after: None,
         },
         store,

@@ -12,7 +12,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs, millis};
-use quorate_raft::{AppliedMark, CommitDemand, Fence, Replica};
+use quorate_raft::{AppliedMark, CommitDemand, Fence, HistoryAges, Replica};
+use quorate_runtime::clock::monotonic;
 use quorate_state_machine::apply::ClusterSettings;
 use quorate_storage::recent_changes::ChangelogHeads;
 use quorate_storage::store::{ChangeRecord, ExpiredChanges, StateStore, StoreError};
@@ -65,6 +66,11 @@ pub trait ChangeSource: Send + Sync {
     /// `RevisionExpired` where the changelog does not go back that far.
     fn changes(&self, store: StoreId, after: Revision, max_records: usize) -> Result<Changes, Error>;
 
+    /// Whether the state `revision` is so old that it may soon expire from history. Reads no disk.
+    fn expires_soon(&self, _revision: Revision) -> bool {
+        false
+    }
+
     /// A time after which no change of `store` was made that has expired from history. Reads a disk.
     fn expired_until(&self, store: StoreId) -> Result<TimestampMs, Error>;
 
@@ -84,6 +90,7 @@ pub struct ReplicaChanges {
     commit_demand: Arc<CommitDemand>,
     /// How long a state stays readable after it was the newest.
     retain: Duration,
+    ages: Option<HistoryAges>,
     recent: Mutex<ChangelogCache>,
     heads: Option<Arc<ChangelogHeads>>,
     /// Closes with `applied` when the state machine stops, but does not change with each entry.
@@ -98,6 +105,7 @@ impl ReplicaChanges {
         let heads = Some(Arc::clone(replica.recent_changes().changelog_heads()));
         Self {
             retain: replica.history().retain,
+            ages: Some(replica.history_ages()),
             fence: replica.fencing().fence(),
             commit_demand,
             heads,
@@ -119,6 +127,7 @@ impl ReplicaChanges {
             fence: watch::channel(None).1,
             commit_demand: Arc::default(),
             retain: Duration::ZERO,
+            ages: None,
             recent: Mutex::default(),
             heads: None,
             settings: None,
@@ -184,6 +193,10 @@ impl ChangeSource for ReplicaChanges {
             }
         };
         self.await_next(change).boxed()
+    }
+
+    fn expires_soon(&self, revision: Revision) -> bool {
+        self.ages.as_ref().is_some_and(|ages| ages.expires_soon(monotonic(), revision))
     }
 
     fn unchanged_through(&self, store: StoreId, after: Revision) -> Revision {

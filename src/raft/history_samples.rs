@@ -136,7 +136,12 @@ mod tests {
     async fn short_lives_add_up_and_downtime_counts_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let file = SampleFile::new(dir.path(), OURS);
-        let options = HistoryOptions { retain: Duration::from_secs(60), retain_entries: 0, remove_expired_after: None };
+        let options = HistoryOptions {
+            retain: Duration::from_secs(60),
+            retain_entries: 0,
+            max_age: None,
+            remove_expired_after: None,
+        };
         let mut released = Vec::new();
         for life in 1..=15 {
             let applied = Revision::new(life);

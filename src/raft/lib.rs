@@ -84,7 +84,7 @@ pub use enforcement::{
 };
 pub use fencing::{Fence, Fencing};
 pub use handover::{Handover, HandoverReason};
-pub use history_retention::HistoryOptions;
+pub use history_retention::{HistoryAges, HistoryOptions};
 pub use in_memory_log::InMemoryLog;
 pub use log::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};
 pub use member_reports::MemberReport;

@@ -32,7 +32,7 @@ use crate::enforcement::{EnforcementPoints, PointDependencies};
 use crate::expiration::ExpirationTask;
 use crate::fencing::{Fencing, Standing};
 use crate::handover::Handovers;
-use crate::history_retention::{HistoryOptions, Retention, WatermarkTask};
+use crate::history_retention::{HistoryAges, HistoryOptions, Retention, WatermarkTask};
 use crate::history_samples::SampleFile;
 use crate::leader::LeaderWatch;
 use crate::log::LogStore;
@@ -372,6 +372,10 @@ impl Replica {
     /// How much history this node would keep as the leader.
     pub fn history(&self) -> HistoryOptions {
         self.history
+    }
+
+    pub fn history_ages(&self) -> HistoryAges {
+        HistoryAges(Arc::clone(&self.retention))
     }
 
     /// The proposer, for writes.

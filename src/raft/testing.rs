@@ -31,7 +31,12 @@ pub fn quick_replica(dir: &Path, membership: NodeIdentity) -> ReplicaOptions {
         keep_entries: 0,
         keep_log_bytes: 1 << 30,
         waiting_writes: 16,
-        history: HistoryOptions { retain: Duration::from_secs(60), retain_entries: 1000, remove_expired_after: None },
+        history: HistoryOptions {
+            retain: Duration::from_secs(60),
+            retain_entries: 1000,
+            max_age: None,
+            remove_expired_after: None,
+        },
         store: StoreOptions::default(),
         disk: crate::DiskOptions::default(),
         graph_bytes: 1 << 20,

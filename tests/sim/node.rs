@@ -566,6 +566,7 @@ impl Boot {
             history: HistoryOptions {
                 retain: Duration::from_secs(3600),
                 retain_entries: 100_000,
+                max_age: None,
                 remove_expired_after: Some(GRACE),
             },
             store: StoreOptions::default(),

@@ -10,6 +10,6 @@ mod retention;
 mod watermark;
 
 pub(crate) use collection::collect;
-pub use retention::HistoryOptions;
+pub use retention::{HistoryAges, HistoryOptions};
 pub(crate) use retention::{Retention, Sample};
 pub(crate) use watermark::WatermarkTask;

@@ -61,7 +61,8 @@ impl WatermarkTask {
     /// Whether enough history can be released: an idle cluster must not fill its log with watermarks.
     fn is_release_due(&self, oldest: Revision) -> Result<bool, StoreError> {
         let current = self.store.oldest();
-        if oldest.index().saturating_sub(current.index()) < self.options.min_release() {
+        let is_overdue = self.retention.lock().overdue(monotonic()) > current;
+        if !is_overdue && oldest.index().saturating_sub(current.index()) < self.options.min_release() {
             return Ok(false);
         }
         // Suspensions are in no changelog. Only a watermark removes one that has ended.

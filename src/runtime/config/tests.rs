@@ -30,7 +30,8 @@ fn defaults_are_the_documented_ones() {
     assert_eq!(config.client.advertise, "127.0.0.1:50051");
     assert_eq!(config.peer.advertise, "127.0.0.1:50151");
     assert_eq!((config.raft.heartbeat_ms, config.raft.snapshot_after_entries), (100, 50_000));
-    assert_eq!((config.history.retain_ms, config.history.retain_entries), (86_400_000, 100_000));
+    assert_eq!((config.history.retain_ms, config.history.retained_entries()), (86_400_000, 100_000));
+    assert_eq!(config.history.max_age().map(|age| age.as_secs()), Some(20 * 86_400));
     assert_eq!((config.history.remove_expired, config.history.expired_grace_ms), (true, 86_400_000));
     assert_eq!(config.log.format, LogFormat::Text);
     assert_eq!(config.gateway.listen, OptionalListen::Off);

@@ -225,7 +225,8 @@ impl Node {
             waiting_writes: self.config.limits.waiting_writes,
             history: HistoryOptions {
                 retain: Duration::from_millis(history.retain_ms),
-                retain_entries: history.retain_entries,
+                retain_entries: history.retained_entries(),
+                max_age: history.max_age(),
                 remove_expired_after: history.remove_expired.then(|| Duration::from_millis(history.expired_grace_ms)),
             },
             store: self.store_options(),

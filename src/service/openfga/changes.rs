@@ -26,7 +26,7 @@ use crate::request_digest::PagedRead;
 /// Transactions that are read at once.
 const AT_ONCE: usize = 64;
 /// The cursor at the end stays the same for this many log entries, whatever store they are about, since clients
-/// recognize the end by a repeated cursor. Then it is renewed, so that it does not expire with history.
+/// recognize the end by a repeated cursor. Then it is renewed, so that it does not expire with history; so is an old cursor.
 const RENEWED_AFTER: u64 = 1000;
 /// How often the begin of history is searched at most, if it keeps moving meanwhile.
 const ATTEMPTS: usize = 5;
@@ -136,7 +136,7 @@ impl OpenfgaService {
             }
             let (items, through, after) = reported.map_err(|until| OpenfgaError::StartExpired { until })?;
             let next = Cursor { lineage, revision: through, digest, after };
-            Ok(Page { cursor: next_of(cursor, next, items.is_empty()), items })
+            Ok(Page { cursor: next_of(cursor, next, items.is_empty(), &*self.backend.changes()?), items })
         })
     }
 
@@ -157,10 +157,11 @@ impl OpenfgaService {
 }
 
 /// The cursor of an answer: that of the request, if nothing has happened since.
-fn next_of(asked: String, next: Cursor, is_end: bool) -> String {
+fn next_of(asked: String, next: Cursor, is_end: bool, source: &dyn ChangeSource) -> String {
     let is_recent = |asked: Cursor| {
         matches!(asked.after, StreamPosition::Changes { .. })
             && next.revision.index().saturating_sub(asked.revision.index()) < RENEWED_AFTER
+            && !source.expires_soon(asked.revision)
     };
     let stays = is_end && Cursor::decode(&asked).is_ok_and(is_recent);
     if stays { asked } else { next.encode() }
