@@ -1,5 +1,5 @@
-//! The monitoring endpoint: metrics, liveness and readiness. Plain HTTP without a key: no answer contains an object or
-//! a subject.
+//! The monitoring endpoint: metrics, liveness and readiness. Plain HTTP without a key: no answer names an object, a
+//! subject or a tenant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +124,8 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
         }
     }
     observe_leases(&status);
-    let NodeGauges { store, state_age, backups, store_sizes } = node.gauges();
+    let NodeGauges { store, state_age, backups, store_sizes, clients } = node.gauges();
+    METRICS.set_clients(clients);
     METRICS.data.set_backups(backups.iter().map(|backup| (backup.place.as_str(), backup.lag, backup.full)));
     let sizes = store_sizes.into_iter();
     METRICS.data.set_stores(sizes.filter_map(|(ulid, size)| Some((ulid, size.relationships()?, size.limit))).collect());

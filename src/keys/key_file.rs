@@ -38,6 +38,7 @@ const MAX_NAME_BYTES: usize = 128;
 const MAX_STORES: usize = 100;
 /// The highest valid rate, in requests per second.
 const MAX_RATE: u32 = 1_000_000;
+const METRICS_ID_DIGITS: usize = 12;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
@@ -156,6 +157,16 @@ impl KeyEntry {
             concurrent: None,
             only: BTreeMap::new(),
         }
+    }
+
+    /// The id by which metrics show a key that is limited to stores, since its name may be a tenant's; `None` for other keys,
+    /// and for the grants of tokens. The id depends on the key's hash, so that nobody finds the name by trying names.
+    pub fn metrics_id(&self) -> Option<String> {
+        let is_limited = self.stores.is_some() || self.only.values().any(|limits| limits.stores.is_some());
+        (is_limited && !self.hash.is_empty()).then(|| {
+            let digest = blake3::hash(format!("metrics id {} {}", self.hash, self.name).as_bytes());
+            digest.to_hex().as_str()[..METRICS_ID_DIGITS].to_owned()
+        })
     }
 
     /// The entry as text for the file.

@@ -57,7 +57,7 @@ impl KeyUses {
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
         let path = directory.join(KEY_USE_FILE);
         let bytes = serde_json::to_vec(self)?;
-        atomic_file::replace(&path, &path.with_extension("tmp"), &bytes, Access::Umask, Durability::Unsynced)
+        atomic_file::replace(&path, &path.with_extension("tmp"), &bytes, Access::OwnerOnly, Durability::Unsynced)
     }
 
     /// The answer to `ListKeyUse`, without other nodes.

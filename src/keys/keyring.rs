@@ -229,6 +229,14 @@ impl Keyring {
         self.current.read().iter().filter_map(limit).collect()
     }
 
+    /// How metrics show the key with this name: by its [id](KeyEntry::metrics_id), or else by its name. `None` if there is no
+    /// such key.
+    pub fn metrics_label(&self, name: &str) -> Option<String> {
+        let current = Arc::clone(&self.current.read());
+        let known = current.iter().find(|known| known.name.as_str() == name)?;
+        Some(known.entry.as_ref().and_then(KeyEntry::metrics_id).unwrap_or_else(|| name.to_owned()))
+    }
+
     /// Whether keys can be removed while the process runs.
     pub fn has_file(&self) -> bool {
         self.file.is_some()

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreName, StoreUlid};
+use quorate_runtime::sharing::ClientUse;
 use quorate_wire::quorate::v1 as wire;
 
 use crate::{
@@ -32,6 +33,8 @@ pub struct NodeGauges {
     pub backups: Vec<ContinuousBackup>,
     /// The sizes of the first stores.
     pub store_sizes: Vec<(StoreUlid, StoreSize)>,
+    /// The heaviest clients, each with the labels of its store and its key.
+    pub clients: Vec<(String, String, ClientUse)>,
 }
 
 /// The id of a node, and its progress.

@@ -7,6 +7,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,8 @@ struct StoredSnapshot {
 impl SnapshotDirectory {
     /// Opens or creates the directory, and removes what a crash left in it.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
-        fs::create_dir_all(root)?;
+        // Private, like the databases: other users may be able to enter the data directory.
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(root)?;
         if let Some(parent) = root.parent() {
             File::open(parent)?.sync_all()?;
         }

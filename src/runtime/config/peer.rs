@@ -29,8 +29,8 @@ section! {
         /// node
         #[arg(value_name = "FILE")]
         tls_ca: PathBuf = PathBuf::new(), "peer-tls-ca", "QUORATE_PEER_TLS_CA";
-        /// Allow unencrypted connections from nodes on other machines; whoever reaches this port then controls the cluster
-        /// [default: false]
+        /// Allow unencrypted connections from nodes on other machines, or of other Unix users; whoever reaches this port then
+        /// controls the cluster [default: false]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         plaintext: bool = false, "peer-plaintext", "QUORATE_PEER_PLAINTEXT";
     }
@@ -45,6 +45,11 @@ impl PeerSection {
             return Err(invalid("peer.tls_ca", problem));
         }
         check_exposure("peer", "peer.listen", self.listen, self.tls().is_some(), self.plaintext)
+    }
+
+    /// Whether only processes of the node's own Unix user are accepted as nodes, since nothing else authenticates them.
+    pub fn requires_same_user(&self) -> bool {
+        self.tls().is_none() && !self.plaintext
     }
 
     /// The TLS files for connections between nodes; `None` for no TLS.

@@ -20,7 +20,7 @@ use quorate_core::model::StoreUlid;
 use quorate_io::{SecondsGauge, gauge_value, labels, metrics, metrics_text, zeroed_family};
 
 use super::process;
-use crate::sharing::heaviest_clients;
+use crate::sharing::ClientUse;
 
 /// The maximum number of stores with a label of their own. There may be as many stores as tenants.
 const MAX_STORE_LABELS: usize = 100;
@@ -75,9 +75,9 @@ labels! {
     struct DifferenceLabels { store: String, r#type: String, permission: String, would: &'static str }
     /// The store's id, or `other`.
     struct StoreLabels { store: String }
-    /// The names of a store and of a key; `token` for all tokens together.
+    /// The id of a store, and the label of a key; `token` for all tokens together.
     struct ClientLabels { store: String, key: String }
-    /// The name of an API key; empty for the whole cluster.
+    /// The label of an API key; empty for the whole cluster.
     struct SlotLabels { key: String }
     struct BackupLabels { place: String }
     struct ReadPathLabels { by: &'static str }
@@ -242,16 +242,18 @@ impl Metrics {
         self.process_memory.set(process.resident_bytes);
         self.process_files.set(process.open_files);
         self.process_time.set(process.time.as_secs_f64());
+        metrics_text(Registry::with_prefix("quorate"), |registry| self.register(registry))
+    }
+
+    /// Shows these clients, each with the labels of its store and its key.
+    pub fn set_clients(&self, clients: Vec<(String, String, ClientUse)>) {
         self.client_cpu.clear();
         self.client_refusals.clear();
-        for (client, used) in heaviest_clients() {
-            // Metrics need no key, and the subject of a token may be a person.
-            let key = if client.is_token { "token" } else { &client.key };
-            let labels = ClientLabels { store: client.store.to_string(), key: key.to_owned() };
+        for (store, key, used) in clients {
+            let labels = ClientLabels { store, key };
             self.client_cpu.get_or_create(&labels).inc_by(used.cpu.as_secs_f64());
             self.client_refusals.get_or_create(&labels).inc_by(gauge_value(used.refusals));
         }
-        metrics_text(Registry::with_prefix("quorate"), |registry| self.register(registry))
     }
 }
 
@@ -294,7 +296,7 @@ metrics! {
 }
 
 impl PointMetrics {
-    /// Shows these slots: the name of a key or `None` for the cluster, how many are used, and the limit.
+    /// Shows these slots: the label of a key or `None` for the cluster, how many are used, and the limit.
     pub fn set_slots<'a>(&self, slots: impl Iterator<Item = (Option<&'a str>, usize, usize)>) {
         // Every request for the status calls this, so clearing the families would hide them from a concurrent scrape.
         let mut shown = self.slot_keys.lock();
@@ -547,7 +549,7 @@ mod tests {
         drop(METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "watches" }));
         drop(METRICS.memory_held.get_or_create(&BudgetLabels { budget: "lookups" }));
         drop(METRICS.memory_waiters.get_or_create(&BudgetLabels { budget: "lookups" }));
-        crate::sharing::count_refusal(&crate::sharing::Client::new("default", "app"));
+        METRICS.set_clients(vec![("other".to_owned(), "app".to_owned(), ClientUse::default())]);
         let text = METRICS.render();
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         types.map(|line| line.split(' ').next().expect("a name").to_owned()).collect()

@@ -30,6 +30,7 @@ use super::backup::Backups;
 use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
+use super::metric_labels::labelled_clients;
 use super::point_slots::observe_point_slots;
 use super::status::{from_arrival, from_event, from_process, from_sample, member_status, waiting_status};
 
@@ -204,6 +205,7 @@ impl ClusterAdmin for Admin {
             store_sizes: stores
                 .filter_map(|store| Some((store.ulid, StoreSize::read(&**state, store.id).ok()?)))
                 .collect(),
+            clients: labelled_clients(&**state, &self.keyring),
         }
     }
 

@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::model::data_directory::{DATABASES, IDENTITY, SNAPSHOTS};
 
-use super::identity::{DataDir, Identity, IdentityError, failed, read_identity, write_identity};
+use super::identity::{DataDir, Identity, IdentityError, failed, make_private, read_identity, write_identity};
 
 const PARTIAL_DIR: &str = "founding";
 const COMPLETE_DIR: &str = "founded";
+pub(super) const ASIDE_PREFIX: &str = "before-";
 
 /// The steps of a founding, in order. A test stops at each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ type StepHook<'a> = &'a mut dyn FnMut(SwapStep) -> Result<(), IdentityError>;
 
 /// The directory for the old data of a founding.
 fn aside(dir: &Path, old: Identity) -> PathBuf {
-    dir.join(format!("before-{:016x}", old.membership.lineage))
+    dir.join(format!("{ASIDE_PREFIX}{:016x}", old.membership.lineage))
 }
 
 /// Whether a directory has data of a node, or the rest of it.
@@ -61,6 +62,7 @@ impl DataDir {
         let making = self.path().join(PARTIAL_DIR);
         remove(&making)?;
         fs::create_dir(&making).map_err(failed(&making))?;
+        make_private(&making)?;
         Ok(making)
     }
 
@@ -73,6 +75,7 @@ impl DataDir {
         let making = self.path().join(PARTIAL_DIR);
         let made = self.path().join(COMPLETE_DIR);
         write_identity(&making, identity)?;
+        DATABASES.into_iter().try_for_each(|name| make_private(&making.join(name)))?;
         sync_tree(&making)?;
         reached(SwapStep::Made)?;
         rename(&making, &made)?;
@@ -103,6 +106,7 @@ impl DataDir {
             }
             let aside = aside(dir, old);
             fs::create_dir_all(&aside).map_err(failed(&aside))?;
+            make_private(&aside)?;
             rename(&path, &aside.join(name))
         };
         set_aside(SNAPSHOTS)?;

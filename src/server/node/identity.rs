@@ -4,18 +4,24 @@
 //! crash leaves databases without an identity, or the reverse. Such a directory is refused: a node that guessed could
 //! vote twice in one term or lose what it acknowledged.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, data_directory};
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
+use quorate_keys::KEY_USE_FILE;
+use quorate_runtime::log_warn;
 use serde::{Deserialize, Serialize};
+
+use super::data_dir_swap::ASIDE_PREFIX;
 
 const FORMAT: u32 = 1;
 /// The mode of a new data directory: only its owner has access.
 const OWNER_ONLY: u32 = 0o700;
+/// The permissions of the group, and of all other users.
+const OTHER_USERS: u32 = 0o077;
 
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -102,11 +108,25 @@ impl DataDir {
             Ok(()) => {
                 let data = Self { path: path.to_owned(), _lock: lock };
                 data.finish_founding()?;
+                data.make_data_private()?;
                 Ok(data)
             }
             Err(TryLockError::WouldBlock) => Err(IdentityError::InUse(path.to_owned())),
             Err(TryLockError::Error(source)) => Err(failed(&lock_path)(source)),
         }
+    }
+
+    /// Takes the data away from other users. The directory itself keeps its permissions: the root of a volume often has another
+    /// owner, and may contain other files.
+    fn make_data_private(&self) -> Result<(), IdentityError> {
+        const NAMES: [&str; 4] = [data_directory::LOG, data_directory::STATE, data_directory::SNAPSHOTS, KEY_USE_FILE];
+        for entry in fs::read_dir(&self.path).map_err(failed(&self.path))? {
+            let name = entry.map_err(failed(&self.path))?.file_name();
+            if name.to_str().is_some_and(|name| NAMES.contains(&name) || name.starts_with(ASIDE_PREFIX)) {
+                make_private(&self.path.join(name))?;
+            }
+        }
+        Ok(())
     }
 
     /// A directory as a crash left it.
@@ -139,12 +159,33 @@ impl DataDir {
 }
 
 /// Creates a data directory if it is missing, for its owner alone: its files show who may do what. An existing one keeps
-/// its permissions.
+/// its permissions, and only the data in it is private.
 fn create(path: &Path) -> io::Result<()> {
     if fs::metadata(path).is_ok_and(|found| !found.is_dir()) {
         return Err(io::ErrorKind::NotADirectory.into());
     }
     DirBuilder::new().recursive(true).mode(OWNER_ONLY).create(path)
+}
+
+/// Removes the permissions of the group and of other users from a file or a directory, if it exists.
+pub(super) fn make_private(path: &Path) -> Result<(), IdentityError> {
+    let restricted = fs::metadata(path).and_then(|found| {
+        let mode = found.permissions().mode();
+        if mode & OTHER_USERS == 0 {
+            Ok(())
+        } else {
+            fs::set_permissions(path, Permissions::from_mode(mode & !OTHER_USERS))
+        }
+    });
+    match restricted {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        // The node is one of those other users, as in a pod whose user has changed, and whose volume belongs to its group.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            log_warn!(path = %path.display(), "other users may read this, and only its owner can change that: use chown");
+            Ok(())
+        }
+        other => other.map_err(failed(path)),
+    }
 }
 
 /// Writes the identity file of a directory, durably and in one step.
@@ -190,9 +231,6 @@ pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> IdentityError {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::Permissions;
-    use std::os::unix::fs::PermissionsExt as _;
-
     use quorate_core::model::NodeId;
 
     use super::*;
@@ -232,6 +270,19 @@ mod tests {
         let file = path.join("lock");
         let Err(error) = DataDir::open(&file) else { panic!("it is a file") };
         assert!(error.to_string().ends_with("lock: not a directory"), "{error}");
+    }
+
+    #[test]
+    fn the_data_of_an_earlier_version_becomes_private_and_other_files_stay_as_they_are() {
+        let dir = tempfile::tempdir().unwrap();
+        let names = ["log", "state", "snapshots", "before-000000000000feed", "certificates"];
+        for path in names.map(|name| dir.path().join(name)) {
+            fs::create_dir(&path).unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+        }
+        drop(DataDir::open(dir.path()).unwrap());
+        let modes = names.map(|name| fs::metadata(dir.path().join(name)).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [OWNER_ONLY, OWNER_ONLY, OWNER_ONLY, OWNER_ONLY, 0o755]);
     }
 
     #[test]

@@ -1,12 +1,19 @@
-//! Runs the gRPC server that the other nodes of the cluster call, with its limits on connections and streams.
+//! Runs the gRPC server that the other nodes of the cluster call, with its limits on connections and streams. Without TLS or
+//! `peer.plaintext`, the server listens on loopback, and accepts only processes of the node's own Unix user.
 
-use std::time::Duration;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
 
+use futures::{StreamExt as _, stream};
 use quorate_api::proving_nodes;
 use quorate_raft::PeerServer;
-use quorate_runtime::security::{ConnectionLimits, Listener};
+use quorate_runtime::log_warn;
+use quorate_runtime::security::{Connection, ConnectionLimits, Listener};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
+
+use super::socket_owner::socket_owner;
 
 /// Each other node has one connection for each purpose, a dozen at most.
 pub(super) const CONNECTIONS: ConnectionLimits = ConnectionLimits { max_total: 1_024, max_per_address: None };
@@ -21,9 +28,16 @@ const PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// As for clients: a connection with more reset streams ends.
 const PENDING_RESETS: usize = 4 * STREAMS_PER_CONNECTION as usize;
 const LOCAL_RESETS: usize = 1_024;
+/// The least time between two warnings about refused processes. A refused node connects again at once.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Serves until `stop`.
-pub(super) async fn serve(listener: Listener, peers: PeerServer, stop: CancellationToken) -> Result<(), String> {
+pub(super) async fn serve(
+    listener: Listener,
+    requires_same_user: bool,
+    peers: PeerServer,
+    stop: CancellationToken,
+) -> Result<(), String> {
     let router = Server::builder()
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
@@ -39,5 +53,45 @@ pub(super) async fn serve(listener: Listener, peers: PeerServer, stop: Cancellat
         stop.cancelled().await;
         peers.end_streams();
     };
-    router.serve_with_incoming_shutdown(listener.into_stream(), stop).await.map_err(|error| error.to_string())
+    let connections = if requires_same_user {
+        let filter = SameUser { listener, warned_at: None };
+        stream::unfold(filter, |mut filter| async move { Some((Ok::<_, io::Error>(filter.accept().await?), filter)) })
+            .boxed()
+    } else {
+        listener.into_stream().boxed()
+    };
+    router.serve_with_incoming_shutdown(connections, stop).await.map_err(|error| error.to_string())
+}
+
+/// A listener that closes the connections of other Unix users before anything is read.
+struct SameUser {
+    listener: Listener,
+    warned_at: Option<Instant>,
+}
+
+impl SameUser {
+    async fn accept(&mut self) -> Option<Connection> {
+        loop {
+            let connection = self.listener.accept().await?;
+            let (own, from) = (self.listener.address(), connection.handle().from());
+            let reason = match tokio::task::spawn_blocking(move || owners(own, from)).await.ok()? {
+                Ok((Some(ours), Some(theirs))) if ours == theirs => return Some(connection),
+                Ok((Some(_), Some(theirs))) => format!("it comes from another Unix user, with the id {theirs}"),
+                // The process has closed the connection already, as a probe does.
+                Ok(_) => continue,
+                Err(error) => format!("this system does not tell its Unix user: {error}"),
+            };
+            if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                log_warn!(%from, %reason, "a connection to the peer port was refused; to accept it, set up peer TLS or peer.plaintext");
+                self.warned_at = Some(Instant::now());
+            }
+        }
+    }
+}
+
+/// The users of the listener at `own`, and of the process that has connected `from` there.
+fn owners(own: SocketAddr, from: SocketAddr) -> io::Result<(Option<u32>, Option<u32>)> {
+    let unspecified =
+        if own.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
+    Ok((socket_owner(own, SocketAddr::new(unspecified, 0))?, socket_owner(from, own)?))
 }

@@ -4,12 +4,18 @@ use quorate_raft::{PointSlots, Replica};
 use quorate_runtime::security::Keyring;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 
+use super::metric_labels::key_label;
+
 /// The most API keys that a warning names.
 const MAX_NAMED: usize = 5;
 
 /// Sets the metrics, and returns the warning, if there is one.
 pub(super) fn observe_point_slots(replica: &Replica, keyring: &Keyring) -> Option<Warning> {
-    let all = replica.points().slots(&keyring.point_limits());
+    let mut all = replica.points().slots(&keyring.point_limits());
+    // Also in the warning, which the metrics port shows at `/readyz`.
+    for key in all.iter_mut().filter_map(|slots| slots.key.as_mut()) {
+        *key = key_label(keyring, key);
+    }
     METRICS.points.set_slots(all.iter().map(|slots| (slots.key.as_deref(), slots.used, slots.limit)));
     used_up(&all)
 }

@@ -83,6 +83,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let secrets = Secrets::load(&mut config)?;
     let audit = open_audit_log(&config).map_err(ServeError::Audit)?.map(Arc::new);
     let data_dir = config.data_dir.clone();
+    let requires_same_user = config.peer.requires_same_user();
     let shutdown_delay = Duration::from_millis(config.client.shutdown_delay_ms);
     let trail = config.audit.trail().map(TrailDirectory::open).transpose().map_err(ServeError::Trail)?;
     let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
@@ -103,7 +104,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let trail = trail.map(|directory| directory.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;
     let stop_peers = CancellationToken::new();
     let (peers, listeners, announcement) = bound.start(&secrets, raft)?;
-    let peer_server = raft.spawn(peer_listener::serve(peers, peer_services, stop_peers.clone()));
+    let peer_server = raft.spawn(peer_listener::serve(peers, requires_same_user, peer_services, stop_peers.clone()));
     // Not `shutdown`: a leader serves its clients until another node leads.
     let stop_api = CancellationToken::new();
     let admin = Arc::new(Admin::new(Arc::clone(&node), Arc::clone(&secrets.keyring), stop_api.clone()));

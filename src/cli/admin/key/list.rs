@@ -222,13 +222,17 @@ fn grant_lines(name: &str, grants: &Grants) -> Vec<String> {
 
 /// The limits share one column, because a column for each would be too wide for a terminal.
 fn to_table(entries: &[KeyEntry], uses: &Uses) -> Table {
-    let columns = if uses.since.is_some() { 4 } else { 3 };
-    let mut rows = table(&["NAME", "SCOPES", "LIMITS", "LAST USED"][..columns]);
+    let has_ids = entries.iter().any(|entry| entry.metrics_id().is_some());
+    let mut headings = vec!["NAME", "SCOPES", "LIMITS"];
+    headings.extend(uses.since.map(|_| "LAST USED"));
+    headings.extend(has_ids.then_some("METRICS ID"));
+    let mut rows = table(&headings);
     for entry in entries {
         // Only the grants of issuers have names with spaces: a line for each claim.
-        let cells =
-            [entry.name.replace(", ", "\n  "), texts(&entry.scopes).join(","), limits(entry), uses.text(&entry.name)];
-        rows.add_row(cells.into_iter().take(columns).collect::<Vec<_>>());
+        let mut cells = vec![entry.name.replace(", ", "\n  "), texts(&entry.scopes).join(","), limits(entry)];
+        cells.extend(uses.since.map(|_| uses.text(&entry.name)));
+        cells.extend(has_ids.then(|| entry.metrics_id().unwrap_or_else(|| "-".to_owned())));
+        rows.add_row(cells);
     }
     rows
 }
@@ -291,6 +295,7 @@ mod tests {
         assert_eq!((limits(&free).as_str(), limits(&bound)), ("-", lines.join("\n")));
         let expected = json!({
             "name": "crm-connector",
+            "metrics_id": bound.metrics_id().expect("the key is limited to stores"),
             "scopes": ["read", "connect", "edge"],
             "stores": ["acme", "01ARYZ6S410000000000000007"],
             "sources": ["crm"],

@@ -172,6 +172,9 @@ pub(super) fn to_json(entry: &KeyEntry) -> Value {
         "burst": burst,
         "concurrent": concurrent,
     });
+    if let Some(id) = entry.metrics_id() {
+        document["metrics_id"] = json!(id);
+    }
     if let Some(stores) = stores {
         document["stores"] = json!(texts(stores));
     }

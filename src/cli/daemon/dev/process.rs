@@ -122,6 +122,10 @@ fn spawn(node_layout: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Res
         .arg(&node_layout.data)
         .args(["--client-listen", &node_layout.client.to_string()])
         .args(["--peer-listen", &node_layout.peer.to_string()]);
+    // Only Linux tells a node which user a connection comes from.
+    if !cfg!(target_os = "linux") {
+        command.arg("--peer-plaintext");
+    }
     if let Some(gateway) = node_layout.gateway {
         command.args(["--gateway-listen", &gateway.to_string()]);
     }
