@@ -7,7 +7,7 @@ use quorate_core::model::{Counter, Qualifiers, Revision, StoreId, TupleKey};
 use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions, ReadTier};
 
 use super::super::{ScanOrder, StorageTier, StoreError, TupleVersion, codec};
-use super::database::{Database, engine, handle};
+use super::database::{Database, handle, read_error};
 use super::keys::{self, Prefix, TupleNames};
 use super::options::Family;
 use super::values;
@@ -130,7 +130,7 @@ pub(super) fn last_change(
         Some((key, value)) => {
             Ok(Some((keys::split_version(order, key)?.1, values::decode_tuple(keys::keyspace(order), value)?)))
         }
-        None => iterator.status().map_err(engine).map(|()| None),
+        None => iterator.status().map_err(read_error).map(|()| None),
     }
 }
 
@@ -151,7 +151,7 @@ pub(super) fn newest_version<T>(
     iterator.seek(keys::version_key(store, revision));
     match iterator.item() {
         Some((key, value)) => keys::decode_version_key(family.name(), key).and_then(|at| read(at, value)).map(Some),
-        None => iterator.status().map_err(engine).map(|()| None),
+        None => iterator.status().map_err(read_error).map(|()| None),
     }
 }
 
@@ -213,6 +213,8 @@ pub(super) fn pass(
     }
     Ok(match iterator.status() {
         Ok(()) => ScanEnd::All,
-        Err(error) => ScanEnd::Stuck { behind: Some(decided).filter(|tuple| !tuple.is_empty()), error: engine(error) },
+        Err(error) => {
+            ScanEnd::Stuck { behind: Some(decided).filter(|tuple| !tuple.is_empty()), error: read_error(error) }
+        }
     })
 }

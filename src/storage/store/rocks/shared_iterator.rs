@@ -8,7 +8,7 @@ use quorate_core::model::{Revision, StoreId, TupleKey};
 
 use super::super::{ScanOrder, StorageTier, StoreError};
 use super::byte_list::ByteList;
-use super::database::{Database, engine};
+use super::database::{Database, read_error};
 use super::keys::{self, Prefix};
 use super::mvcc::{self, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
 
@@ -132,7 +132,7 @@ impl<'a> SharedIterator<'a> {
                     let (key, revision) = keys::decode_tuple_key(self.order, newest)?;
                     mvcc::newest(self.db, keys::store_of(newest)?, &key, revision, self.reach)
                 }
-                Err(error) => Err(engine(error)),
+                Err(error) => Err(read_error(error)),
             },
         }
     }
