@@ -78,7 +78,8 @@ impl SameUser {
                 Ok((Some(ours), Some(theirs))) if ours == theirs => return Some(connection),
                 Ok((Some(_), Some(theirs))) => format!("it comes from another Unix user, with the id {theirs}"),
                 // The process has closed the connection already, as a probe does.
-                Ok(_) => continue,
+                Ok((Some(_), None)) => continue,
+                Ok((None, _)) => "this system does not tell its Unix user".to_owned(),
                 Err(error) => format!("this system does not tell its Unix user: {error}"),
             };
             if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {

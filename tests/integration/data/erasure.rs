@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use ruzstd::decoding::StreamingDecoder;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, SETTLE_LIMIT, Settings, eventually, filter, fully, run_at, touch};
+use crate::harness::{Cluster, KEY, SETTLE_LIMIT, Settings, eventually, filter, fully, http, run_at, touch};
 
 /// Sorts after all other ids, so that it is the last key of table files, which the MANIFEST names.
 const PERSON: &str = "user:zq7xKp3RvW93mTb5hYcN";
@@ -168,4 +168,36 @@ async fn an_object_is_deleted_on_both_sides_in_one_write_that_can_be_undone() {
     let lifted = delete(&["user:eve", "--yes"]).await;
     assert!(lifted.err.contains("warning: document#banned can deny access"), "{lifted:?}");
     assert!(client.check("document:eng#view@user:eve", fully()).await.unwrap().allowed);
+}
+
+/// With the default of `history.retain_entries`, which these few writes never reach.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_cluster_forgets_an_id_and_keeps_a_polling_reader_of_changes() {
+    let flags = vec!["--history-retain-ms=1000".to_owned()];
+    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
+    let gateway = cluster.nodes[0].gateway_address();
+    let call = |path: &str, body: Value| {
+        let (code, text) = http(&gateway, KEY, path, &body);
+        assert!(code < 300, "{path}: {text}");
+        serde_json::from_str::<Value>(&text).unwrap()
+    };
+    let store = call("/stores", json!({ "name": "idle" }))["id"].as_str().unwrap().to_owned();
+    let poll = |token: &str| {
+        let page = call(&format!("/stores/{store}/changes?continuation_token={token}"), Value::Null);
+        page["continuation_token"].as_str().unwrap().to_owned()
+    };
+    let mut token = poll("");
+
+    write_person(&cluster).await;
+    must(&cluster, &["relationship", "delete-object", PERSON, "--yes"]).await;
+    let erased = cluster.assert_same_state().await;
+    eventually("history has passed the deletion", 3 * SETTLE_LIMIT, async || {
+        token = poll(&token);
+        let oldest = cluster.status(0).await.oldest_index;
+        if oldest >= erased { Ok(()) } else { Err(oldest) }
+    })
+    .await;
+    poll(&token);
+    must(&cluster, &["cluster", "compact"]).await;
+    assert_eq!(files_with_id_in_new_backup(&cluster).await, Vec::<PathBuf>::new());
 }

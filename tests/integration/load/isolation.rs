@@ -1,5 +1,6 @@
 //! Tests tenant isolation under load: a tenant that overloads a node is refused, while another tenant is still served.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -8,7 +9,8 @@ use tonic::{Code, Status};
 
 use crate::harness::wire::authzed::{CheckBulkPermissionsRequest, ReadRelationshipsRequest};
 use crate::harness::{
-    Client, Cluster, SCHEMA, Settings, check_item, delete, filter, fully, metric, minimize, run, run_at, touch, within,
+    Client, Cluster, SCHEMA, Settings, check_item, delete, filter, fully, http, metric, minimize, run, run_at, touch,
+    within,
 };
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -18,6 +20,8 @@ const GRANT: &str = "document:plan#viewer@user:tom";
 struct Tenants {
     cluster: Cluster,
     keys: Vec<String>,
+    /// The labels of each tenant's store and key in metrics, by the tenant's name.
+    labels: BTreeMap<&'static str, String>,
     _home: TempDir,
 }
 
@@ -40,7 +44,16 @@ impl Tenants {
                 assert_eq!(ran.code, Some(0), "{ran:?}");
             }
         }
-        Self { cluster, keys, _home: home }
+        let stores = run_at(&cluster, 0, &["store", "list", "--json"]).await.out;
+        let entries = run(&["key", "list", &file, "--json"], LIMIT).await.out;
+        let field = |listed: &str, name: &str, field: &str| {
+            let mut lines = listed.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+            lines.find(|line| line["name"] == name).unwrap_or_else(|| panic!("{name}: {listed}"))[field].clone()
+        };
+        let labels = ["noisy", "quiet"].map(|name| {
+            (name, format!("store={},key={}", field(&stores, name, "id"), field(&entries, name, "metrics_id")))
+        });
+        Self { cluster, keys, labels: labels.into(), _home: home }
     }
 
     fn noisy(&self) -> Client {
@@ -131,7 +144,7 @@ async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
     }));
     let node = &tenants.cluster.nodes[0];
     let recent = async |what: &str, tenant: &str| {
-        metric(node, &format!("quorate_client_recent_{what}{{store=\"{tenant}\",key=\"{tenant}\"}}")).await
+        metric(node, &format!("quorate_client_recent_{what}{{{}}}", tenants.labels[tenant])).await
     };
     let serve_others = async {
         // An evaluation's CPU time counts when it ends, which on a busy machine can be after many refusals.
@@ -146,6 +159,8 @@ async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
         _ = flood => unreachable!("it has no end"),
         () = within("refusals of the noisy tenant", LIMIT, serve_others) => {}
     }
+    let (_, scraped) = http(&node.metrics_address(), "", "/metrics", &serde_json::Value::Null);
+    assert!(scraped.contains("quorate_client_recent_refusals{") && !scraped.contains("noisy"), "{scraped}");
     let listed = run_at(&tenants.cluster, 0, &["cluster", "clients", "--json"]).await.json();
     let of = |store: &str| {
         listed["clients"].as_array().unwrap().iter().find(|it| it["key"] == store && it["store"] == store)

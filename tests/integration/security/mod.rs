@@ -1,8 +1,9 @@
-//! TLS, API keys, tokens, and the audit log.
+//! TLS, API keys, tokens, other users of the machine, and the audit log.
 
 mod audit;
 mod audit_commands;
 pub(crate) mod key_bindings;
+mod other_users;
 mod tls;
 pub(crate) mod tokens;
 mod trail;
