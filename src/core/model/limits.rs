@@ -36,8 +36,9 @@ pub const CHECKS_PER_BULK: usize = 10_000;
 /// Largest context that a check may bring for its caveats, in bytes of its message. AuthZEN gives a value two names, so this
 /// is more than twice the size of a whole request to OpenFGA.
 pub const REQUEST_CONTEXT_BYTES: usize = 2 << 20;
-/// The contexts of all checks that one AuthZEN request stands for. Each check gets a copy of a shared context.
-pub const AUTHZEN_CONTEXTS_BYTES: usize = 40 << 20;
+/// The contexts of all checks that one AuthZEN request stands for. A shared context is in memory once, but counts for each check,
+/// since each may read all of it.
+pub const AUTHZEN_CONTEXTS_BYTES: usize = 128 << 20;
 /// Largest `optional_limit` of a read or delete.
 pub const READ_LIMIT: usize = 1000;
 /// Most tuples in one log entry of an import. [`IMPORT_ENTRY_BYTES`] is about the most bytes. An import up to this size
@@ -105,6 +106,14 @@ pub const BACKUP_LOCATIONS: usize = 8;
 pub const BACKUP_LOCATION_BYTES: usize = 1_024;
 /// Largest message of the public API, in bytes.
 pub const MESSAGE_BYTES: usize = 16 << 20;
+/// The memory that one request may take when it is decoded, by the count of its elements.
+pub const REQUEST_MEMORY_BYTES: usize = 256 << 20;
+/// A request that takes no more memory than this when it is decoded claims none, and so never waits for any.
+pub const REQUEST_FREE_BYTES: usize = 192 << 10;
+/// How long a request may wait for that memory.
+pub const REQUEST_MEMORY_WAIT: Duration = Duration::from_secs(60);
+/// Largest file of settings: a configuration, keys, rules or certificates.
+pub const SETTINGS_FILE_BYTES: usize = 8 << 20;
 /// Time limit for one message of a request, from its first byte to its last.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A list or another stream of answers ends if its client reads nothing for this long.
