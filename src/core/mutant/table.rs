@@ -290,6 +290,8 @@ mutants! {
         MoveForgetsRows,
         /// The target of a move does not remember the idempotency keys.
         MoveForgetsKeys,
+        /// OpenFGA's `Write` refuses other content under a remembered idempotency key, as it does below level 17.
+        ReusedKeyDropsWrite,
         /// A read-only store lets everybody delete objects.
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.
@@ -302,6 +304,12 @@ mutants! {
         RestoreNeedsNoDeletion,
         /// A restored store answers queries about states from before it was complete.
         RestoredStoreAnswersEarly,
+        /// A restored or recovered cluster answers queries before an operator has opened it.
+        RestoredClusterIsOpen,
+        /// A closed cluster answers every query that says that a person has typed it, whatever its key.
+        ClosedClusterTrustsHeader,
+        /// A closed cluster feeds watches and edges.
+        ClosedClusterFeedsStreams,
     }
 
     /// Edges, awaited writes and early answers.
