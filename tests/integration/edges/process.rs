@@ -10,6 +10,7 @@ use crate::harness::{Client, Cluster, Fault, KEY, SETTLE_LIMIT, binary, eventual
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
+trusted_headers = ["x-user"]
 [[rule]]
 path = "/documents/{document}"
 resource = "document:{document}"

@@ -8,7 +8,7 @@ use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, eventually, exchange};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
-
+trusted_headers = ["x-user"]
 [[rule]]
 path = "/health"
 open = true
@@ -39,15 +39,10 @@ async fn a_permission_that_the_schema_lacks_is_named_with_its_line() {
         let metrics = edge.get("/metrics", "").await;
         let count = format!("\nquorate_edge_rule_warnings{{kind=\"missing_in_schema\"}} {}\n", u8::from(is_missing));
         assert!(metrics.contains(&count), "{metrics}");
-        assert!(metrics.contains("\nquorate_edge_rule_warnings{kind=\"untrusted_header\"} 1\n"), "{metrics}");
         expected_lines += usize::from(is_missing);
         eventually("the log says so each time", SETTLE_LIMIT, async || {
             let log = edge.log();
-            if log.contains("rules.toml:2: ") && log.matches(missing).count() == expected_lines {
-                Ok(())
-            } else {
-                Err(log)
-            }
+            if log.matches(missing).count() == expected_lines { Ok(()) } else { Err(log) }
         })
         .await;
     }

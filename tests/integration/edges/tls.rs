@@ -87,7 +87,8 @@ async fn connect(edge: &Edge, ca: &Authority, name: Option<&str>) -> Result<Chan
 
 fn rule(path: &str) -> String {
     format!(
-        "subject = \"user:{{header:x-user}}\"\n[[rule]]\npath = \"{path}\"\nresource = \"document:{{id}}\"\n\
+        "subject = \"user:{{header:x-user}}\"\ntrusted_headers = [\"x-user\"]\n\
+         [[rule]]\npath = \"{path}\"\nresource = \"document:{{id}}\"\n\
          permission = \"view\"\n"
     )
 }
