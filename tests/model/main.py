@@ -43,6 +43,7 @@ MUTANTS = {
     "undo-keys-forgotten": ["relationships", "the answer to a repetition"],
     "suspension-keys-forgotten": ["suspensions", "the answer to a repetition"],
     "fixed-keys-remembered": ["suspensions"],
+    "reused-key-drops-write": ["a write under a reused key"],
     "contextual-relationship-dropped": ["checks with contextual relationships"],
     "announced-count-ignored": ["a shortened list is answered"],
     "object-keeps-usersets": ["relationships"],

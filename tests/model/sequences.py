@@ -146,6 +146,14 @@ class Generator:
             steps.insert(self.random.randint(len(steps) // 4, 3 * len(steps) // 4), ["move_store"])
         return steps
 
+    def with_reused_keys(self, sequence: list[Step]) -> list[Step]:
+        """Adds a run of OpenFGA's writes about two people, so that keys and contents both recur."""
+        choose = self.random.choice
+        people = [[PEOPLE[0]], [PEOPLE[0]], [PEOPLE[1]], list(PEOPLE[:2])]
+        writes = [[choose(["a", "a", "a", "b", None]), choose(["writes", "deletes"]), choose(people)] for _ in range(60)]
+        at = self.random.randint(0, len(sequence))
+        return [*sequence[:at], ["reuse_keys", writes], *sequence[at:]]
+
     def steps(self) -> list[Step]:
         """One step, or the few of an accident, another write, and the undo of the accident."""
         choose = self.random.choice
@@ -193,7 +201,7 @@ def generate(seed: int, length: int) -> list[Step]:
     sequence: list[Step] = []
     while len(sequence) < length:
         sequence += generator.steps()
-    return generator.with_store_moves(generator.with_late_repetitions(sequence))
+    return generator.with_reused_keys(generator.with_store_moves(generator.with_late_repetitions(sequence)))
 
 
 def shrink(sequence: list[Step], failing_prefix: Callable[[list[Step]], list[Step] | None]) -> list[Step]:

@@ -34,6 +34,7 @@ from queries import (
 from read_only import promote, refuse_writes
 from reader_keys import ReaderKeys
 from repetitions import KeyedCalls
+from reused_keys import KeyedWrite, write_with_reused_keys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
@@ -274,6 +275,9 @@ class World:
 
     def repeat_late(self, age: int) -> None:
         self.keyed_calls.repeat(age, self.model)
+
+    def reuse_keys(self, writes: list[KeyedWrite]) -> None:
+        write_with_reused_keys(self.cluster, writes)
 
     def put_row(self, person: str, columns: dict[str, str | None]) -> None:
         self.commit_row(person, columns)
