@@ -34,8 +34,10 @@ pub(crate) struct CallRecord {
     pub(crate) is_refused: bool,
     /// The decisions, if the call has checks.
     pub(crate) decisions: Option<Decisions>,
-    /// The query that a gateway's request stands for.
+    /// The query that a gateway's request stands for; the last one, if the request resembles other rules.
     query: Option<CheckItem>,
+    /// Whether one of `decisions` is not an allow.
+    has_denial: bool,
     /// The request, if the call may get a line. Boxed, since the future of every call contains this record.
     pub(crate) what: Option<Box<RequestSummary>>,
     /// The answer to a gateway whose request stands for no query.
@@ -112,6 +114,7 @@ pub(crate) fn note_decisions<'a>(
     note(|record| {
         let Some(decisions) = &mut record.decisions else { return };
         for (at, (item, decision)) in decided.into_iter().enumerate() {
+            record.has_denial |= decision != Some(&Decision::Allowed);
             if let (Some(position), Some(Some(explanation))) = (decisions.add(item, decision), explanations.get(at)) {
                 decisions.explain(position, explanation);
             }
@@ -165,7 +168,9 @@ impl Shared {
     pub(crate) fn note_checks(&self, items: &[CheckItem], is_bulk: bool, freshness: &Freshness) {
         let Some(log) = self.audit_log() else { return };
         note(|record| {
-            let decisions = log.begin_decisions(is_bulk);
+            // A gateway's request has a check for each of its rules.
+            let earlier = record.decisions.take().filter(|_| record.is_gateway);
+            let decisions = earlier.unwrap_or_else(|| log.begin_decisions(is_bulk));
             record.what = decisions.is_sampled().then(|| {
                 Box::new(match items {
                     [item] if !is_bulk => RequestSummary::check(query_text(item)),
@@ -202,14 +207,14 @@ impl Shared {
             GateDecision::Allowed(Grant::Answered { .. }) => (CheckAnswer::ALLOWED, None),
             GateDecision::Allowed(Grant::Open) => (CheckAnswer::OPEN, None),
             GateDecision::Allowed(Grant::Elsewhere(_)) => (CheckAnswer::OFF, None),
-            GateDecision::Denied(why) => (CheckAnswer::DENIED, Some(why)),
+            GateDecision::Denied(why) | GateDecision::AmbiguousId(why) => (CheckAnswer::DENIED, Some(why)),
             GateDecision::Anonymous(why) => (CheckAnswer::ANONYMOUS, Some(why)),
             GateDecision::Unavailable(why) => (CheckAnswer::UNAVAILABLE, Some(why)),
         };
         note(|record| {
             let is_wanted = match (&mut record.decisions, &record.query) {
                 (Some(decisions), Some(query)) => {
-                    if decisions.is_empty() {
+                    if decisions.is_empty() || (why.is_some() && !record.has_denial) {
                         decisions.add_refused(query, answer);
                     }
                     decisions.is_wanted()

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderName};
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Decision, EnforcementMode, TypeName};
+use quorate_core::model::{Decision, EnforcementMode};
 
 use crate::claims::{Tokens, Trust};
 use crate::decide::{Answer, Cause, Decide, QueryContext};
 use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 use crate::id_encoding::IdEncoding;
 use crate::reloadable_rules::ReloadableRules;
+pub use crate::rules::Explained;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
 
 /// The default time limit for an answer. Some gateways have no limit of their own.
@@ -21,13 +22,36 @@ pub const DECISION_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a request waits for the keys of an issuer.
 const KEY_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The headers by which applications let a request name another host, method or path. Gateways must remove a client's own.
+pub(crate) const OVERRIDING_HEADERS: [&str; 19] = [
+    "forwarded",
+    "x-forwarded-host",
+    "x-forwarded-server",
+    "x-original-host",
+    "x-host",
+    "x-http-host-override",
+    "x-forwarded-method",
+    "x-original-method",
+    "x-http-method",
+    "x-http-method-override",
+    "x-method-override",
+    "x-forwarded-path",
+    "x-forwarded-prefix",
+    "x-forwarded-uri",
+    "x-original-uri",
+    "x-original-url",
+    "x-rewrite-url",
+    "x-script-name",
+    "x-envoy-original-path",
+];
+
 /// Decides about requests by rules and a decider.
 #[derive(Debug)]
 pub struct Gate<D> {
     decider: D,
     rules: Arc<ReloadableRules>,
     timeout: Duration,
-    /// When the log was last told that a gateway leaves something out.
+    /// When the log was last told of a fault in the configuration.
     last_warning: Mutex<Option<Instant>>,
 }
 
@@ -59,13 +83,27 @@ impl<D: Decide> Gate<D> {
             // After the timeout, the token is verified with the keys from before.
             let _ = Box::pin(tokio::time::timeout(KEY_FETCH_TIMEOUT, fetch)).await;
         }
-        let (explained, ids) = {
+        let (mut explained, ids) = {
             let current = self.rules.current();
             if let Some(alias) = alias(original.headers, current.rules.trusted_headers()) {
                 return GateDecision::Denied(format!("the application could take the header {alias} for another one"));
             }
             (explain(&current.rules, &current.tokens, original), current.rules.actions().ids(self.decider.language()))
         };
+        // The exact rule comes last, so that its grant wins among equal ones.
+        let resembled = std::mem::take(&mut explained.resembled);
+        let mut weakest = Grant::Open;
+        for explained in resembled.into_iter().chain([explained]) {
+            match self.apply_rule(explained, ids, original).await {
+                GateDecision::Allowed(grant) if precedence(&grant) >= precedence(&weakest) => weakest = grant,
+                GateDecision::Allowed(_) => {}
+                refused => return refused,
+            }
+        }
+        GateDecision::Allowed(weakest)
+    }
+
+    async fn apply_rule(&self, explained: Explained, ids: IdEncoding, original: &OriginalRequest<'_>) -> GateDecision {
         match self.mode(&explained) {
             EnforcementMode::Off => GateDecision::Allowed(Grant::Elsewhere(None)),
             EnforcementMode::Shadow => {
@@ -76,13 +114,21 @@ impl<D: Decide> Gate<D> {
         }
     }
 
-    /// Logs what a gateway does not say about a request. One line a second is enough: clients can cause them.
+    /// Logs what a gateway does not say about a request.
     pub(crate) fn warn_of_unclear_request(&self, why: &str) {
-        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1)) {
-            *last = Some(Instant::now());
+        if self.may_warn() {
             tracing::warn!(why, "a gateway does not say which request it asks about");
         }
+    }
+
+    /// One line a second is enough: clients can cause them.
+    fn may_warn(&self) -> bool {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1));
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Whose decision counts. A request without a rule is always refused.
@@ -109,6 +155,13 @@ impl<D: Decide> Gate<D> {
             }
             RuleResult::Query { item, freshness } => (item, freshness),
         };
+        if let Err(error) = ids.require_one_spelling_in(&item) {
+            let why = error.to_string();
+            if self.may_warn() {
+                tracing::warn!(why, "the rules cannot decide a gateway's request");
+            }
+            return GateDecision::AmbiguousId(why);
+        }
         let item = match ids.encode_query(*item) {
             Ok(item) => Box::new(item),
             Err(error) => return GateDecision::Denied(error.to_string()),
@@ -141,34 +194,34 @@ fn query_text(CheckItem { resource, permission, subject, .. }: &CheckItem) -> St
     format!("{resource}#{permission}@{subject}")
 }
 
-/// The meaning of a request, and the rule for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explained {
-    /// The query, or why there is none.
-    pub mapped: RuleResult,
-    /// The path of the rule, and the line where the rule begins; `None` if no rule matches the request.
-    pub rule: Option<(String, usize)>,
-    /// The resource type of the rule, if it has one.
-    pub resource_type: Option<TypeName>,
+/// Which of a request's grants the application is told: it must learn if it has to decide itself, and if it should deny.
+fn precedence(grant: &Grant) -> u8 {
+    match grant {
+        Grant::Open => 0,
+        Grant::Answered { .. } => 1,
+        Grant::Elsewhere(Some(own)) if matches!(**own, GateDecision::Allowed(_)) => 2,
+        Grant::Elsewhere(None) => 3,
+        Grant::Elsewhere(Some(_)) => 4,
+    }
 }
 
 /// Applies `rules` to a request, without asking a decider.
 pub fn explain(rules: &Rules, tokens: &Tokens, original: &OriginalRequest<'_>) -> Explained {
     let find = || tokens.claims(original);
     let OriginalRequest { method, target, host, headers } = *original;
-    let (mapped, rule) = rules.map(method, target, host, headers, &Claims::new(&find));
-    let resource_type = rule.and_then(|(rule, _)| rule.resource_type().cloned());
-    Explained { mapped, rule: rule.map(|(rule, line)| (rule.path.clone(), line)), resource_type }
+    rules.map(method, target, host, headers, &Claims::new(&find))
 }
 
-/// A header that an application could take for one of ours, or for one that the gateway sets. CGI, WSGI and PHP read
+/// A header that an application could take for one of ours, or for one that the gateway sets or removes. CGI, WSGI and PHP read
 /// `X_Quorate_Subject` and `X.Quorate.Subject` as `X-Quorate-Subject`, but gateways replace only the last.
 fn alias<'h>(headers: &'h HeaderMap, trusted: &[HeaderName]) -> Option<&'h HeaderName> {
     let is_odd = |c: char| !c.is_ascii_alphanumeric() && c != '-';
     headers.keys().find(|name| {
         name.as_str().contains(is_odd) && {
             let read = name.as_str().replace(is_odd, "-");
-            read.starts_with("x-quorate-") || trusted.iter().any(|name| *name == read.as_str())
+            read.starts_with("x-quorate-")
+                || OVERRIDING_HEADERS.contains(&read.as_str())
+                || trusted.iter().any(|name| *name == read.as_str())
         }
     })
 }

@@ -22,6 +22,8 @@ pub enum GateDecision {
     Allowed(Grant),
     /// The request is denied, for everybody or for this subject, for this reason.
     Denied(String),
+    /// The request is denied, since an id has two spellings and the rules choose none. The text names the id and the setting.
+    AmbiguousId(String),
     /// The subject is unknown, for this reason.
     Anonymous(String),
     /// No decision is possible now, for this reason.

@@ -35,7 +35,10 @@ impl IdEncoding {
 
     pub(crate) fn to_id(self, text: &str) -> Result<ObjectId, NameError> {
         match self.language {
-            Language::Spicedb => ObjectId::new(&self.escaping.escape(text)),
+            Language::Spicedb => {
+                self.escaping.require_one_spelling(text)?;
+                ObjectId::new(&self.escaping.escape(text))
+            }
             Language::Openfga => ObjectId::of(self.language, text),
         }
     }
@@ -46,6 +49,20 @@ impl IdEncoding {
             Language::Spicedb => self.escaping.unescape(id.as_str()).unwrap_or_else(|| id.to_string()),
             Language::Openfga => id.to_string(),
         }
+    }
+
+    /// Refuses an id of the store if queries could not name it, since its text has two spellings.
+    pub(crate) fn require_one_spelling(self, id: &ObjectId) -> Result<(), NameError> {
+        if self.language == Language::Spicedb && self.escaping == IdEscaping::Unset && id.as_str().contains('=') {
+            self.escaping.require_one_spelling(&self.to_text(id))?;
+        }
+        Ok(())
+    }
+
+    /// The same for both ids in the query of a rule.
+    pub(crate) fn require_one_spelling_in(self, item: &CheckItem) -> Result<(), NameError> {
+        self.require_one_spelling(&item.resource.object_id)?;
+        self.require_one_spelling(&item.subject.object.object_id)
     }
 
     /// Converts the query of a rule, whose ids are always escaped, for this store.

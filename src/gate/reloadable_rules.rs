@@ -121,10 +121,11 @@ mod tests {
     #[test]
     fn reload_applies_changed_rules_and_keys_and_refuses_invalid_ones() {
         const KEYS: &str = include_str!("../tokens/samples/rsa.jwks.json");
+        const JWT: &str = "[jwt]\nkeys = \"jwks.json\"\nissuer = \"https://id.example\"\naudience = \"site\"\n";
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("rules.toml");
         let keys = directory.path().join("jwks.json");
-        let rules = |path: &str| format!("[jwt]\nkeys = \"jwks.json\"\n[[rule]]\npath = \"{path}\"\nopen = true\n");
+        let rules = |path: &str| format!("{JWT}[[rule]]\npath = \"{path}\"\nopen = true\n");
         let write = |file: &Path, text: &str| fs::write(file, text).expect("writable");
         write(&file, &rules("/a"));
         ReloadableRules::load(&file, Trust::Verify).expect_err("there are no keys");

@@ -36,7 +36,9 @@ pub(crate) fn granted(grant: &Grant) -> impl Iterator<Item = (HeaderName, Header
         Grant::Elsewhere(Some(own)) => match own.as_ref() {
             GateDecision::Allowed(Grant::Answered { item, zookie }) => ("shadow-allowed", Some((item, zookie))),
             GateDecision::Allowed(Grant::Open | Grant::Elsewhere(_)) => ("shadow-allowed", None),
-            GateDecision::Denied(_) | GateDecision::Anonymous(_) => ("shadow-denied", None),
+            GateDecision::Denied(_) | GateDecision::AmbiguousId(_) | GateDecision::Anonymous(_) => {
+                ("shadow-denied", None)
+            }
             GateDecision::Unavailable(_) => ("shadow-undecided", None),
         },
     };
@@ -65,6 +67,11 @@ pub(crate) fn grant(decision: GateDecision, original: &OriginalRequest<'_>) -> R
     let (refused, why) = match decision {
         GateDecision::Allowed(grant) => return Ok(grant),
         GateDecision::Denied(why) => (DeniedResponse { code: StatusCode::FORBIDDEN, text: "access denied\n" }, why),
+        GateDecision::AmbiguousId(why) => {
+            let text =
+                "access denied: an id contains =, and the setting id_escaping is missing in the gateway's rules\n";
+            (DeniedResponse { code: StatusCode::FORBIDDEN, text }, why)
+        }
         GateDecision::Anonymous(why) => {
             (DeniedResponse { code: StatusCode::UNAUTHORIZED, text: "credentials needed\n" }, why)
         }

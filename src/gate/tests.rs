@@ -1,6 +1,7 @@
 //! Tests the authorization of HTTP requests for gateways, with realistic requests and rules files.
 
 mod gateways;
+mod spellings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +18,12 @@ use crate::forward_auth::{Origin, router};
 use crate::gate::{DECISION_TIMEOUT, Gate};
 use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 use crate::response::granted;
-use crate::rules::{MappingError, RuleWarningKind, Rules};
+use crate::rules::{MappingError, Rules};
 use crate::testing::{FixedDecider, ZOOKIE, headers, text};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
+trusted_headers = ["x-user"]
 
 [[rule]]
 path = "/health"
@@ -39,6 +41,13 @@ resource = "note:{note}"
 permission = "read"
 zookie = "{header:x-content}"
 "#;
+
+/// The lines of `[jwt]` that fit the sample token, and those of `token_of_ann`.
+const ISSUER: &str = "issuer = \"https://id.example\"\naudience = \"site\"\n";
+
+fn token_of_ann(signer: &Signer) -> String {
+    signer.token(&serde_json::json!({ "sub": "ann", "iss": "https://id.example", "aud": "site" }))
+}
 
 fn gate(decide: FixedDecider) -> Gate<FixedDecider> {
     let rules = Arc::new(Rules::read("rules.toml", RULES).expect("valid"));
@@ -103,7 +112,7 @@ async fn shadow_and_off_modes_let_requests_that_match_a_rule_pass() {
             GateDecision::Allowed(grant) => {
                 granted(&grant).next().expect("the decision").1.to_str().expect("text").to_owned()
             }
-            GateDecision::Denied(_) | GateDecision::Anonymous(_) | GateDecision::Unavailable(_) => "refused".to_owned(),
+            _ => "refused".to_owned(),
         };
     let shadow = |fixed: FixedDecider| FixedDecider { mode: Some(EnforcementMode::Shadow), ..fixed };
     let allowing = || FixedDecider::allowing(&["order:7#view@user:ann"]);
@@ -191,13 +200,10 @@ fn the_documented_rules_file_passes_its_own_tests() {
 }
 
 #[test]
-fn the_first_example_of_the_page_is_a_safe_one() {
+fn the_first_example_of_the_page_is_valid() {
     let page = include_str!("../../docs/integrate/gateways.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("it begins with one");
-    let rules = Rules::read("rules.toml", example).expect("its tests pass");
-    assert_eq!(rules.warnings(), []);
-    // Without the key, it would not be refused for what it lacks.
-    assert!(example.contains("trusted_headers = []") && rules.jwt().audience.is_some() && rules.jwt().issuer.is_some());
+    Rules::read("rules.toml", example).expect("its tests pass");
 }
 
 #[tokio::test]
@@ -208,7 +214,7 @@ async fn the_subject_comes_from_the_claims_of_a_token() {
     let rules = |jwt: &str| {
         let rule =
             "[[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\nsubject = \"user:{jwt:sub}\"";
-        Rules::read(&file, &format!("{jwt}\n{rule}")).map(Arc::new).expect("valid")
+        Rules::read(&file, &format!("[jwt]\n{ISSUER}{jwt}\n{rule}")).map(Arc::new).expect("valid")
     };
     let token = format!("Bearer {}", include_str!("../tokens/samples/rs256.jwt"));
     let decide = async |rules, trust, token: &str| {
@@ -216,7 +222,7 @@ async fn the_subject_comes_from_the_claims_of_a_token() {
             .expect("it has keys");
         decide(&gate, "GET /", &[("authorization", token)]).await
     };
-    let keys = rules("[jwt]\nkeys = \"keys.pem\"\naudience = \"site\"");
+    let keys = rules("keys = \"keys.pem\"");
     let forged = token.replace("eyJzdWIiOiJhbm4i", "eyJzdWIiOiJib2Ii");
     assert_ne!(forged, token);
     assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, &token).await, GateDecision::Allowed(_)));
@@ -226,8 +232,8 @@ async fn the_subject_comes_from_the_claims_of_a_token() {
     // A token that the gateway verified is trusted; without keys, no other token is.
     assert!(matches!(decide(rules(""), Trust::Gateway, &token).await, GateDecision::Allowed(_)));
     let refused = Gate::new(FixedDecider::default(), rules(""), Trust::Verify, DECISION_TIMEOUT).expect_err("no keys");
-    assert_eq!(refused.position, Some((2, 1)), "{refused}");
-    let address = rules("[jwt]\nkeys = \"https://id.example/jwks\"");
+    assert_eq!(refused.position, Some((5, 1)), "{refused}");
+    let address = rules("keys = \"https://id.example/jwks\"");
     let refused =
         Gate::new(FixedDecider::default(), address, Trust::Verify, DECISION_TIMEOUT).expect_err("nobody fetches keys");
     assert!(refused.message.contains("must be a file"), "{refused}");
@@ -277,6 +283,8 @@ fn rules_file_errors_have_line_and_column() {
 #[tokio::test]
 async fn a_rule_can_have_the_names_of_openfgas_models() {
     const TEXT: &str = r#"
+trusted_headers = ["x-team"]
+
 [actions]
 read = "can-view"
 
@@ -306,6 +314,8 @@ expect = "Document:7#can-view@Team:eng#Member"
 #[test]
 fn tests_in_a_rules_file_accept_full_request_lines_and_nested_claims() {
     const TEXT: &str = r#"
+jwt = { issuer = "https://id.example", audience = "site" }
+
 [[rule]]
 path = "/a/{id}"
 resource = "order:{id}"
@@ -323,34 +333,37 @@ expect = "order:1#view@user:r-16"
 }
 
 #[test]
-fn trusted_headers_restricts_the_headers_for_subject_and_context() {
+fn no_file_trusts_an_unlisted_header_or_a_token_without_issuer_and_audience() {
     const RULE: &str = "[[rule]]\npath = \"/a\"\nresource = \"site:main\"\npermission = \"view\"\n";
     let trusted = "trusted_headers = [\"X-User\"]\n";
-    for (top, rule, position) in [
-        ("subject = \"user:{header:x-service}\"\n", "", "2:11: "),
-        ("", "subject = \"service:{header:x-service}\"\n", "6:11: "),
-        ("subject = \"user:a\"\n", "context = { address = \"{header:x-real-ip}\" }\n", "7:23: "),
-        ("", "subject = \"user:{jwt:sub}\"\n", "2:1: "),
-        ("", "subject = \"user:a\"\n[jwt]\nkeys = \"k\"\n", "7:1: "),
+    let by_token = |jwt: &str| format!("subject = \"user:{{jwt:sub}}\"\n{jwt}");
+    for (top, rule, position, missing) in [
+        ("subject = \"user:{header:x-service}\"\n", String::new(), "2:11: ", "`trusted_headers`"),
+        ("", "subject = \"service:{header:x-service}\"\n".to_owned(), "6:11: ", "`trusted_headers`"),
+        (
+            "subject = \"user:a\"\n",
+            "context = { address = \"{header:x-real-ip}\" }\n".to_owned(),
+            "7:23: ",
+            "`trusted_headers`",
+        ),
+        ("", by_token(""), "2:1: ", "`issuer` and `audience` are"),
+        ("", by_token("[jwt]\nkeys = \"k\"\nissuer = \"i\"\n"), "7:1: ", "`audience` is"),
+        ("", by_token("[jwt]\nkeys = \"k\"\naudience = \"a\"\n"), "7:1: ", "`issuer` is"),
+        ("", by_token("[jwt]\ndiscovery = true\naudience = \"a\"\n"), "7:1: ", "`issuer` is"),
     ] {
-        let text = format!("{trusted}{top}{RULE}{rule}");
-        let error = Rules::read("map.toml", &text).expect_err(&text).to_string();
-        assert!(error.starts_with(&format!("map.toml:{position}")), "{text}\n→ {error}");
-        assert!(error.contains("`trusted_headers`") || error.contains("`audience`"), "{error}");
-        // The same file without the key works, and each such line is named.
-        let old = Rules::read("map.toml", &text.replace(trusted, "\n")).expect("valid as before");
-        let lines: Vec<_> = old.warnings().iter().map(|warning| (warning.line, warning.kind)).collect();
-        let kind =
-            if error.contains("audience") { RuleWarningKind::NoAudience } else { RuleWarningKind::UntrustedHeader };
-        let line = position.split(':').next().and_then(|line| line.parse().ok()).expect("a line");
-        let is_used = !rule.contains("[jwt]");
-        assert_eq!(lines, if is_used { vec![(line, kind)] } else { Vec::new() }, "{text}");
+        for first_line in [trusted, "\n"] {
+            let text = format!("{first_line}{top}{RULE}{rule}");
+            let error = Rules::read("map.toml", &text).expect_err(&text).to_string();
+            assert!(error.starts_with(&format!("map.toml:{position}")) && error.contains(missing), "{text}\n→ {error}");
+        }
     }
+    let tokens = Rules::read("map.toml", &format!("{RULE}{}", by_token(&format!("[jwt]\n{ISSUER}")))).expect("valid");
+    assert_eq!(tokens.jwt().types, quorate_tokens::JwtSettings::usual_types());
     // A resource and a zookie give nobody another name.
     let fine =
         "subject = \"user:{header:x-user}\"\nresource = \"site:{header:x-site}\"\nzookie = \"{header:x-zookie}\"\n";
     let text = format!("{trusted}{}{fine}", RULE.replace("resource = \"site:main\"\n", ""));
-    assert_eq!(Rules::read("map.toml", &text).expect("valid").warnings(), []);
+    Rules::read("map.toml", &text).expect("valid");
 }
 
 #[test]
@@ -405,18 +418,14 @@ async fn a_header_that_applications_read_as_another_one_is_refused() {
     for (name, passes) in [
         ("x_quorate_subject", false),
         ("x.quorate-zookie", false),
-        ("x_user", true),
+        ("x_user", false),
+        ("x_http_method_override", false),
         ("x_request_id", true),
         ("x-quorate-subject", true),
     ] {
         let decision = decide(&fixed, "GET /orders/7", &[("x-user", "ann"), (name, "bob")]).await;
         assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{name}: {decision:?}");
     }
-    let rules = RULES.replace("subject =", "trusted_headers = [\"x-user\"]\nsubject =");
-    let rules = Arc::new(Rules::read("rules.toml", &rules).expect("valid"));
-    let strict = Gate::new(FixedDecider::allowing(&["order:7#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
-    let decision = decide(&strict.expect("valid"), "GET /orders/7", &[("x-user", "ann"), ("x_user", "bob")]).await;
-    assert!(matches!(decision, GateDecision::Denied(_)), "{decision:?}");
 }
 
 #[tokio::test]
@@ -461,12 +470,15 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
     let directory = tempfile::tempdir().expect("a directory");
     let signer = Signer::generate();
     std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
-    let text = "subject = \"user:{jwt:sub}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\n\
-                [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n";
-    let rules = Arc::new(Rules::read(&directory.path().join("rules.toml").display().to_string(), text).expect("valid"));
+    let text = format!(
+        "subject = \"user:{{jwt:sub}}\"\n[jwt]\n{ISSUER}keys = \"jwks.json\"\ncookie = \"token\"\n\
+         [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n"
+    );
+    let rules =
+        Arc::new(Rules::read(&directory.path().join("rules.toml").display().to_string(), &text).expect("valid"));
     let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
     let gate = gate.expect("it has keys");
-    let token = signer.token(&serde_json::json!({ "sub": "ann" }));
+    let token = token_of_ann(&signer);
     let cookie = format!("a=b; token={token}");
     let twice = format!("token=x; token={token}");
     let header = format!("Bearer {token}");
@@ -552,7 +564,7 @@ async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
     let directory = tempfile::tempdir().expect("a directory");
     let signer = Signer::generate();
     std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
-    let token = signer.token(&serde_json::json!({ "sub": "ann" }));
+    let token = token_of_ann(&signer);
     // Whether the token counts if the edge verifies it, and if the gateway does.
     for (name, value, expected) in [
         ("authorization", "Bearer $", [true, true]),
@@ -581,7 +593,7 @@ async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
     ] {
         let header = if name == "cookie" { "authorization" } else { name };
         let text = format!(
-            "subject = \"user:{{jwt:sub}}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\nheader = \"{header}\"\n\
+            "subject = \"user:{{jwt:sub}}\"\n[jwt]\n{ISSUER}keys = \"jwks.json\"\ncookie = \"token\"\nheader = \"{header}\"\n\
              [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n"
         );
         let rules =
@@ -593,4 +605,35 @@ async fn a_token_that_only_the_gateway_verifies_needs_its_exact_spelling() {
             assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{trust:?} {name}: {value}: {decision:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn an_id_with_two_spellings_is_refused_until_the_rules_choose_one() {
+    let allowed = ["order:7#view@user:uid=tom", "order:7#view@user:a=3D41=40b", "order:YQ=3D=3D#view@user:ann"];
+    let decisions = async |setting: &str, fixed: FixedDecider| {
+        let rules = Arc::new(Rules::read("rules.toml", &format!("{setting}{RULES}")).expect("valid"));
+        let gate = Gate::new(fixed, rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
+        let mut found = Vec::new();
+        for (request, user) in
+            [("GET /orders/7", "uid=tom"), ("GET /orders/YQ%3D%3D", "ann"), ("GET /orders/7", "a=41@b")]
+        {
+            found.push(match decide(&gate, request, &[("x-user", user)]).await {
+                GateDecision::Allowed(grant) => {
+                    granted(&grant).next().expect("the decision").1.to_str().expect("text").to_owned()
+                }
+                GateDecision::AmbiguousId(why) if why.contains("id_escaping") => "refused".to_owned(),
+                GateDecision::Denied(_) => "denied".to_owned(),
+                other => panic!("{request} by {user}: {other:?}"),
+            });
+        }
+        found.join(" ")
+    };
+    let fixed = || FixedDecider::allowing(&allowed);
+    assert_eq!(decisions("", fixed()).await, "refused refused allowed");
+    assert_eq!(decisions("id_escaping = \"minimal\"", fixed()).await, "allowed denied allowed");
+    assert_eq!(decisions("id_escaping = \"full\"", fixed()).await, "denied allowed allowed");
+    assert_eq!(decisions("", FixedDecider { is_openfga: true, ..fixed() }).await, "allowed denied denied");
+    let in_mode = |mode| FixedDecider { mode: Some(mode), ..fixed() };
+    assert_eq!(decisions("", in_mode(EnforcementMode::Shadow)).await, "shadow-denied shadow-denied shadow-allowed");
+    assert_eq!(decisions("", in_mode(EnforcementMode::Off)).await, "off off off");
 }

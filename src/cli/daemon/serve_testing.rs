@@ -58,8 +58,9 @@ pub struct ServeTestingArgs {
     /// all [default: none]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = parse_origin)]
     gateway_allowed_origins: Vec<String>,
-    /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal
-    #[arg(long, value_name = "VARIANT", default_value_t = IdEscaping::Minimal)]
+    /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal; while unset, ids on which the
+    /// two differ are refused
+    #[arg(long, value_name = "VARIANT", default_value_t = IdEscaping::Unset)]
     gateway_id_escaping: IdEscaping,
     /// Files with the schema and the relationships that each key begins with, separated by commas; STORE=FILE for a named
     /// store [default: none]

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Language, ObjectRef};
+use super::{Language, NameError, ObjectRef};
 
 /// A variant of escaping. In both, a byte that ids cannot have becomes `=` and two upper-case hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -16,12 +16,24 @@ use super::{Language, ObjectRef};
 pub enum IdEscaping {
     /// Escapes every `=`: `uid=tom` is `uid=3Dtom`. Connectors and `--escape` use it.
     Full,
-    /// Escapes `=` only before two such digits, so that most ids in base64 do not change. The default of gateways and AuthZEN.
-    #[default]
+    /// Escapes `=` only before two such digits, so that most ids in base64 do not change.
     Minimal,
+    /// No variant is chosen: the default of gateways and AuthZEN. Escapes as `Minimal` does, but [`Self::require_one_spelling`]
+    /// refuses a text on which the variants differ.
+    #[default]
+    Unset,
 }
 
 impl IdEscaping {
+    /// Refuses `text` if it has two spellings and none is chosen: a ban under the other spelling would be missed.
+    pub fn require_one_spelling(self, text: &str) -> Result<(), NameError> {
+        const RULE: &str = "its = has two spellings, and the setting `id_escaping` does not say which one is stored; set \
+                            `gateway.id_escaping` on nodes, and `id_escaping` in an edge's rules, to \"full\" for the ids of \
+                            connectors, --escape and the packages, or to \"minimal\" for ids that keep their =";
+        let differs = || text.contains('=') && Self::Full.escape(text) != Self::Minimal.escape(text);
+        if self == Self::Unset && differs() { Err(NameError::new("id", text, RULE)) } else { Ok(()) }
+    }
+
     /// `text` as an id can have it.
     pub fn escape(self, text: &str) -> String {
         let mut id = String::with_capacity(text.len());
@@ -29,15 +41,15 @@ impl IdEscaping {
         id
     }
 
-    /// The text of which this variant makes `id`, if there is one.
+    /// The text of which this variant makes `id`, if there is one. `Unset` reads the ids of both variants.
     pub fn unescape(self, id: &str) -> Option<String> {
-        decode(id).filter(|text| self.escape(text) == id)
+        decode(id).filter(|text| self.escape(text) == id || (self == Self::Unset && Self::Full.escape(text) == id))
     }
 
     fn append(self, text: &str, to: &mut String) {
         let bytes = text.as_bytes();
         for (at, &byte) in bytes.iter().enumerate() {
-            if is_unescaped(byte) || (byte == b'=' && self == Self::Minimal && escaped_byte(&bytes[at..]).is_none()) {
+            if is_unescaped(byte) || (byte == b'=' && self != Self::Full && escaped_byte(&bytes[at..]).is_none()) {
                 to.push(char::from(byte));
             } else {
                 write!(to, "={byte:02X}").expect("a string takes everything");
@@ -53,6 +65,7 @@ impl FromStr for IdEscaping {
         match text {
             "full" => Ok(Self::Full),
             "minimal" => Ok(Self::Minimal),
+            "unset" => Ok(Self::Unset),
             _ => Err("write full or minimal"),
         }
     }
@@ -63,6 +76,7 @@ impl fmt::Display for IdEscaping {
         f.write_str(match self {
             Self::Full => "full",
             Self::Minimal => "minimal",
+            Self::Unset => "unset",
         })
     }
 }
@@ -116,7 +130,8 @@ pub fn spelling_warning(object: &ObjectRef) -> Option<String> {
     let own = if variant == IdEscaping::Full { IdEscaping::Minimal } else { IdEscaping::Full };
     Some(format!(
         "gateways and AuthZEN with the id escaping `{variant}` know {object} as {other}, and miss its grants and bans; if you \
-         use them, set `id_escaping` to `{own}` in their rules, and `gateway.id_escaping` on nodes (the default is `minimal`)"
+         use them, set `id_escaping` to `{own}` in their rules, and `gateway.id_escaping` on nodes; without that setting, they \
+         refuse this id"
     ))
 }
 
@@ -168,6 +183,8 @@ mod tests {
             assert_eq!([IdEscaping::Full.escape(text), IdEscaping::Minimal.escape(text)], [full, minimal]);
             let expected = [minimal, full].map(|id| (full != minimal).then_some(id.to_owned()));
             assert_eq!([other(full), other(minimal)], expected, "{text}");
+            assert_eq!(IdEscaping::Unset.require_one_spelling(text).is_ok(), full == minimal, "{text}");
+            assert!([full, minimal].iter().all(|id| IdEscaping::Unset.unescape(id).as_deref() == Some(text)), "{text}");
         }
         // No variant makes these.
         assert_eq!(["=41=", "=FF=", "a=b=3Dc"].map(other), [None, None, None]);

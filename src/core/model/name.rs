@@ -32,7 +32,7 @@ pub struct NameError {
 }
 
 impl NameError {
-    fn new(kind: &'static str, text: &str, rule: &'static str) -> Self {
+    pub(super) fn new(kind: &'static str, text: &str, rule: &'static str) -> Self {
         let text = text.chars().take(SHOWN_CHARACTERS).collect();
         Self { kind, text, rule }
     }

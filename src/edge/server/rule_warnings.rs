@@ -1,6 +1,6 @@
-//! Logs warnings about an edge's gateway rules, which map HTTP requests to checks: problems in the rules file itself,
-//! and types or permissions that the active schema lacks. A rule that checks a missing permission refuses everybody,
-//! which looks like an ordinary denial, so operators must be warned.
+//! Logs warnings about an edge's gateway rules, which map HTTP requests to checks: the types or permissions that the
+//! active schema lacks. A rule that checks a missing permission refuses everybody, which looks like an ordinary denial, so
+//! operators must be warned.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,15 +17,10 @@ pub(super) struct WatchedRules {
 }
 
 impl WatchedRules {
-    /// The current warnings, in the order of the lines. While the edge loads, they are those of the file alone.
+    /// The current warnings, in the order of the lines. While the edge loads, there are none.
     pub(super) fn warnings(&self) -> Vec<RuleWarning> {
         let Some(rules) = self.rules.as_ref().map(|rules| rules.rules()) else { return Vec::new() };
-        let mut found = rules.warnings().to_vec();
-        if let Some(state) = &*self.shared.state.load() {
-            found.extend(rules.missing(&state.schemas()));
-        }
-        found.sort();
-        found
+        self.shared.state.load().as_ref().map_or_else(Vec::new, |state| rules.missing(&state.schemas()))
     }
 }
 

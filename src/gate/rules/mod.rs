@@ -4,6 +4,7 @@
 //!
 //! ```toml
 //! subject = "user:{jwt:sub}"
+//! jwt = { keys = "jwks.json", issuer = "https://id.example.com", audience = "shop" }
 //!
 //! [[rule]]
 //! path = "/orders/{order}"
@@ -21,10 +22,11 @@ mod request_host;
 mod request_path;
 mod rule;
 mod rule_set;
+mod spellings;
 mod template;
 mod toml_table;
 
 pub use rule::RuleResult;
-pub use rule_set::{RuleWarning, RuleWarningKind, Rules, request_line};
+pub use rule_set::{Explained, RuleWarning, RuleWarningKind, Rules, request_line};
 pub(crate) use template::{Claims, single};
 pub use toml_table::MappingError;

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::request_path::part_name;
+
 /// The paths to which a rule applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
@@ -99,6 +101,50 @@ impl Pattern {
         }
         Some(named)
     }
+
+    /// `path` with the fixed parts and the final slash of this pattern, if an application could take the two for one path.
+    pub(super) fn respell(&self, path: &[String]) -> Option<Vec<String>> {
+        let text = |at: usize| path.get(at).map_or("", String::as_str);
+        let mut rest = path.get(self.parts.len()..).unwrap_or_default();
+        let fits = |(at, part): (usize, &Part)| match part {
+            Part::Literal(literal) => resembles(text(at), literal),
+            Part::Any(_) => !text(at).is_empty(),
+        };
+        if !self.parts.iter().enumerate().all(fits) {
+            return None;
+        }
+        if self.rest == Rest::Nothing {
+            if !rest.iter().all(|part| resembles(part, "")) {
+                return None;
+            }
+            rest = &[];
+        }
+        let parts = self.parts.iter().enumerate().map(|(at, part)| match part {
+            Part::Literal(literal) => literal.clone(),
+            Part::Any(_) => text(at).to_owned(),
+        });
+        Some(parts.chain(rest.iter().cloned()).collect())
+    }
+
+    /// Whether this pattern fixes a part of the path, or its end, that `other` leaves open. A final slash is no such part.
+    pub(super) fn is_narrower_than(&self, other: &Self) -> bool {
+        let is_narrower = |(at, part): (usize, &Part)| match (part, other.parts.get(at)) {
+            (Part::Literal(literal), None | Some(Part::Any(_))) => !literal.is_empty(),
+            (Part::Any(_), None) => true,
+            (Part::Literal(_), Some(Part::Literal(_))) | (Part::Any(_), Some(_)) => false,
+        };
+        (self.rest == Rest::Nothing && other.rest != Rest::Nothing) || self.parts.iter().enumerate().any(is_narrower)
+    }
+}
+
+/// Whether an application could take the part `text` of a path for `literal`. Routers ignore the case, Java's servers drop
+/// parameters, and Windows drops final dots and spaces.
+fn resembles(text: &str, literal: &str) -> bool {
+    // Through both cases, so that ſ is s, and the Kelvin sign is k. İ in lower case is i with a combining dot.
+    fn folded(text: &str) -> impl Iterator<Item = char> {
+        text.chars().flat_map(char::to_lowercase).flat_map(char::to_uppercase).filter(|c| *c != '\u{307}')
+    }
+    [text, part_name(text).trim_end_matches(['.', ' '])].into_iter().any(|text| folded(text).eq(folded(literal)))
 }
 
 /// The hosts to which a rule applies: `shop.example.com`, `*.example.com`, `{tenant}.example.com`.

@@ -11,7 +11,7 @@ pub(crate) enum AmbiguousPath {
     NoPath,
     /// `%` without two hexadecimal digits, bytes that are not UTF-8, control characters, `#`.
     Broken,
-    /// `//`.
+    /// `//`, or `/;x/`.
     Empty,
     /// `.` or `..`.
     Dots,
@@ -51,10 +51,21 @@ pub(crate) fn parts(target: &str, lenient: bool) -> Result<Vec<String>, Ambiguou
     parts.iter().enumerate().map(part).collect()
 }
 
+/// The path of `target` without the parameters of its parts, if it has any: Java's servers read `/a;x/b` as `/a/b`.
+pub(super) fn without_parameters(target: &str) -> Option<String> {
+    let path = target.split_once('?').map_or(target, |(path, _)| path);
+    path.contains(';').then(|| path.split('/').map(part_name).collect::<Vec<_>>().join("/"))
+}
+
+/// A part of a path up to its parameters.
+pub(super) fn part_name(part: &str) -> &str {
+    part.split_once(';').map_or(part, |(name, _)| name)
+}
+
 fn ambiguity(part: &str, is_last: bool) -> Option<AmbiguousPath> {
     // Some servers treat `..;x` as `..`.
-    let name = part.split(';').next().unwrap_or_default();
-    if part.is_empty() && !is_last {
+    let name = part_name(part);
+    if name.is_empty() && !is_last {
         Some(AmbiguousPath::Empty)
     } else if name == "." || name == ".." {
         Some(AmbiguousPath::Dots)
@@ -123,6 +134,7 @@ mod tests {
         for (target, odd) in [
             ("//secret", AmbiguousPath::Empty),
             ("/a//secret", AmbiguousPath::Empty),
+            ("/a/;x/secret", AmbiguousPath::Empty),
             ("/a/../secret", AmbiguousPath::Dots),
             ("/a/./secret", AmbiguousPath::Dots),
             ("/a/%2e%2E/secret", AmbiguousPath::Dots),

@@ -21,8 +21,8 @@ pub(super) struct Defaults {
     pub(super) subject: Option<Placed<String>>,
     pub(super) freshness: Freshness,
     pub(super) id_escaping: IdEscaping,
-    /// The headers that the gateway sets or removes; `None` in a file that does not say so.
-    pub(super) trusted: Option<Vec<HeaderName>>,
+    /// The headers that the gateway sets or removes.
+    pub(super) trusted: Vec<HeaderName>,
 }
 
 /// The request that a rule is looked for.
@@ -51,7 +51,7 @@ pub(crate) struct Rule {
     pub(super) at: usize,
     /// The path as it was written.
     pub(crate) path: String,
-    pattern: Pattern,
+    pub(super) pattern: Pattern,
     /// `None` for every host.
     host: Option<HostPattern>,
     access: Access,
@@ -72,8 +72,6 @@ struct QueryTemplate {
     freshness: Freshness,
     zookie: Option<Template>,
     context: Vec<(String, Template)>,
-    /// The templates for the subject and the caveat context, though a client may send it; each with the offset of the text.
-    untrusted: Vec<(usize, HeaderName)>,
 }
 
 #[derive(Debug, Clone)]
@@ -138,18 +136,27 @@ impl Rule {
         found
     }
 
-    fn find_exactly(&self, request: RequestTarget<'_>) -> RuleMatch {
-        let RequestTarget { method, host, path } = request;
+    /// Whether the rule is for this method.
+    pub(super) fn takes(&self, method: &str) -> bool {
         let takes =
             |methods: &Option<Vec<String>>| methods.as_ref().is_none_or(|all| all.iter().any(|one| one == method));
-        let is_for = match &self.access {
+        match &self.access {
             Access::Open(methods) => takes(methods),
             Access::Asked(asked) => match &asked.permission {
                 Permission::Of(methods, _) => takes(methods),
                 Permission::By(permissions) => permissions.contains_key(method),
             },
-        };
-        let Some(mut named) = self.pattern.find(path).filter(|_| is_for) else { return RuleMatch::No };
+        }
+    }
+
+    /// Whether the rule names a host or a part of the path that `other` leaves open.
+    pub(super) fn is_narrower_than(&self, other: &Self) -> bool {
+        (self.host.is_some() && other.host.is_none()) || self.pattern.is_narrower_than(&other.pattern)
+    }
+
+    fn find_exactly(&self, request: RequestTarget<'_>) -> RuleMatch {
+        let RequestTarget { method, host, path } = request;
+        let Some(mut named) = self.pattern.find(path).filter(|_| self.takes(method)) else { return RuleMatch::No };
         match (&self.host, host) {
             (None, _) => RuleMatch::Yes(named),
             (Some(_), None) => RuleMatch::HostUnknown,
@@ -158,14 +165,6 @@ impl Rule {
                 named.extend(of_host);
                 RuleMatch::Yes(named)
             }),
-        }
-    }
-
-    /// The headers that say who asks or fill the context, though a client may send them; each with the offset of the text.
-    pub(super) fn untrusted(&self) -> &[(usize, HeaderName)] {
-        match &self.access {
-            Access::Open(_) => &[],
-            Access::Asked(asked) => &asked.untrusted,
         }
     }
 
@@ -295,11 +294,9 @@ impl QueryTemplate {
         let reference = Reference::parse(&subject, names, defaults.id_escaping)?;
         let read = reference.headers().map(|header| (subject.at, header));
         let read = read.chain(context.iter().flat_map(|(_, text, at)| text.headers().map(|header| (*at, header))));
-        let untrusted = read.map(|(at, header)| (at, header.clone())).collect();
-        let untrusted = untrusted_headers(untrusted, defaults.trusted.as_deref())?;
+        require_trusted(read, &defaults.trusted)?;
         let asked = Self {
             subject: reference,
-            untrusted,
             permission,
             freshness: freshness(table.text("consistency")?)?.unwrap_or_else(|| defaults.freshness.clone()),
             zookie: table.text("zookie")?.as_ref().map(template).transpose()?,
@@ -314,15 +311,13 @@ impl QueryTemplate {
     }
 }
 
-/// Those of `read`, with the offsets of their texts, that a client may send. In a file that names the trusted ones, such a
-/// header is an error.
-fn untrusted_headers(
-    read: Vec<(usize, HeaderName)>,
-    trusted: Option<&[HeaderName]>,
-) -> Result<Vec<(usize, HeaderName)>, SpannedError> {
-    let Some(trusted) = trusted else { return Ok(read) };
-    match read.into_iter().find(|(_, header)| !trusted.contains(header)) {
-        None => Ok(Vec::new()),
+/// Refuses a header that a client may send. `read` has the headers for the subject and the context, with the offsets of their texts.
+fn require_trusted<'h>(
+    mut read: impl Iterator<Item = (usize, &'h HeaderName)>,
+    trusted: &[HeaderName],
+) -> Result<(), SpannedError> {
+    match read.find(|(_, header)| !trusted.contains(header)) {
+        None => Ok(()),
         Some((at, header)) => Err(SpannedError::new(
             at,
             format!(

@@ -1,23 +1,25 @@
 //! Parses a file of gateway rules, which map HTTP requests to permission checks, and runs the tests in the file. The
-//! first rule that matches a request applies.
+//! first rule that matches a request applies, and so do the rules that the request resembles.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_core::model::{IdEscaping, RelationName, TypeName};
+use quorate_core::model::{IdEscaping, Language, NameError, RelationName, TypeName};
 use quorate_core::schema::Schema;
-use quorate_core::text_encoding::line_and_column;
 use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
 
 use super::request_host::host_name;
-use super::request_path::parts;
+use super::request_path::{parts, without_parameters};
 use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, freshness, relation};
+use super::spellings::{ChosenRule, first_match, resembled};
 use super::template::{Claims, RequestValues};
-use super::toml_table::{MappingError, Placed, SpannedError, Table, header_name, read_jwt_settings};
+use super::toml_table::{
+    MappingError, Placed, SpannedError, Table, header_name, read_jwt_settings, require_issuer_and_audience,
+};
 use crate::authzen::Actions;
 
 /// The rules of a mapping file.
@@ -29,7 +31,7 @@ pub struct Rules {
     lines: Vec<usize>,
     /// The headers that the gateway sets or removes.
     trusted: Vec<HeaderName>,
-    lenient: bool,
+    allows_odd_paths: bool,
     actions: Actions,
     jwt: JwtSettings,
     /// Not a field of `JwtSettings`, where it would break the struct literals of users of `quorate-edge`.
@@ -38,7 +40,31 @@ pub struct Rules {
     first_claim: Option<usize>,
     /// The line of each permission in `[actions]`.
     action_lines: Vec<(RelationName, usize)>,
-    warnings: Vec<RuleWarning>,
+}
+
+/// The meaning of a request, and the rule for it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explained {
+    /// The query, or why there is none.
+    pub mapped: RuleResult,
+    /// The path of the rule, and the line where the rule begins; `None` if no rule matches the request.
+    pub rule: Option<(String, usize)>,
+    /// The resource type of the rule, if it has one.
+    pub resource_type: Option<TypeName>,
+    /// What the request must pass too, since an application could take it for another request. These have no list of their own.
+    pub resembled: Vec<Explained>,
+}
+
+impl Explained {
+    /// A request that no rule can decide, and that is refused in every mode.
+    fn refused(why: String) -> Self {
+        Self { mapped: RuleResult::Refused(why), rule: None, resource_type: None, resembled: Vec::new() }
+    }
+
+    /// This result, and those of the resembled rules.
+    pub fn all(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.resembled)
+    }
 }
 
 /// Something in a mapping file that works, but hardly as its author wants.
@@ -62,21 +88,15 @@ impl fmt::Display for RuleWarning {
 /// The kind of a [`RuleWarning`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RuleWarningKind {
-    /// A header that a client may send says who asks, or fills the context.
-    UntrustedHeader,
-    /// Tokens for other applications are accepted.
-    NoAudience,
     /// The schema lacks what is asked for, so everybody is refused.
     MissingInSchema,
 }
 
 impl RuleWarningKind {
-    pub const ALL: [Self; 3] = [Self::UntrustedHeader, Self::NoAudience, Self::MissingInSchema];
+    pub const ALL: [Self; 1] = [Self::MissingInSchema];
 
     pub fn name(self) -> &'static str {
         match self {
-            Self::UntrustedHeader => "untrusted_header",
-            Self::NoAudience => "no_audience",
             Self::MissingInSchema => "missing_in_schema",
         }
     }
@@ -91,18 +111,18 @@ impl Rules {
             let host = example.headers.get(HOST).and_then(|host| host.to_str().ok());
             let method = example.method.as_str();
             let target = example.target.as_str();
-            let (mapped, rule) = rules.map(method, target, host, &example.headers, &Claims::new(&find));
-            example.verify(&mapped, rule).map_err(|wrong| wrong.in_file(file, text))?;
+            let explained = rules.map(method, target, host, &example.headers, &Claims::new(&find));
+            example.verify(&explained).map_err(|wrong| wrong.in_file(file, text))?;
         }
         Ok(rules)
     }
 
     fn parse(file: &str, text: &str) -> Result<(Self, Vec<Example>), SpannedError> {
         let mut table = Table::parse(text)?;
-        let trusted = table.texts("trusted_headers")?;
-        let trusted = trusted.map(|all| all.iter().map(header_name).collect::<Result<Vec<_>, _>>()).transpose()?;
+        let trusted = table.texts("trusted_headers")?.unwrap_or_default();
+        let trusted = trusted.iter().map(header_name).collect::<Result<Vec<_>, _>>()?;
         let id_escaping = match table.text("id_escaping")? {
-            None => IdEscaping::Minimal,
+            None => IdEscaping::Unset,
             Some(text) => text
                 .value
                 .parse()
@@ -114,20 +134,20 @@ impl Rules {
             freshness: freshness(table.text("consistency")?)?.unwrap_or_default(),
             trusted,
         };
-        let lenient = match table.text("odd_paths")? {
+        let allows_odd_paths = match table.text("odd_paths")? {
             None => false,
             Some(text) if text.value == "refuse" => false,
             Some(text) if text.value == "allow" => true,
             Some(text) => return Err(SpannedError::new(text.at, "`odd_paths` is either \"refuse\" or \"allow\"")),
         };
-        let line = |at: usize| line_and_column(text, at).0;
+        let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+        let line = |at: usize| line_ends.partition_point(|end| *end < at) + 1;
         let actions = table.named("actions")?.into_iter();
         let actions = actions.map(|(name, permission)| Ok((name, relation(&permission)?, line(permission.at))));
         let actions = actions.collect::<Result<Vec<_>, SpannedError>>()?;
         let tokens = table.table("jwt")?;
-        let is_strict = defaults.trusted.is_some();
         let tokens_at = tokens.as_ref().map(|table| table.at);
-        let (jwt, discovery_proxy) = read_jwt_settings(tokens, is_strict)?;
+        let (jwt, discovery_proxy) = read_jwt_settings(tokens)?;
         let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
         let examples = table.tables("test")?.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;
@@ -135,18 +155,16 @@ impl Rules {
             "subject, trusted_headers, consistency, odd_paths, id_escaping, [actions], [jwt], [[rule]] and [[test]]",
         )?;
         let first_claim = rules.iter().find(|rule| rule.needs_claims()).map(|rule| rule.at);
-        let no_audience = tokens_at.or(first_claim).filter(|_| jwt.audience.is_none());
-        if let (true, Some(at)) = (is_strict, no_audience) {
-            return Err(SpannedError::new(at, NO_AUDIENCE));
+        if let Some(at) = tokens_at.or(first_claim) {
+            require_issuer_and_audience(&jwt, at)?;
         }
         let rules = Self {
             file: file.to_owned(),
             lines: rules.iter().map(|rule| line(rule.at)).collect(),
-            trusted: defaults.trusted.unwrap_or_default(),
-            lenient,
+            trusted: defaults.trusted,
+            allows_odd_paths,
             first_claim: first_claim.map(line),
             action_lines: actions.iter().map(|(_, permission, line)| (permission.clone(), *line)).collect(),
-            warnings: warnings(file, &rules, no_audience.filter(|_| first_claim.is_some()), &line),
             actions: Actions::new(actions.into_iter().map(|(name, permission, _)| (name, permission)).collect())
                 .with_id_escaping(id_escaping),
             jwt,
@@ -156,7 +174,7 @@ impl Rules {
         Ok((rules, examples))
     }
 
-    /// Applies the rules to a request. Also returns the rule that matched, and the line where it begins.
+    /// Applies the rules to a request.
     pub(crate) fn map(
         &self,
         method: &str,
@@ -164,25 +182,59 @@ impl Rules {
         host: Option<&str>,
         headers: &HeaderMap,
         claims: &Claims<'_>,
-    ) -> (RuleResult, Option<(&Rule, usize)>) {
-        let path = match parts(target, self.lenient) {
-            Ok(path) => path,
-            Err(odd) => return (RuleResult::Refused(odd.to_string()), None),
-        };
+    ) -> Explained {
         let host = host.map(host_name);
-        for (rule, line) in self.rules.iter().zip(&self.lines) {
-            let mapped = match rule.find(RequestTarget { method, host, path: &path }) {
-                RuleMatch::No => continue,
-                RuleMatch::Ambiguous(why) => return (RuleResult::Refused(why.to_owned()), None),
-                RuleMatch::Yes(named) => rule.ask(method, &RequestValues { path: &named, headers, claims }),
-                RuleMatch::HostUnknown => RuleResult::Unclear(format!(
-                    "the rule in line {line} is for one host, and the request does not say for which one it is: gateways pass \
-                     that on in X-Original-Host or X-Forwarded-Host, and a [[test]] has it in `headers`"
-                )),
-            };
-            return (mapped, Some((rule, *line)));
+        let apply = |target: &str| {
+            let path = parts(target, self.allows_odd_paths).map_err(|odd| odd.to_string())?;
+            let request = RequestTarget { method, host, path: &path };
+            let exact = first_match(&self.rules, request).ok_or_else(|| self.no_match_reason(&path))?;
+            let others = resembled(&self.rules, request, exact.index).into_iter();
+            let others: Vec<_> = others.map(|other| self.apply(other, headers, claims)).collect();
+            Ok::<_, String>((self.apply(exact, headers, claims), others))
+        };
+        let (mut explained, mut others) = match apply(target) {
+            Ok(applied) => applied,
+            Err(why) => return Explained::refused(why),
+        };
+        // Whoever owns the file `plan;x` must not get the file `plan` from a server that drops parameters.
+        let expects_parameters = self.allows_odd_paths || explained.rule.as_ref().is_some_and(|it| it.0.contains(';'));
+        if let Some(path) = without_parameters(target).filter(|_| !expects_parameters) {
+            match apply(&path) {
+                Ok((first, more)) => others.extend(std::iter::once(first).chain(more)),
+                Err(why) => others.push(Explained::refused(format!("without the parameters after ;, {why}"))),
+            }
         }
-        (RuleResult::Refused(self.no_match_reason(&path)), None)
+        for other in others {
+            let is_known =
+                explained.all().any(|it| it.mapped == other.mapped && it.resource_type == other.resource_type);
+            if !is_known && other.mapped != RuleResult::Open {
+                explained.resembled.push(other);
+            }
+        }
+        explained
+    }
+
+    fn apply(&self, chosen: ChosenRule, headers: &HeaderMap, claims: &Claims<'_>) -> Explained {
+        let (rule, line) = (&self.rules[chosen.index], self.lines[chosen.index]);
+        let mapped = match chosen.found {
+            RuleMatch::No => return Explained::refused("no rule matches this request".to_owned()),
+            RuleMatch::Ambiguous(why) => return Explained::refused(why.to_owned()),
+            RuleMatch::Yes(named) => rule.ask(&chosen.method, &RequestValues { path: &named, headers, claims }),
+            RuleMatch::HostUnknown => RuleResult::Unclear(format!(
+                "the rule in line {line} is for one host, and the request does not say for which one it is: gateways pass \
+                 that on in X-Original-Host or X-Forwarded-Host, and a [[test]] has it in `headers`"
+            )),
+        };
+        let resource_type = rule.resource_type().cloned();
+        Explained { mapped, rule: Some((rule.path.clone(), line)), resource_type, resembled: Vec::new() }
+    }
+
+    /// Refuses a request whose queries a store in SpiceDB's language would refuse, since `id_escaping` is not set.
+    pub fn require_one_spelling(&self, explained: &Explained) -> Result<(), NameError> {
+        explained.all().try_for_each(|it| match &it.mapped {
+            RuleResult::Query { item, .. } => self.actions.ids(Language::Spicedb).require_one_spelling_in(item),
+            RuleResult::Open | RuleResult::Anonymous(_) | RuleResult::Refused(_) | RuleResult::Unclear(_) => Ok(()),
+        })
     }
 
     /// Why no rule applies to a request with this path.
@@ -200,14 +252,9 @@ impl Rules {
         self.rules.iter().flat_map(Rule::asked).collect()
     }
 
-    /// The headers that the gateway sets or removes on every request; empty if the file does not say so.
+    /// The headers that the gateway sets or removes on every request.
     pub(crate) fn trusted_headers(&self) -> &[HeaderName] {
         &self.trusted
-    }
-
-    /// What works, but hardly as its author wants, in the order of the lines.
-    pub fn warnings(&self) -> &[RuleWarning] {
-        &self.warnings
     }
 
     /// What the rules ask for and none of `schemas`, has: everybody is refused there.
@@ -259,31 +306,6 @@ impl Rules {
     }
 }
 
-const NO_AUDIENCE: &str = "`audience` is missing in [jwt]: without it, a token that was made for another application is \
-                           accepted here; name what `aud` says in tokens for this one";
-
-/// What weakens these rules. `no_audience` is the offset of the table or the rule that lacks it.
-fn warnings(file: &str, rules: &[Rule], no_audience: Option<usize>, line: &dyn Fn(usize) -> usize) -> Vec<RuleWarning> {
-    let header = |(at, header): &(usize, HeaderName)| RuleWarning {
-        file: file.to_owned(),
-        line: line(*at),
-        kind: RuleWarningKind::UntrustedHeader,
-        message: format!(
-            "{{header:{header}}} says who asks or where from, and any client can send it unless the gateway sets or removes \
-             it on every request; if it does, name it in `trusted_headers`"
-        ),
-    };
-    // The default subject stands in one line, and counts once.
-    let mut found: BTreeSet<RuleWarning> = rules.iter().flat_map(Rule::untrusted).map(header).collect();
-    found.extend(no_audience.map(|at| RuleWarning {
-        file: file.to_owned(),
-        line: line(at),
-        kind: RuleWarningKind::NoAudience,
-        message: NO_AUDIENCE.to_owned(),
-    }));
-    found.into_iter().collect()
-}
-
 // `[[test]]`: a request, and the expected query.
 
 /// A request with its expected query.
@@ -320,20 +342,26 @@ impl Example {
         self.claims.clone().ok_or_else(|| "the test has no claims".to_owned())
     }
 
-    /// Compares `mapped`, which the rules made of the request, with the expected query. `rule` is the one that
-    /// matched, with the line where it begins.
-    pub(super) fn verify(&self, mapped: &RuleResult, rule: Option<(&Rule, usize)>) -> Result<(), SpannedError> {
-        let (found, why) = match mapped {
-            RuleResult::Open => ("open".to_owned(), ""),
-            RuleResult::Query { item, .. } => (format!("{}#{}@{}", item.resource, item.permission, item.subject), ""),
-            RuleResult::Anonymous(why) => ("anonymous".to_owned(), why.as_str()),
-            RuleResult::Refused(why) => ("refused".to_owned(), why.as_str()),
-            RuleResult::Unclear(why) => ("unclear".to_owned(), why.as_str()),
-        };
+    /// Compares what the rules made of the request with the expected query. Several queries are joined by ` and `.
+    pub(super) fn verify(&self, explained: &Explained) -> Result<(), SpannedError> {
+        let mut queries = Vec::new();
+        let refusal = explained.all().find_map(|it| match &it.mapped {
+            RuleResult::Open => None,
+            RuleResult::Query { item, .. } => {
+                queries.push(format!("{}#{}@{}", item.resource, item.permission, item.subject));
+                None
+            }
+            RuleResult::Anonymous(why) => Some(("anonymous".to_owned(), why.as_str(), it)),
+            RuleResult::Refused(why) => Some(("refused".to_owned(), why.as_str(), it)),
+            RuleResult::Unclear(why) => Some(("unclear".to_owned(), why.as_str(), it)),
+        });
+        let passing = if queries.is_empty() { "open".to_owned() } else { queries.join(" and ") };
+        let (found, why, deciding) = refusal.unwrap_or((passing, "", explained));
         if found == self.expected.value {
             return Ok(());
         }
-        let by = rule.map_or_else(String::new, |(rule, line)| format!(" by the rule for {} in line {line}", rule.path));
+        let by = deciding.rule.as_ref().map(|(path, line)| format!(" by the rule for {path} in line {line}"));
+        let by = by.unwrap_or_default();
         let why = if why.is_empty() { String::new() } else { format!(": {why}") };
         let request = format!("{} {}", self.method, self.target);
         Err(SpannedError::new(self.expected.at, format!("this test fails: {request} is {found}{by}{why}")))

@@ -7,12 +7,11 @@
 use std::cell::OnceCell;
 
 use http::{HeaderMap, HeaderName};
-use quorate_core::model::{IdEscaping, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
+use quorate_core::model::{IdEscaping, NameError, ObjectId, ObjectRef, RelationName, SubjectRef, TypeName};
 use serde_json::{Map, Value};
 
 use super::path_pattern::PathValues;
 use super::toml_table::{Placed, SpannedError};
-use crate::id_encoding::IdEncoding;
 
 /// The claims of a request's token, or why there are none. The token is read only if a rule needs it.
 pub(crate) struct Claims<'a> {
@@ -199,7 +198,7 @@ impl Reference {
         let id = Template::parse(id, names).map_err(wrong)?;
         for piece in &id.pieces {
             if let Piece::Text(literal) = piece
-                && !IdEncoding::escaped(escaping).to_id(literal).is_ok_and(|id| id.as_str() == literal)
+                && !ObjectId::new(&escaping.escape(literal)).is_ok_and(|id| id.as_str() == literal)
             {
                 let signs =
                     if escaping == IdEscaping::Full { "/ _ | - + (with full escaping, no =)" } else { "/ _ | - = +" };
@@ -230,7 +229,7 @@ impl Reference {
 
     pub(super) fn fill(&self, given: &RequestValues<'_>) -> Result<SubjectRef, String> {
         let object_id =
-            IdEncoding::escaped(self.escaping).to_id(&self.id.fill(given)?).map_err(|error| error.to_string())?;
+            ObjectId::new(&self.escaping.escape(&self.id.fill(given)?)).map_err(|error| error.to_string())?;
         let object = ObjectRef { object_type: self.object_type.clone(), object_id };
         Ok(SubjectRef { object, relation: self.relation.clone() })
     }

@@ -175,13 +175,9 @@ fn mistyped(at: usize, name: &str, wanted: &str, found: &DeValue<'_>) -> Spanned
 
 /// The settings of `[jwt]`, and the proxy through which keys are discovered.
 ///
-/// With `is_strict`, tokens that say that they are for another purpose are refused even if the file names no type.
-pub(super) fn read_jwt_settings(
-    table: Option<Table<'_>>,
-    is_strict: bool,
-) -> Result<(JwtSettings, Option<Proxy>), SpannedError> {
-    const DISCOVERY: &str = "`discovery` needs `issuer` and `audience`, and takes the place of `keys`";
-    let usual = || if is_strict { JwtSettings::usual_types() } else { Vec::new() };
+/// Tokens that say that they are for another purpose are refused even if the file names no type.
+pub(super) fn read_jwt_settings(table: Option<Table<'_>>) -> Result<(JwtSettings, Option<Proxy>), SpannedError> {
+    let usual = JwtSettings::usual_types;
     let Some(mut table) = table else { return Ok((JwtSettings { types: usual(), ..JwtSettings::default() }, None)) };
     let header = table.text("header")?.map(|header| header_name(&header)).transpose()?;
     let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
@@ -200,11 +196,25 @@ pub(super) fn read_jwt_settings(
         types: text("type")?.map_or_else(usual, |one| vec![token_type(&one)]),
     };
     table.end("keys, discovery, proxy, issuer, audience, header, cookie, algorithm and type")?;
-    let fits = settings.keys.is_none() && settings.issuer.is_some() && settings.audience.is_some();
-    if let Some(flag) = discovery.filter(|_| !fits) {
-        return Err(SpannedError::new(flag.at, DISCOVERY));
+    if let Some(flag) = discovery.filter(|_| settings.keys.is_some()) {
+        return Err(SpannedError::new(flag.at, "`discovery` takes the place of `keys`; remove one of the two"));
     }
     Ok((settings, proxy))
+}
+
+/// Refuses settings under which the tokens of another tenant or application would count. `at` is where tokens are used.
+pub(super) fn require_issuer_and_audience(settings: &JwtSettings, at: usize) -> Result<(), SpannedError> {
+    let missing = match (&settings.issuer, &settings.audience) {
+        (Some(_), Some(_)) => return Ok(()),
+        (None, Some(_)) => "`issuer` is",
+        (Some(_), None) => "`audience` is",
+        (None, None) => "`issuer` and `audience` are",
+    };
+    let message = format!(
+        "{missing} missing in [jwt], so tokens of other tenants or applications would be accepted; name what `iss` and \
+         `aud` say in the tokens for this application"
+    );
+    Err(SpannedError::new(at, message))
 }
 
 fn discovery_proxy(text: &Placed<String>, has_discovery: bool) -> Result<Proxy, SpannedError> {
@@ -283,7 +293,7 @@ mod tests {
     fn a_proxy_is_for_discovery_only() {
         const DISCOVERY: &str = "discovery = true\nissuer = \"https://idp.test\"\naudience = \"app\"\n";
         let read_proxy = |text: &str| {
-            let settings = read_jwt_settings(Some(Table::parse(text).expect("TOML")), false);
+            let settings = read_jwt_settings(Some(Table::parse(text).expect("TOML")));
             settings.map(|(_, proxy)| proxy).map_err(|error| error.message)
         };
         assert_eq!(read_proxy(DISCOVERY), Ok(None));

@@ -85,9 +85,10 @@ section! {
         /// commas; * for all [default: none]
         #[arg(value_name = "ORIGIN", value_delimiter = ',')]
         allowed_origins: Vec<String> = Vec::new(), "gateway-allowed-origins", "QUORATE_GATEWAY_ALLOWED_ORIGINS";
-        /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal [default: minimal]
+        /// How AuthZEN escapes = in ids: full (always, as connectors and --escape do) or minimal; while unset, ids on which
+        /// the two differ are refused [default: unset]
         #[arg(value_name = "VARIANT")]
-        id_escaping: IdEscaping = IdEscaping::Minimal, "gateway-id-escaping", "QUORATE_GATEWAY_ID_ESCAPING";
+        id_escaping: IdEscaping = IdEscaping::Unset, "gateway-id-escaping", "QUORATE_GATEWAY_ID_ESCAPING";
     }
 }
 

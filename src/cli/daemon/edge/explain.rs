@@ -62,8 +62,8 @@ pub(super) async fn run(json: bool, args: ExplainArgs) -> Result<Exit, Failure> 
         fetch.await;
     }
     let explained = explain(&rules, &tokens, &original);
-    for warning in rules.warnings() {
-        note(format_args!("warning: {warning}"));
+    if let Err(error) = rules.require_one_spelling(&explained) {
+        note(format_args!("warning: a store in SpiceDB's language refuses this request: {error}"));
     }
     let mut output = Output::new();
     let shown = show(&file, &explained);
@@ -77,13 +77,11 @@ pub(super) async fn run(json: bool, args: ExplainArgs) -> Result<Exit, Failure> 
         }
     }
     output.flush()?;
-    match explained.mapped {
-        RuleResult::Open | RuleResult::Query { .. } => Ok(Exit::Done),
-        RuleResult::Anonymous(_) | RuleResult::Refused(_) | RuleResult::Unclear(_) => Ok(Exit::Denied),
-    }
+    let can_pass = explained.all().all(|it| matches!(it.mapped, RuleResult::Open | RuleResult::Query { .. }));
+    Ok(if can_pass { Exit::Done } else { Exit::Denied })
 }
 
-/// Lists the matching rule and its result.
+/// Lists the matching rule and its result, and then the rules that the request resembles.
 fn show(file: &str, explained: &Explained) -> Vec<(&'static str, String)> {
     let rule =
         explained.rule.as_ref().map_or_else(|| "none".to_owned(), |(path, line)| format!("{path} ({file}:{line})"));
@@ -105,6 +103,12 @@ fn show(file: &str, explained: &Explained) -> Vec<(&'static str, String)> {
         RuleResult::Anonymous(why) => shown.extend([("outcome", "401".to_owned()), ("why", why.clone())]),
         RuleResult::Refused(why) => shown.extend([("outcome", "403".to_owned()), ("why", why.clone())]),
         RuleResult::Unclear(why) => shown.extend([("outcome", "503".to_owned()), ("why", why.clone())]),
+    }
+    let summary = |other: &Explained| {
+        show(file, other).iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ")
+    };
+    if !explained.resembled.is_empty() {
+        shown.push(("also", explained.resembled.iter().map(summary).collect::<Vec<_>>().join("; ")));
     }
     shown
 }
