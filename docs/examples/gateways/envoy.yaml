@@ -30,7 +30,26 @@ static_resources:
                       mutations:
                         request_mutations:
                           - remove_on_match: { key_matcher: { safe_regex: { regex: "[^:].*[^a-z0-9-].*" } } }
-                          - remove: x-forwarded-host # the application serves the host that was checked
+                          # With these, a client could make the application serve another host, method or path.
+                          - remove: forwarded
+                          - remove: x-forwarded-host
+                          - remove: x-forwarded-server
+                          - remove: x-original-host
+                          - remove: x-host
+                          - remove: x-http-host-override
+                          - remove: x-forwarded-method
+                          - remove: x-original-method
+                          - remove: x-http-method
+                          - remove: x-http-method-override
+                          - remove: x-method-override
+                          - remove: x-forwarded-path
+                          - remove: x-forwarded-prefix
+                          - remove: x-forwarded-uri
+                          - remove: x-original-uri
+                          - remove: x-original-url
+                          - remove: x-rewrite-url
+                          - remove: x-script-name
+                          - remove: x-envoy-original-path
                           - append: # only websockets have it here, and headers that it names would be dropped on the way
                               header: { key: connection, value: upgrade }
                               append_action: OVERWRITE_IF_EXISTS

@@ -1,10 +1,17 @@
 -- Asks Quorate about a request. For the `LuaHookAccessChecker` of httpd.conf.
 local http = require("socket.http")
 local granted = { "X-Quorate-Decision", "X-Quorate-Subject", "X-Quorate-Resource", "X-Quorate-Permission", "X-Quorate-Zookie" }
--- These belong to the connection or to the body, which is not sent; or they describe the request, which this script does.
+-- These belong to the connection or to the body, which is not sent.
 local own = {
     ["host"] = true, ["connection"] = true, ["upgrade"] = true, ["content-length"] = true, ["transfer-encoding"] = true,
-    ["expect"] = true, ["x-forwarded-uri"] = true, ["x-original-host"] = true,
+    ["expect"] = true,
+}
+-- With these, a client could make the application serve another host, method or path than the one that was checked.
+local overriding = {
+    "Forwarded", "X-Forwarded-Host", "X-Forwarded-Server", "X-Original-Host", "X-Host", "X-HTTP-Host-Override",
+    "X-Forwarded-Method", "X-Original-Method", "X-HTTP-Method", "X-HTTP-Method-Override", "X-Method-Override",
+    "X-Forwarded-Path", "X-Forwarded-Prefix", "X-Forwarded-Uri", "X-Original-URI", "X-Original-URL",
+    "X-Rewrite-URL", "X-Script-Name", "X-Envoy-Original-Path",
 }
 
 http.TIMEOUT = 1
@@ -17,7 +24,9 @@ local function clean(r)
             r.headers_in[name] = nil
         end
     end
-    r.headers_in["X-Forwarded-Host"] = nil
+    for _, name in ipairs(overriding) do
+        r.headers_in[name] = nil
+    end
     r.headers_in["X-Real-IP"] = r.useragent_ip -- trusted_headers of rules.toml
     -- Only websockets: through another protocol, such as h2c, a client would reach the application without further checks.
     if (r.headers_in["Upgrade"] or ""):lower() ~= "websocket" then

@@ -25,11 +25,27 @@ http:
     names:
       headers:
         customRequestHeaders:
-          # Behind a load balancer, a client could choose with these headers which request the edge checks. Without them,
-          # Traefik describes the request itself.
-          X-Forwarded-Method: ""
+          # With these, a client could make the application serve another host, method or path than the one that was checked.
+          # Behind a load balancer, X-Forwarded-Method, -Host and -Uri would also choose which request the edge checks.
+          Forwarded: ""
           X-Forwarded-Host: ""
+          X-Forwarded-Server: ""
+          X-Original-Host: ""
+          X-Host: ""
+          X-HTTP-Host-Override: ""
+          X-Forwarded-Method: ""
+          X-Original-Method: ""
+          X-HTTP-Method: ""
+          X-HTTP-Method-Override: ""
+          X-Method-Override: ""
+          X-Forwarded-Path: ""
+          X-Forwarded-Prefix: ""
           X-Forwarded-Uri: ""
+          X-Original-URI: ""
+          X-Original-URL: ""
+          X-Rewrite-URL: ""
+          X-Script-Name: ""
+          X-Envoy-Original-Path: ""
           # Many applications read these as X-Quorate-Subject and so on. The entry point's `aliasHeadersStrategy: delete` removes
           # all such names, also of other headers.
           X_Quorate_Decision: ""
