@@ -138,6 +138,8 @@ podReplacement:
 backup:
   # s3://BUCKET/PATH, gs://… or az://…. Empty: no backup.
   to: ""
+  # After a restore or recovery: the id of the cluster whose backups are in that location, in quotes. It does no harm afterwards.
+  replaceCluster: ""
   # Public keys of age.
   encryptTo: []
   keep: 7d

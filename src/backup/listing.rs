@@ -7,7 +7,7 @@
 
 use quorate_core::model::Lineage;
 
-use crate::{Ancestry, BackupError, ErrorKind, Manifest, Position, Segment};
+use crate::{Ancestry, BackupError, ErrorKind, Manifest, Planner, Position, Segment};
 
 /// Why a full backup is of no use for a time that a restore is looking for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,10 +124,19 @@ impl Listing {
         errors.find(|error| error.kind != ErrorKind::Damaged).cloned().map_or(Ok(()), Err)
     }
 
+    /// The cluster of each finished backup.
+    fn clusters(&self) -> impl Iterator<Item = Lineage> {
+        self.entries.iter().filter(|entry| !entry.is_unfinished()).map(|entry| entry.cluster)
+    }
+
+    /// Whether the location has a finished backup of `cluster`.
+    pub fn has_backup_of(&self, cluster: Lineage) -> bool {
+        self.clusters().any(|other| other == cluster)
+    }
+
     /// Refuses a cluster that was not restored from all others in the location: an empty one must not bury the real one.
     pub fn admit(&self, cluster: Lineage, ancestry: &Ancestry) -> Result<(), BackupError> {
-        let mut clusters = self.entries.iter().filter(|entry| !entry.is_unfinished()).map(|entry| entry.cluster);
-        let Some(other) = clusters.find(|other| *other != cluster && !ancestry.contains_key(other)) else {
+        let Some(other) = self.clusters().find(|other| *other != cluster && !ancestry.contains_key(other)) else {
             return Ok(());
         };
         let location = &self.location;
@@ -137,6 +146,28 @@ impl Listing {
             "if that cluster has replaced this one, stop this one; if it is lost, bring it back with `quorate restore`; if it \
              was abandoned, remove its backups with `quorate backup remove`; otherwise name another backup location",
         ))
+    }
+
+    /// Refuses the first backup of a cluster in the location of another one, unless that one is among those that it `may_replace`:
+    /// a copy for testing descends from the real cluster just as its successor does.
+    pub fn require_consent(
+        &self,
+        cluster: Lineage,
+        ancestry: &Ancestry,
+        may_replace: &[Lineage],
+    ) -> Result<(), BackupError> {
+        if self.has_backup_of(cluster) {
+            return Ok(());
+        }
+        // If the backups do not show their order, the cluster's own history does.
+        let replaced_last = || self.clusters().max_by_key(|other| ancestry.get(other).copied().flatten());
+        let current = Planner::new(self).current_cluster().ok().or_else(replaced_last);
+        let Some(current) = current.filter(|current| !may_replace.contains(current)) else { return Ok(()) };
+        let message = format!("{} has the backups of cluster {current}, but this is cluster {cluster}", self.location);
+        Err(BackupError::new(message).of_kind(ErrorKind::OtherCluster).hint(format!(
+            "if this cluster is a copy, name another backup location. If it has replaced that cluster for good, add \
+             --replace-cluster {current}; a restore then gives this cluster's data"
+        )))
     }
 
     /// The finished backups with this index or name; by default all. Fails if there is none.

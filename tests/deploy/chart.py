@@ -26,7 +26,8 @@ EVERYTHING: Values = {
     "settings": {"history": {"retain_ms": 604800000}},
     "tls": {"issuer": {"kind": "Issuer", "name": "own"}, "names": ["quorate.example.com", "192.0.2.1"]},
     "keys": {"operatorSecret": "key", "fileSecret": "keys"},
-    "backup": {"to": "s3://bucket/quorate", "encryptTo": ["age1"], "envFromSecret": "bucket", "serviceAccount": "backup"},
+    "backup": {"to": "s3://bucket/quorate", "encryptTo": ["age1"], "envFromSecret": "bucket", "serviceAccount": "backup",
+               "replaceCluster": "1234567890123456"},
     "edges": {"docs": CLIENT | {"questions": ["doc#view"], "tlsSecret": "edge", "metricsKeySecret": "scrape"},
               "plain": CLIENT | {"plaintext": True}},
     "connectors": {"crm": CLIENT | {"file": "a"}},
@@ -214,6 +215,17 @@ def check_failed_restore_does_not_abandon_the_old_cluster(_: Product) -> None:
     first = template(RESTORE, "quorate", "--show-only", "templates/generation.yaml")[1]
     assert [each["kind"] for each in yaml.safe_load_all(first) if each] == ["PersistentVolumeClaim", "Job"], first
     assert render({"generation": 2})["ConfigMap", "quorate-abandoned"]["data"] == {"by": "2"}
+
+
+def check_backup_replaces_a_cluster_only_on_request(_: Product) -> None:
+    def flags(backup: Values) -> list[str]:
+        pod = render({"backup": {"to": "s3://bucket/quorate"} | backup})["Deployment", "quorate-backup"]["spec"]["template"]["spec"]
+        return [word for word in pod["containers"][0]["args"] if word.startswith("--replace-cluster")]
+
+    assert flags({}) == []
+    assert flags({"replaceCluster": "0123456789012345"}) == ["--replace-cluster=0123456789012345"]
+    # As a number, an id would lose digits.
+    assert "replaceCluster" in template({"backup": {"replaceCluster": 1234567890123456}})[2]
 
 
 def check_hook_lets_only_removed_voters_go(_: Product) -> None:

@@ -27,6 +27,9 @@ spec:
             - {{ print "--to=" $backup.to | quote }}
             - --keep={{ $backup.keep }}
             - --full-every={{ $backup.baseEvery }}
+            {{- with $backup.replaceCluster }}
+            - {{ print "--replace-cluster=" . | quote }}
+            {{- end }}
             {{- range $backup.encryptTo }}
             - {{ print "--encrypt-to=" . | quote }}
             {{- end }}

@@ -30,11 +30,13 @@ const FIRST_GRACE: Duration = Duration::from_secs(15);
 const MAX_GRACE: Duration = Duration::from_secs(3600);
 
 /// Backs `cluster` up to `archive` until `stop` completes. Fails if it cannot begin, or if the location is another cluster's.
+/// It takes the location over from a cluster that it descends from only if it `may_replace` that one.
 pub async fn run_continuously(
     cluster: &impl Cluster,
     archive: &Archive,
     keys: &PublicKeys,
     schedule: Schedule,
+    may_replace: &[Lineage],
     stop: impl Future<Output = ()>,
 ) -> Result<(), BackupError> {
     let catalog = &Catalog::new(archive);
@@ -45,7 +47,7 @@ pub async fn run_continuously(
         let Overview { cluster: id, ancestry, .. } = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),
-            overview = process.take_turn(keys) => overview?,
+            overview = process.take_turn(keys, may_replace) => overview?,
         };
         cluster.note(&format!("backing up cluster {id} to {}", process.location));
         let keeper = Keeper::new(Route { cluster, id, archive, catalog, keys }, ancestry, schedule, grace);
@@ -120,10 +122,10 @@ impl<C: Cluster> Process<'_, C> {
     }
 
     /// Waits until this process is the active one.
-    async fn take_turn(&self, keys: &PublicKeys) -> Result<Overview, BackupError> {
+    async fn take_turn(&self, keys: &PublicKeys, may_replace: &[Lineage]) -> Result<Overview, BackupError> {
         let (mut standby, mut complaints) = (Standby::default(), Complaints::default());
         loop {
-            match self.try_turn(keys, &mut standby).await {
+            match self.try_turn(keys, may_replace, &mut standby).await {
                 Ok(Some(overview)) => return Ok(overview),
                 Ok(None) => {}
                 Err(error) if error.kind == ErrorKind::Unavailable => complaints.failed(self.cluster, "begin", &error),
@@ -133,11 +135,17 @@ impl<C: Cluster> Process<'_, C> {
         }
     }
 
-    async fn try_turn(&self, keys: &PublicKeys, standby: &mut Standby) -> Result<Option<Overview>, BackupError> {
+    async fn try_turn(
+        &self,
+        keys: &PublicKeys,
+        may_replace: &[Lineage],
+        standby: &mut Standby,
+    ) -> Result<Option<Overview>, BackupError> {
         let overview = self.cluster.overview().await?;
         if standby.admitted != Some(overview.cluster) {
             let listing = self.catalog.listing(0).await?;
             listing.admit(overview.cluster, &overview.ancestry)?;
+            listing.require_consent(overview.cluster, &overview.ancestry, may_replace)?;
             self.archive.admit(&listing, keys).await?;
             *standby = Standby { admitted: Some(overview.cluster), listed: Some(Instant::now()), ..Standby::default() };
         }

@@ -66,6 +66,31 @@ fn a_restored_cluster_wins_or_both_are_named() {
 }
 
 #[test]
+fn a_location_changes_its_cluster_only_with_the_id_of_the_current_one() {
+    let asks_for = |entries: &[Entry], cluster: u64, named: Option<u64>| {
+        let ancestry = [(Lineage(9), Some(DAY)), (Lineage(2), Some(2 * DAY))].into();
+        let refused =
+            listing(entries).require_consent(Lineage(cluster), &ancestry, named.map(Lineage).as_slice()).err()?;
+        assert_eq!(refused.kind, ErrorKind::OtherCluster);
+        [9, 2]
+            .into_iter()
+            .find(|id| refused.hint.as_ref().unwrap().contains(&format!("--replace-cluster {}", Lineage(*id))))
+    };
+    assert_eq!([None, Some(9)].map(|named| asks_for(&[], 2, named)), [None, None], "an empty location");
+    let first = [old(9, 10, 1, 1, &[20])];
+    assert_eq!([None, Some(2), Some(9)].map(|named| asks_for(&first, 2, named)), [Some(9), Some(9), None]);
+    let unfinished = [first[0].clone(), Entry { manifest: Ok(None), ..old(2, 20, 2, 2, &[]) }];
+    assert_eq!(asks_for(&unfinished, 2, None), Some(9));
+
+    let mut both = followed(&first, old(2, 20, 2, 2, &[25]), &[9]);
+    assert_eq!([None, Some(9), Some(7)].map(|named| asks_for(&both, 2, named)), [None; 3]);
+    // A copy of the second cluster gets its settings, with the leftover flag.
+    assert_eq!([None, Some(9), Some(2)].map(|named| asks_for(&both, 3, named)), [Some(2), Some(2), None]);
+    both[1].manifest = Err(BackupError::damaged("a manifest", "it is cut off"));
+    assert_eq!([None, Some(9), Some(2)].map(|named| asks_for(&both, 3, named)), [Some(2), Some(2), None]);
+}
+
+#[test]
 fn a_replaced_cluster_has_no_state_after_the_restore() {
     let replaced = DAY + 30_000;
     let mut entries = followed(&[old(9, 10, 1, 1, &[20, 100])], old(2, 25, 2, 2, &[26]), &[9]);

@@ -139,10 +139,14 @@ impl World {
         let (machine, schedule) = (machine.clone(), self.schedule);
         spawn_local(async move {
             pause(delay_s).await;
+            // Each restore here is meant to replace the earlier clusters.
+            let ancestors = Vec::from_iter(machine.site.borrow().ancestry.keys().copied());
             loop {
                 let (archive, stop) =
                     (archive(machine.connection.clone()), pause(200 + machine.connection.bucket.dice.below(900)));
-                if let Err(error) = run_continuously(&machine, &archive, &PublicKeys::default(), schedule, stop).await {
+                if let Err(error) =
+                    run_continuously(&machine, &archive, &PublicKeys::default(), schedule, &ancestors, stop).await
+                {
                     assert_eq!(error.kind, ErrorKind::OtherCluster, "{error}");
                     say(machine.site.borrow().epoch, format_args!("{} ends: {error}", machine.name));
                     pause(100).await;
@@ -525,7 +529,7 @@ fn a_standby_notices_that_its_location_only_has_the_same_name() {
     simulate(0, async |world: World| {
         let elsewhere = archive(Connection { bucket: bucket(1), line: Arc::default() });
         let (machine, keys) = (&world.current().processes[0].0, PublicKeys::default());
-        let ended = run_continuously(machine, &elsewhere, &keys, world.schedule, pause(60)).await;
+        let ended = run_continuously(machine, &elsewhere, &keys, world.schedule, &[], pause(60)).await;
         assert!(ended.unwrap_err().message.contains("are not there for this one"));
     });
 }

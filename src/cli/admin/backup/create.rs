@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::file_stream::{ATTEMPTS, BackupProgress, Before, FileStream, TIMEOUT, note_old_version, stopped};
 use super::state::{check_blocks, zookie};
-use super::{failure, upload};
+use super::{ReplaceArgs, failure, upload};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -51,6 +51,8 @@ pub(super) struct CreateArgs {
     /// Accept a state that the node cannot confirm, as when the quorum is lost; such a backup is never restored by default
     #[arg(long)]
     stale: bool,
+    #[command(flatten)]
+    replace: ReplaceArgs,
 }
 
 pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
@@ -66,7 +68,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
             created.unwrap_or_else(|| Err(stopped(&fetched, interrupt.exit()).hint(REUSE_HINT)))?
         }
         Address::Directory(_) | Address::Bucket(_) => {
-            upload::create_backup(&args.connection, args.stale, &address, &keys, &mut fetched).await?
+            upload::create_backup(&args.connection, args.stale, args.replace, &address, &keys, &mut fetched).await?
         }
     };
     report(&args.connection, &backup, &fetched)?;
@@ -85,6 +87,7 @@ async fn create_backup(
     let before = Before::ask(&args.connection, repository.listing().map_err(failure)?).await?;
     for attempt in 1..=ATTEMPTS {
         let (mut manifest, confirmed, mut stream) = FileStream::open(&cluster, &known, args.stale).await?;
+        before.admit(manifest.state.lineage, args.replace)?;
         before.complete(&mut manifest, confirmed);
         let wanted: Vec<&StoredFile> =
             manifest.files.iter().filter(|file| !known.contains(&file.clear.blake3)).collect();

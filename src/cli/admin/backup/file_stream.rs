@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::DecimalBytes;
-use quorate_backup::{Cluster as _, Digest, Listing, Manifest, Overview, Predecessors, StateInfo, StoredFile};
+use quorate_backup::{Cluster as _, Digest, Listing, Manifest, Overview, Planner, Predecessors, StateInfo, StoredFile};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
-use quorate_core::model::NodeId;
+use quorate_core::model::{Lineage, NodeId};
 use quorate_wire::quorate::v1::backup_part::Part;
 use quorate_wire::quorate::v1::{BackupManifest, BackupPart, CreateBackupRequest};
 use tonic::Streaming;
 
 use super::cluster::Nodes;
+use super::{ReplaceArgs, failure};
 
 /// Long, since the node reads the data written since its last snapshot before it answers.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3600);
@@ -51,6 +52,20 @@ impl Before {
         let nodes = Nodes::open(connection)?;
         let overview = tokio::time::timeout(OVERVIEW_TIMEOUT, nodes.overview()).await.ok().and_then(Result::ok);
         Ok(Self { listing, overview })
+    }
+
+    /// Refuses a backup of `cluster` in the location of another cluster.
+    pub(super) fn admit(&self, cluster: Lineage, replace: ReplaceArgs) -> Result<(), Failure> {
+        let Self { listing, overview } = self;
+        let ancestry = overview.as_ref().map(|overview| overview.ancestry.clone()).unwrap_or_default();
+        // Single backups of a replaced cluster bury nothing: a restore prefers its successor.
+        let is_guarded = listing.manifests().any(Manifest::is_continuous) || !listing.has_backup_of(cluster);
+        // A node without a quorum can say only which cluster it belongs to, so the current cluster needs no ancestry.
+        if is_guarded && Planner::new(listing).current_cluster() != Ok(cluster) {
+            listing.require_readable().map_err(failure)?;
+            listing.admit(cluster, &ancestry).map_err(failure)?;
+        }
+        listing.require_consent(cluster, &ancestry, replace.clusters()).map_err(failure)
     }
 
     /// Completes the manifest that a node has sent. Its time is the cluster's, since this machine's clock may be wrong.

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use quorate_backup::{Access, BackupError, ErrorKind, Location};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::print_answer;
+use quorate_core::model::Lineage;
 use serde_json::json;
 
 mod cluster;
@@ -39,6 +40,25 @@ pub fn failure(BackupError { kind, message, hint, reason, alternatives }: Backup
 fn backup_error(failure: Failure) -> BackupError {
     let (hint, reason) = (failure.advice().map(str::to_owned), failure.reason().map(Box::from));
     BackupError { hint, reason, ..BackupError::new(failure.message()) }
+}
+
+/// The flag that `backup run` and `backup create` share.
+#[derive(Debug, Clone, Copy, clap::Args)]
+struct ReplaceArgs {
+    /// Take the backup location over from the cluster with this id, after a restore or recovery; ignored once the location has a
+    /// backup of this cluster
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
+    replace_cluster: Option<Lineage>,
+}
+
+impl ReplaceArgs {
+    fn clusters(&self) -> &[Lineage] {
+        self.replace_cluster.as_slice()
+    }
+}
+
+fn parse_cluster_id(text: &str) -> Result<Lineage, &'static str> {
+    text.parse().map_err(|_| "write the 16 hexadecimal digits that `quorate backup list` shows for the cluster")
 }
 
 /// The arguments of `quorate backup`.

@@ -14,12 +14,13 @@ use quorate_wire::quorate::v1::ForgetBackupRequest;
 use serde_json::json;
 
 use super::cluster::Nodes;
-use super::failure;
+use super::{ReplaceArgs, failure};
 
 const EXAMPLES: &str = "\
 Examples:
   quorate backup run --to s3://bucket/quorate --encrypt-to age1...
   quorate backup run --to /backup/quorate --keep 30d --full-every 7d
+  quorate backup run --to /backup/quorate --replace-cluster 8c814030c2050771
 
 Runs until it is stopped. It writes a full backup every --full-every, and the log every three seconds, so that `quorate \
 restore` can do point-in-time recovery. While the backup location is reachable, the RPO is ten seconds. Start it on two \
@@ -43,6 +44,8 @@ pub(super) struct RunArgs {
     /// Time between two full backups; a restore applies at most this much of the log
     #[arg(long, value_name = "TIME", value_parser = parse_period, default_value = "1d")]
     full_every: Duration,
+    #[command(flatten)]
+    replace: ReplaceArgs,
 }
 
 fn parse_period(text: &str) -> Result<Duration, &'static str> {
@@ -70,7 +73,9 @@ pub(super) async fn run(args: RunArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     };
     let schedule = Schedule { keep: args.keep, full_every: args.full_every };
-    run_continuously(&nodes, &archive.map_err(failure)?, &keys, schedule, interrupt.asked()).await.map_err(failure)?;
+    run_continuously(&nodes, &archive.map_err(failure)?, &keys, schedule, args.replace.clusters(), interrupt.asked())
+        .await
+        .map_err(failure)?;
     Ok(Exit::Done)
 }
 

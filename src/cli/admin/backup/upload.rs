@@ -6,28 +6,30 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use quorate_backup::{Address, Archive, BackupWriter, IncomingFile, Manifest, Planner, PublicKeys, TemporaryDirectory};
+use quorate_backup::{Address, Archive, BackupWriter, IncomingFile, Manifest, PublicKeys, TemporaryDirectory};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{note, progress};
 
-use super::failure;
 use super::file_stream::{ATTEMPTS, BackupProgress, Before, FileStream, TIMEOUT, note_old_version, stopped};
 use super::state::check_blocks;
+use super::{ReplaceArgs, failure};
 
 /// Creates a backup at `address`, and keeps the progress in `fetched`.
 pub(super) async fn create_backup(
     connection: &ConnectionArgs,
     allow_stale: bool,
+    replace: ReplaceArgs,
     address: &Address,
     keys: &PublicKeys,
     fetched: &mut BackupProgress,
 ) -> Result<Manifest, Failure> {
     let mut interrupt = Interrupt::listen()?;
     let mut writer = None;
-    let sent =
-        interrupt.unless_interrupted(send_files(connection, allow_stale, address, keys, &mut writer, fetched)).await;
+    let sent = interrupt
+        .unless_interrupted(send_files(connection, allow_stale, replace, address, keys, &mut writer, fetched))
+        .await;
     if let Err(failure) =
         sent.unwrap_or_else(|| Err(stopped(fetched, interrupt.exit()).hint("repeat the command to create it")))
     {
@@ -46,6 +48,7 @@ pub(super) async fn create_backup(
 async fn send_files(
     connection: &ConnectionArgs,
     allow_stale: bool,
+    replace: ReplaceArgs,
     address: &Address,
     keys: &PublicKeys,
     writer: &mut Option<BackupWriter>,
@@ -55,19 +58,12 @@ async fn send_files(
     let temporary = TemporaryDirectory::create().map_err(failure)?;
     let archive = Archive::open_or_create(address).await.map_err(failure)?;
     let before = Before::ask(connection, archive.listing().await.map_err(failure)?).await?;
-    let Before { listing, overview } = &before;
     let mut attempt = 1;
     loop {
         let (mut manifest, confirmed, mut stream) = FileStream::open(&cluster, &BTreeSet::new(), allow_stale).await?;
         before.complete(&mut manifest, confirmed);
-        // The location of a continuous backup has one cluster. A node without a quorum can say only which one it is.
-        let own = manifest.state.lineage;
-        if listing.manifests().any(Manifest::is_continuous) && Planner::new(listing).current_cluster() != Ok(own) {
-            listing.require_readable().map_err(failure)?;
-            let ancestry = overview.as_ref().map(|overview| overview.ancestry.clone()).unwrap_or_default();
-            listing.admit(own, &ancestry).map_err(failure)?;
-        }
-        archive.admit(listing, keys).await.map_err(failure)?;
+        before.admit(manifest.state.lineage, replace)?;
+        archive.admit(&before.listing, keys).await.map_err(failure)?;
         let begun = archive
             .begin(manifest.state.clone(), manifest.predecessors.clone(), keys, rand::random())
             .map_err(failure)?;
