@@ -389,7 +389,7 @@ def backup_and_restore(training: Training) -> None:
     backups = training.folder / "backups"
     training.cluster.command(0, "backup", "create", f"--to={backups}")
     with training.new_cluster("restored").running() as node:
-        node.run("restore", f"--from={backups}", f"--data-dir={node.data(0)}")
+        node.run("restore", "--open", f"--from={backups}", f"--data-dir={node.data(0)}")
         node.start(0)
         compare_data(training, node, 0)
 

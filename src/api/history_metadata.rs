@@ -1,12 +1,14 @@
 //! The middleware that reads from the metadata which past time a query is about, or the author of a write, and passes
 //! that to the service. It runs after the API key was accepted, and requires the further key scopes that some calls
-//! need.
+//! need. The mark of a query that a person has typed counts only with the scope `admin`, and is removed otherwise.
 
 use futures::TryFutureExt as _;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderName, Request, Response};
 use quorate_core::model::Author;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::security::Scope;
 use quorate_service::{Past, with_author};
+use quorate_wire::metadata;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -15,6 +17,8 @@ use crate::call_info::{CallInfo, not_admitted};
 use crate::headers::{author, past, with_past};
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::to_status;
+
+pub(crate) static INTERACTIVE: HeaderName = HeaderName::from_static(metadata::INTERACTIVE);
 
 /// The middleware, with the keys that it asks for further scopes.
 pub(crate) struct HistoryMetadata<'a>(pub(super) &'a RequireKey);
@@ -35,6 +39,13 @@ impl HistoryMetadata<'_> {
         let author = method.changes().then(|| author(headers, called.key.as_deref()));
         Ok((past, author.transpose().map_err(to_status)?))
     }
+
+    /// Whether a request says that a person has typed it, but has no key that a closed cluster answers.
+    fn has_unauthorized_mark(&self, headers: &HeaderMap, called: Option<&CallInfo>) -> bool {
+        headers.contains_key(&INTERACTIVE)
+            && !Mutant::ClosedClusterTrustsHeader.is_on()
+            && called.is_none_or(|called| self.0.require(headers, called, Scope::Admin).is_err())
+    }
 }
 
 impl Middleware<Body> for HistoryMetadata<'_> {
@@ -43,6 +54,9 @@ impl Middleware<Body> for HistoryMetadata<'_> {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
+        if self.has_unauthorized_mark(request.headers(), request.extensions().get()) {
+            request.headers_mut().remove(&INTERACTIVE);
+        }
         match self.read(request.headers(), request.extensions().get()) {
             Err(status) => Box::pin(std::future::ready(Ok(status.into_http()))),
             Ok((_, Some(author))) => Box::pin(with_author(author, call(request))),

@@ -66,6 +66,8 @@ pub enum ProblemKind {
     SourceIncomplete,
     /// A source has exceeded its maximum silence, so queries fail.
     SourceUnavailable,
+    /// The cluster answers no queries until an operator opens it.
+    ClusterClosed,
     /// A move has paused the writes of a store for longer than a move takes.
     StorePaused,
     /// The cluster or an API key has as many enforcement points as it may, so new edges are refused.
@@ -107,6 +109,7 @@ impl ProblemKind {
             Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
             Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
             Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
+            Self::ClusterClosed => ("CLUSTER_CLOSED", "the-cluster-is-closed", true),
             Self::StorePaused => ("STORE_PAUSED", "a-store-is-paused", true),
             Self::PointSlotsUsedUp => {
                 (WarningKind::PointSlotsUsedUp.code(), WarningKind::PointSlotsUsedUp.runbook(), false)
@@ -192,6 +195,13 @@ pub fn find_problems(
     let rows: Vec<Row<'_>> = asked.members.iter().map(|member| Row::new(member, asked, reports)).collect();
     let answers: Vec<&StatusResponse> = rows.iter().filter_map(|row| row.node_status).collect();
     let mut found = Vec::from_iter(divergence(&answers).map(|text| ProblemKind::StatesDiffer.about_cluster(text)));
+    // A member that lags may not know yet that the cluster was opened.
+    let newest = answers.iter().copied().chain([asked]).max_by_key(|node_status| node_status.applied_index);
+    if newest.is_some_and(|node_status| node_status.closed) {
+        const MESSAGE: &str = "the cluster is closed after a restore or recovery, and refuses queries: repeat the lost \
+                               revocations, and then run `quorate cluster open`";
+        found.push(ProblemKind::ClusterClosed.about_cluster(MESSAGE));
+    }
     let voters = rows.iter().filter(|row| row.member.voter).count();
     let takes_part = |row: &Row<'_>| row.node_status.is_some_and(|node_status| node_status.state() != State::Fenced);
     let answering = rows.iter().filter(|row| row.member.voter && takes_part(row)).count();
@@ -565,7 +575,8 @@ mod tests {
             SourceStalled => SourceUnconfirmed,
             SourceUnconfirmed => SourceIncomplete,
             SourceIncomplete => SourceUnavailable,
-            SourceUnavailable => StorePaused,
+            SourceUnavailable => ClusterClosed,
+            ClusterClosed => StorePaused,
             StorePaused => PointSlotsUsedUp,
             PointSlotsUsedUp => SourceStopped,
             SourceStopped => RowsFailed,

@@ -260,7 +260,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
     let filters = FilterServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
     let objects = ObjectServiceServer::new(handlers.clone());
     let history = HistoryServiceServer::new(handlers);
-    let cluster = Cluster::new(Arc::clone(&api.cluster), api.services.readiness());
+    let cluster = Cluster::new(Arc::clone(&api.cluster), Arc::clone(&api.services));
     let watch = WatchServiceServer::new(Watch::new(api.services)).send_compressed(CompressionEncoding::Gzip);
     let backup = BackupServiceServer::new(Backup::new(Arc::clone(&api.cluster)));
     let cluster = ClusterServiceServer::new(cluster).accept_compressed(CompressionEncoding::Gzip);

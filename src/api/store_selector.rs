@@ -4,6 +4,8 @@
 //!
 //! Invariant: a key that is bound to stores can access no others, whatever the call names, and does not learn whether
 //! others exist. Calls of one key that name no store never write to one store and read from another.
+//!
+//! Every query selects its store here, in every protocol, so this is also where a closed cluster refuses queries.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,6 +17,7 @@ use http::{Extensions, HeaderMap, HeaderName};
 use quorate_core::model::{
     Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid,
 };
+use quorate_core::mutant::Mutant;
 use quorate_runtime::request_attributes::note_store;
 use quorate_runtime::security::{Keyring, Scope};
 use quorate_runtime::telemetry::METRICS;
@@ -25,6 +28,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::call_info::{CallInfo, not_admitted};
 use crate::headers::bearer;
+use crate::history_metadata::INTERACTIVE;
 use crate::methods::{Method, Property};
 use crate::quotas::StoreRates;
 use crate::to_status;
@@ -79,6 +83,8 @@ pub(crate) struct StoreSelector {
     is_admitted: bool,
     /// Whether an incomplete store must refuse the call.
     decides: bool,
+    /// Whether a closed cluster must refuse the call.
+    needs_open_cluster: bool,
     named: Result<Option<StoreRef>, Error>,
     /// The stores that the request's key is bound to.
     bound: Option<Arc<[StoreRef]>>,
@@ -99,6 +105,9 @@ impl StoreSelector {
         Self {
             is_admitted: called.is_some(),
             decides: called.and_then(|called| called.method).is_none_or(Method::decides),
+            needs_open_cluster: called
+                .and_then(|called| called.method)
+                .is_some_and(|method| needs_open_cluster(method, metadata.as_ref())),
             named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
             bound: called.and_then(|called| called.bound.clone()),
             read_store: called
@@ -126,7 +135,7 @@ impl StoreSelector {
     /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
     pub(crate) async fn reach(self, services: &Services, call: Call) -> Result<Call, Status> {
         let call = Call { version: self.version.clone().map_err(to_status)?, ..call };
-        if self.is_default() {
+        if self.is_default() && (!self.needs_open_cluster || services.is_open()) {
             return Ok(call);
         }
         let found = Box::pin(self.find(services, call)).await.map_err(to_status)?;
@@ -135,6 +144,9 @@ impl StoreSelector {
 
     /// Finds the store of the request.
     pub(crate) async fn find(self, services: &Services, call: Call) -> Result<StoreRecord, Error> {
+        if self.needs_open_cluster && !services.is_open() {
+            services.require_open(call.deadline).await?;
+        }
         if self.is_default() {
             return Ok(StoreRecord::of_default());
         }
@@ -167,6 +179,14 @@ impl StoreSelector {
             look_up(&services, deadline, self.named?, self.bound.as_deref()).await?;
         Ok((language, ulid))
     }
+}
+
+/// By now, only a request with the scope `admin` has the mark of a typed query: see `history_metadata.rs`.
+fn needs_open_cluster(method: &Method, headers: &HeaderMap) -> bool {
+    if method.feeds_copy() {
+        return !Mutant::ClosedClusterFeedsStreams.is_on();
+    }
+    method.is_query() && headers.get(&INTERACTIVE).is_none_or(|value| value != "true")
 }
 
 async fn look_up(

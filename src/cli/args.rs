@@ -211,6 +211,7 @@ mod tests {
             "cluster init",
             "cluster join",
             "cluster status",
+            "cluster open",
             "cluster promote",
             "cluster demote",
             "cluster remove",

@@ -115,6 +115,12 @@ pub trait ViewSource: Send + Sync {
     /// The feature level of the state that this node has applied. The cluster never loses it.
     fn level(&self) -> FeatureLevel;
 
+    /// Whether the cluster waits for an operator to open it, in the state that this node has applied. A backup is never
+    /// closed: its answers let nobody in.
+    fn is_closed(&self) -> bool {
+        false
+    }
+
     /// Determines the relation of a zookie to this cluster.
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
         Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })

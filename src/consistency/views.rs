@@ -386,6 +386,10 @@ impl ViewSource for ReplicaViews {
         self.settings.borrow().level
     }
 
+    fn is_closed(&self) -> bool {
+        self.settings.borrow().is_closed
+    }
+
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
         if zookie.lineage == self.lineage {
             return Ok(ZookieOrigin::Shared);

@@ -306,6 +306,7 @@ fn suspended(golden: &mut Golden) {
     let change = SuspensionChange::Resume { origin: None };
     let change = ChangeSuspensions { scope, subjects: [subject.clone()].into(), change };
     golden.record("keyed_resume", &CommandBody::KeyedSuspensions { change, request: keyed().unwrap() });
+    golden.record("open_cluster", &CommandBody::OpenCluster);
     let start = SuspensionStart { index: Revision::new(5), time: TimestampMs(55) };
     let from = Revision::new(6);
     let to = Some(Revision::new(9));

@@ -426,6 +426,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
+        | CommandBody::OpenCluster
         | CommandBody::AnnounceMemberChange
         | CommandBody::ChangeBackups(_)
         | CommandBody::AlterStore(_)

@@ -17,6 +17,7 @@ mod backend;
 mod backup;
 mod call;
 mod check;
+mod closure;
 mod cluster;
 mod consistency;
 mod counters;

@@ -19,9 +19,9 @@ mod trail;
 
 pub use apply::{
     BackupRecord, BackupTable, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, HolderRecord, HolderTable,
-    IntentSearch, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable,
-    SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted, log_time,
-    long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
+    InitialAccess, IntentSearch, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow,
+    ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted,
+    log_time, long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};

@@ -42,6 +42,8 @@ pub const RELATIONSHIP: &str = "quorate-relationship-bin";
 pub const RELATIONSHIP_COUNT: &str = "x-quorate-relationship-count";
 /// The form of an explanation.
 pub const PROOF: &str = "x-quorate-proof";
+/// `true` if a person has typed the query. A closed cluster answers such a query, if its key has the scope `admin`.
+pub const INTERACTIVE: &str = "x-quorate-interactive";
 
 // Writes.
 

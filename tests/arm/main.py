@@ -151,7 +151,7 @@ def run_direction(folder: Path, native: str, source: str, target: str) -> None:
         cluster.ask(0, "backup", "create", f"--to={backup}")
 
     with MixedCluster(folder, "restored", native, [target]) as restored:
-        restore = [target, "restore", f"--from={backup}", f"--data-dir={restored.data(0)}"]
+        restore = [target, "restore", "--open", f"--from={backup}", f"--data-dir={restored.data(0)}"]
         subprocess.run(restore, env=restored.environment, check=True)
         restored.launch(0)
         restored.await_serving(0)

@@ -61,6 +61,9 @@ def install(release: Release) -> None:
     delete_nodes(release)
     edge = {"keySecret": "quorate-operator", "questions": ["doc#view"], "plaintext": True, "replicas": 1}
     release.change(learners={"south": {"replicas": 1}}, edges={"docs": edge})
+    assert "CLUSTER_CLOSED" in release.must("quorate-g2-0", "quorate cluster status --json")
+    assert not release.ready("edge"), "an edge follows a closed cluster"
+    release.must("quorate-g2-0", "quorate cluster open")
     eventually("a recovered cluster has a learner and an edge", lambda: len(release.ready()) == 4 and release.ready("edge"))
     eventually("it has three voters and no problem", lambda: len(voter_ids(release, "quorate-g2-0")) == 3)
     assert release.status("quorate-g2-0")["lineage"] != lineage
@@ -99,7 +102,7 @@ def rendered(release: Release) -> None:
     delete_nodes(release)
     release.apply("--show-only", "templates/generation.yaml", generation=2, recover=recovery)
     release.apply(recover={})
-    release.must("quorate-g2-2", "quorate permission check doc:1 view user:ann")
+    release.must("quorate-g2-2", "quorate permission check doc:1 view user:ann && quorate cluster open")
     say("it recovers a cluster")
     delete_nodes(release)
 

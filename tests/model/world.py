@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from closed_cluster import check_and_open
 from contextual import compare_contextual
 from harness import KEY
 from lagging_node import revoke_beside_lagging_node
@@ -85,6 +86,7 @@ class World:
         self.past: list[Moment] = []
         self.states: list[tuple[str, Model]] = []  # of this cluster, each with its zookie
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
+        self.replace_flag: list[str] = []  # names the cluster of the latest backup
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
         self.keyed_calls = KeyedCalls(cluster)
@@ -118,7 +120,7 @@ class World:
         cluster.run("relationship", "touch", "document:d1#view@user:*", "--store=open")
         cluster.run("store", "create", "mirror")
 
-    def start_edge_and_connectors(self) -> None:
+    def start_edge_and_connectors(self, is_closed: bool = False) -> None:
         cluster = self.cluster
         cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp")
         cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
@@ -126,8 +128,10 @@ class World:
         listen = f"--listen=127.0.0.1:{cluster.edge_port}"
         cluster.run_beside("edge", "edge", "run", *queries, listen, "--rules=rules.toml", "--data-dir=edge")
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
-        eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.wait_for_rows()
+        if is_closed:
+            check_and_open(cluster, self.readers.secrets[-1])
+        eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.tables.start()
 
     def take(self, step: Step) -> None:
@@ -377,7 +381,8 @@ class World:
         self.readers.replace()
 
     def back_up(self) -> None:
-        self.cluster.run("backup", "create", "--to=backups")
+        [backup] = self.cluster.run("backup", "create", "--to=backups", *self.replace_flag)
+        self.replace_flag = [f"--replace-cluster={backup['lineage']}"]
         self.backup = (copy.deepcopy(self.model), len(self.past))
 
     def restore(self) -> None:
@@ -390,7 +395,7 @@ class World:
         self.cluster.run("restore", "--from=backups", f"--data-dir={self.cluster.data(0)}")
         self.cluster.start(0)
         self.cluster.wait_for_node()
-        self.start_edge_and_connectors()
+        self.start_edge_and_connectors(is_closed=True)
         rows = self.model.rows
         self.model = copy.deepcopy(saved)
         self.model.rows = rows

@@ -321,6 +321,7 @@ impl State {
             | CommandBody::SetLocality { .. }
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
+            | CommandBody::OpenCluster
             | CommandBody::DeleteObject(_)
             | CommandBody::AnnounceMemberChange
             | CommandBody::ChangeBackups(_)

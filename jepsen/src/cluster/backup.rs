@@ -128,7 +128,7 @@ impl Cluster {
         self.empty_spare_data();
         let folder = from.display().to_string();
         let data = self.spare_data().display().to_string();
-        self.command(&["restore", "--from", &folder, "--at", name, "--data-dir", &data]).await?;
+        self.command(&["restore", "--open", "--from", &folder, "--at", name, "--data-dir", &data]).await?;
         let mut spare = self.start_spare_node(host).map_err(|error| format!("no node starts from it: {error}"))?;
         let lineage = lineage_as_leader(&mut spare).await?;
         let mut listings = Vec::new();

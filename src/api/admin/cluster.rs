@@ -14,7 +14,7 @@ use quorate_core::model::{Error, ErrorCode, LocalityName, limits};
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::{
-    ClockAnswer, ClusterAdmin, FeatureLevel, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeId,
+    ClockAnswer, ClusterAdmin, FeatureLevel, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeId, Services,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::cluster_service_server::ClusterService;
@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
+use crate::authzed::cluster_call;
 use crate::deadline::deadline;
 use crate::monitoring::observe;
 use crate::problems::{Observer, ProblemKind, find_problems, is_outage, notices, source_problems};
@@ -39,12 +40,13 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cluster {
     admin: Arc<dyn ClusterAdmin>,
+    services: Arc<Services>,
     readiness: watch::Receiver<bool>,
 }
 
 impl Cluster {
-    pub(crate) fn new(admin: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<bool>) -> Self {
-        Self { admin, readiness }
+    pub(crate) fn new(admin: Arc<dyn ClusterAdmin>, services: Arc<Services>) -> Self {
+        Self { admin, readiness: services.readiness(), services }
     }
 
     /// Changes a member, and returns whether anything had to be done.
@@ -160,6 +162,12 @@ impl ClusterService for Cluster {
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
         Ok(Response::new(wire::UpgradeResponse { feature_level: to.number(), changed }))
+    }
+
+    async fn open(&self, request: Request<wire::OpenRequest>) -> Result<Response<wire::OpenResponse>, Status> {
+        let changed = self.services.open_cluster(cluster_call(&self.services, &request)).await.map_err(to_status)?;
+        note_answer(|| AnswerSummary::MemberChanged { changed });
+        Ok(Response::new(wire::OpenResponse { changed }))
     }
 
     async fn set_home_region(

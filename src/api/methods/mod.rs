@@ -134,6 +134,20 @@ impl Method {
             || matches!(self.kind, CallKind::Evaluated | CallKind::Watch | CallKind::Follow)
     }
 
+    /// Whether a closed cluster refuses the call: its answer has decisions or relationships, on which a program may act.
+    /// Schemas and settings stay readable, since connectors need them.
+    pub(crate) fn is_query(&self) -> bool {
+        matches!(self.scope, Scope::Read | Scope::Edge)
+            && self.is_of_one_store()
+            && self.type_rule != TypeRule::NoObjects
+            && (!self.has(Property::AnyState) || self.is_unsampled())
+    }
+
+    /// Whether the call keeps a copy of the data current, as a watch does. No such call passes while the cluster is closed.
+    pub(crate) fn feeds_copy(&self) -> bool {
+        self.scope == Scope::Edge || self.kind == CallKind::Watch || self.has(Property::NoSnapshot)
+    }
+
     pub(crate) fn store_use(&self) -> StoreUse {
         if !self.is_of_one_store() || self.has(Property::AnyState) {
             return StoreUse::Administration;

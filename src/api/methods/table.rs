@@ -268,6 +268,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("Remove", Admin, Cluster, AllTypes, &[]),
         ("Unfence", Admin, Cluster, AllTypes, &[]),
         ("Upgrade", Admin, Cluster, AllTypes, &[]),
+        ("Open", Admin, Cluster, AllTypes, &[]),
         ("SetHomeRegion", Admin, Cluster, AllTypes, &[]),
         ("SetLocalReads", Admin, Cluster, AllTypes, &[]),
         ("ConfirmTime", Admin, Cluster, AllTypes, &[]),

@@ -42,6 +42,23 @@ fn checks_writes_and_lists_of_every_protocol_count_in_the_latencies_of_the_last_
     );
 }
 
+#[test]
+fn a_closed_cluster_serves_no_read_but_those_of_schemas_and_settings() {
+    let names = |wanted: fn(&Method) -> bool| {
+        let names = Method::all().filter(|method| wanted(method)).map(|method| method.name);
+        names.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        names(|method| matches!(method.scope, Scope::Read | Scope::Edge) && !method.is_query()),
+        "ComputablePermissions DependentRelations DiffSchema DiffSchemaVersions ExperimentalComputablePermissions \
+         ExperimentalDependentRelations ExperimentalDiffSchema ExperimentalReflectSchema GetFloors GetRollout GetStore \
+         ListKeyUse ListPoints ListSchemaVersions ListSources ListStores Overview ReadAuthorizationModel \
+         ReadAuthorizationModels ReadSchema ReadSchemaVersion ReflectSchema Status ValidateFiles WaitEnforced WaitForSource"
+    );
+    assert_eq!(names(|method| method.decides() && !method.is_query()), "");
+    assert_eq!(names(|method| method.is_query() && method.feeds_copy()), "DigestScope Follow ReadChanges Watch");
+}
+
 /// A new call must get a row in the table.
 #[test]
 fn every_served_call_has_one_row_in_the_table() {

@@ -9,6 +9,7 @@ use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::{note, print_line};
 use quorate_core::model::Lineage;
 use quorate_raft::SurvivalReport;
+use quorate_state_machine::InitialAccess;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -22,6 +23,9 @@ sure that no lost voter can come back.
 Stop all remaining nodes. Run the command on each, as the user that the node runs as, to see where its data ends. Choose \
 the node with the highest term and, among those, the highest index. Create the new cluster there. On every other machine, \
 move the data directory away, and join the node with an empty one. Delete nothing until the new cluster works.
+
+The new cluster starts closed, and answers no queries of applications: repeat the revocations that the node lacked, and then \
+run `quorate cluster open`.
 
 The command can also make a separate cluster from a copy of a node's data directory; the original is not affected.
 
@@ -41,9 +45,26 @@ pub struct RecoverArgs {
     /// Create the new cluster, and abandon the cluster with this id
     #[arg(long, value_name = "ID")]
     abandon_cluster: Option<String>,
+    #[command(flatten)]
+    access: AccessArgs,
     /// Print JSON
     #[arg(long)]
     json: bool,
+}
+
+/// The flag that `restore` and `recover` share.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(super) struct AccessArgs {
+    /// Let the new cluster answer queries at once, although it may lack revocations, and keep its feature level: for practice,
+    /// or to go back to an earlier version
+    #[arg(long)]
+    open: bool,
+}
+
+impl AccessArgs {
+    pub(super) fn initial_access(self) -> InitialAccess {
+        if self.open { InitialAccess::Open } else { InitialAccess::Closed }
+    }
 }
 
 pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
@@ -75,7 +96,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             return Err(Failure::usage("nothing was changed: this needs --abandon-cluster").hint(hint));
         }
     }
-    let founded = recovery.perform().await.map_err(|error| {
+    let founded = recovery.perform(args.access.initial_access()).await.map_err(|error| {
         Failure::new(error.to_string())
             .hint("start the node, or repeat the command, to see which cluster it belongs to")
     })?;
@@ -85,13 +106,13 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             "node {} is now the only member of cluster {:016x}",
             founded.node_id, founded.lineage
         ))?;
-        note_next_steps(&args.data_dir);
+        note_next_steps(&args.data_dir, args.access);
     }
     Ok(Exit::Done)
 }
 
 /// Says what is left to do once the node in `data_dir` is the only member of a new cluster.
-pub(super) fn note_next_steps(data_dir: &Path) {
+pub(super) fn note_next_steps(data_dir: &Path, access: AccessArgs) {
     if let Some(advice) = file_permissions::advice(data_dir) {
         note(advice);
     }
@@ -99,6 +120,11 @@ pub(super) fn note_next_steps(data_dir: &Path) {
         "start it. On every other machine, move the data directory away, and join the node with an empty one: `quorate \
          cluster join`",
     );
+    if !access.open {
+        note(
+            "the cluster starts closed to applications: repeat the lost revocations, and then run `quorate cluster open`",
+        );
+    }
 }
 
 fn summary(report: &SurvivalReport) -> String {

@@ -9,7 +9,7 @@ use quorate_core::model::TimestampMs;
 use serde_json::json;
 
 use crate::backup::{Moment, Replayed, Source};
-use crate::recover::note_next_steps;
+use crate::recover::{AccessArgs, note_next_steps};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,7 +23,10 @@ old cluster, and move their data directories away: the new directory must be emp
 runs as. Then start the node, and join the others with empty directories.
 
 This creates a new cluster with all stores of the old one. Zookies of the old cluster stay valid up \
-to the index of the backup. Later ones are refused, since their data is lost.";
+to the index of the backup. Later ones are refused, since their data is lost.
+
+The new cluster starts closed, and answers no queries of applications: repeat the revocations that the backup lacked, and then \
+run `quorate cluster open`. To back it up to the same location, give `quorate backup run` the flag --replace-cluster.";
 
 /// The arguments of `quorate restore`.
 #[derive(Debug, clap::Args)]
@@ -42,6 +45,8 @@ pub struct RestoreArgs {
     /// Data directory of the new node; must be empty or missing
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
+    #[command(flatten)]
+    access: AccessArgs,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -61,7 +66,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
         Target::Index(..) | Target::Latest | Target::Backup(_) | Target::BackupWithLog(_) => TimestampMs(plan.until_ms),
     };
     let in_location = source.listing.entries.iter().map(|entry| entry.cluster).collect();
-    let founded = holder.perform(state, in_location, Some(taken)).await;
+    let founded = holder.perform(state, in_location, Some(taken), args.access.initial_access()).await;
     let founded = founded.map_err(|error| Failure::new(error.to_string()))?;
     if args.json {
         print_line(json!({
@@ -81,7 +86,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<Exit, Failure> {
             index
         ))?;
         note(format_args!("its last write is of {}; later ones are lost, revocations too", last_write.to_rfc3339()));
-        note_next_steps(&args.data_dir);
+        note_next_steps(&args.data_dir, args.access);
     }
     Ok(Exit::Done)
 }

@@ -68,7 +68,8 @@ enum SchemaCommand {
     Rollout(rollout::RolloutArgs),
 }
 
-async fn run(args: SchemaArgs) -> Result<Exit, Failure> {
+async fn run(mut args: SchemaArgs) -> Result<Exit, Failure> {
+    args.connection = args.connection.interactive();
     match args.command {
         SchemaCommand::Write(write) => write::run(&args.connection, write).await,
         SchemaCommand::Diff(diff) => diff::run(&args.connection, diff).await,

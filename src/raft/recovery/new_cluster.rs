@@ -4,15 +4,22 @@
 //! What remains: everything that can be read, at its old index. What is new: the lineage (the cluster's id), so that no
 //! zookie or message of the old cluster is accepted as one of this cluster; the members, of which there is one; the
 //! log, which begins after the index; and the terms, which are above all terms that the state knows of.
+//!
+//! The new cluster may lack revocations, so it starts closed unless the operator asks otherwise. Earlier versions would ignore
+//! that, so a lower feature level is raised here, before any node can serve the state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use openraft::errors::ErrorSource as _;
-use quorate_core::model::{Lineage, NodeIdentity, Revision, TimestampMs};
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision, TimestampMs};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::wall_clock;
-use quorate_state_machine::apply::{AppliedState, ClusterSettings, HolderTable};
-use quorate_state_machine::entry::Members;
-use quorate_state_machine::{FeatureLevel, Founding, FoundingKind, NodeAddress, TrailHead, codec};
+use quorate_state_machine::apply::{AppliedState, Applier, Apply as _, ClusterSettings, HolderTable};
+use quorate_state_machine::entry::{Entry, LogPosition, Members, Payload};
+use quorate_state_machine::{
+    Command, FeatureLevel, Founding, FoundingKind, InitialAccess, NodeAddress, RaiseLevel, TrailHead, codec,
+};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -41,12 +48,13 @@ pub(super) struct NewCluster {
     pub(super) kind: FoundingKind,
     /// The lineage of the old cluster.
     pub(super) from: Lineage,
+    pub(super) access: InitialAccess,
 }
 
 /// Turns `state`, whose applied record is `applied`, and the empty `log` into those of a new cluster. The caller syncs
 /// both.
 pub(super) async fn found<S: StateStore>(
-    state: &S,
+    state: &Arc<S>,
     log: &LogStore,
     mut applied: AppliedState,
     founding: &NewCluster,
@@ -65,8 +73,7 @@ pub(super) async fn found<S: StateStore>(
     hash.update(CHAIN).update(&applied.chain).update(&lineage.0.to_be_bytes()).update(&node_id.0.to_be_bytes());
     applied.chain = *hash.finalize().as_bytes();
 
-    // The level stays: data written under it remains.
-    let level = ClusterSettings::read(state)?.level;
+    let level = ClusterSettings::read(&**state)?.level;
     let mut batch = state.batch();
     batch.put_meta(MetaKey::Applied, &codec::encode_at(level, &applied))?;
     batch.put_meta(MetaKey::Identity, &identity::of_state(*lineage))?;
@@ -76,22 +83,50 @@ pub(super) async fn found<S: StateStore>(
             .record(&mut batch)?;
     }
     // The regions stay, as the home region does. Holders are processes of the old cluster, which no write here concerns.
-    let table = HolderTable::read(state)?;
+    let table = HolderTable::read(&**state)?;
     if !table.holders.is_empty() {
         HolderTable { holders: BTreeMap::new(), ..table }.write(&mut batch)?;
     }
-    if let Some(TrailHead { newest, .. }) = TrailHead::read(state)? {
+    let time = wall_clock().max(applied.cluster_time);
+    if let Some(TrailHead { newest, .. }) = TrailHead::read(&**state)? {
         let NewCluster { kind, from, .. } = *founding;
-        let time = wall_clock().max(applied.cluster_time);
         Founding { kind, from, lineage: *lineage, through: applied.revision(), newest, time }
-            .record(state, &mut batch)?;
+            .record(&**state, &mut batch)?;
     }
+    let access = if Mutant::RestoredClusterIsOpen.is_on() { InitialAccess::Open } else { founding.access };
+    access.write(&mut batch)?;
     batch.commit(applied.revision())?;
-    // Its first election is for a later term: no log id of the old cluster is used again.
-    let vote = Vote::new((*term).max(last.term), *node_id);
+    // The raise and the first election are in later terms: no log id of the old cluster is used again.
+    let term = (*term).max(last.term);
+    let last = if access == InitialAccess::Closed && level < FeatureLevel::CLOSED_CLUSTERS {
+        raise_level(state, LogPosition { term: term + 1, index: last.index + 1 }, *node_id, time)?
+    } else {
+        last
+    };
+    let vote = Vote::new(term.max(last.term), *node_id);
     log.begin_after(log_id_at(last), vote).await.map_err(LogError::from)?;
     log.write_identity(&identity::of_log(founding.membership)).await?;
     Ok(())
+}
+
+/// Applies the raise to the level of closed clusters as the entry at `position`, which is returned. Only apply knows all that
+/// begins with each level in between.
+fn raise_level<S: StateStore>(
+    state: &Arc<S>,
+    position: LogPosition,
+    member: NodeId,
+    time: TimestampMs,
+) -> Result<LogPosition, ReplicaError> {
+    let raise = RaiseLevel { to: FeatureLevel::CLOSED_CLUSTERS, members: BTreeSet::from([member]) };
+    let payload = Payload::Command(Command::new(rand::random(), time, Arc::new(raise.into())));
+    let failed =
+        |why: String| ReplicaError::Start(Cause::from_string(format!("cannot raise the feature level: {why}")));
+    let applied = Applier::open(Arc::clone(state))?.apply(&[Entry { position, payload }]);
+    let applied = applied.map_err(|error| failed(error.to_string()))?;
+    match applied.iter().find_map(|applied| applied.outcome.refusal()) {
+        Some(refusal) => Err(failed(format!("{refusal:?}"))),
+        None => Ok(position),
+    }
 }
 
 // The clusters that a restore or a recovery has replaced with this one.

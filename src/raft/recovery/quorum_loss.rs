@@ -14,7 +14,7 @@ use openraft::EntryPayload;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision, data_directory};
 use quorate_state_machine::apply::{AppliedState, Applier, Apply, ApplyError};
-use quorate_state_machine::{FoundingKind, NodeAddress};
+use quorate_state_machine::{FoundingKind, InitialAccess, NodeAddress};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptions};
 
 use super::new_cluster;
@@ -182,7 +182,12 @@ impl Survivor {
 
     /// Writes the databases of a new cluster, with this node as the only member, to the directory `into`: the whole state,
     /// and the whole log applied to it. They are synced; the names in `into` are not.
-    pub async fn found(self, lineage: Lineage, into: &Path) -> Result<NodeIdentity, SurvivorError> {
+    pub async fn found(
+        self,
+        lineage: Lineage,
+        into: &Path,
+        access: InitialAccess,
+    ) -> Result<NodeIdentity, SurvivorError> {
         let node_id = self.report.membership.node_id;
         let membership = NodeIdentity { lineage, node_id };
         let checkpoint = into.join("checkpoint");
@@ -214,8 +219,9 @@ impl Survivor {
             taken: None,
             kind: FoundingKind::Recovery,
             from: old.lineage,
+            access,
         };
-        found(&*state, &log, applier.state().clone(), &founding).await?;
+        found(&state, &log, applier.state().clone(), &founding).await?;
         state.sync()?;
         Ok(membership)
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use quorate_core::model::{Lineage, NodeIdentity, Revision, StoreUlid, TimestampMs};
 use quorate_state_machine::apply::{Applier, Apply as _};
 use quorate_state_machine::entry::Entry;
-use quorate_state_machine::{CommandBody, FoundingKind, NodeAddress, TrailHead, codec};
+use quorate_state_machine::{CommandBody, FoundingKind, InitialAccess, NodeAddress, TrailHead, codec};
 use quorate_storage::store::{
     CheckpointStore as _, MetaKey, RocksStore, StateStore as _, StoreError, StoreOptions, verify_tables,
 };
@@ -163,6 +163,7 @@ impl Replay {
         lineage: Lineage,
         in_location: BTreeSet<Lineage>,
         taken: Option<TimestampMs>,
+        access: InitialAccess,
     ) -> Result<NodeIdentity, RestoreError> {
         let applied = self.applier.state().clone();
         let ancestors = previous_clusters(&*self.state)?;
@@ -183,8 +184,9 @@ impl Replay {
             taken,
             kind: FoundingKind::Restore,
             from: self.lineage,
+            access,
         };
-        found(&*self.state, &log, applied, &founding).await?;
+        found(&self.state, &log, applied, &founding).await?;
         self.state.sync()?;
         Ok(membership)
     }

@@ -12,7 +12,8 @@ use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership as Members};
 use quorate_core::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, Revision, TimestampMs};
-use quorate_state_machine::apply::{AppliedState, Applier, Apply};
+use quorate_state_machine::InitialAccess::{Closed, Open};
+use quorate_state_machine::apply::{AppliedState, Applier, Apply, ClusterSettings};
 use quorate_state_machine::{
     ChangeReadLeases, Command, CommandBody, FeatureLevel, HolderTable, NodeAddress, RaiseLevel, SupportedLevels,
 };
@@ -90,7 +91,7 @@ async fn a_recovery_keeps_zookies_only_through_the_last_known_commit() {
     let fence = Some(Fence::HashDiffers { node_id: OLD.node_id, index: 4 });
     let diverged = SurvivalReport { fence, ..survivor.report().clone() };
     assert_eq!(diverged.zookies_kept_through(), Revision::ZERO);
-    survivor.found(NEW, into.path()).await.unwrap();
+    survivor.found(NEW, into.path(), Open).await.unwrap();
     assert_eq!(previous_in(into.path()), [previous(OLD.lineage, 5)]);
 }
 
@@ -104,7 +105,10 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
     assert_eq!((report.last, report.last_term), (Revision::new(10), 4));
     assert_eq!((report.committed, report.applied), (Revision::new(5), Revision::new(5)));
     assert_eq!(report.lost.iter().map(|member| member.node_id).collect::<Vec<_>>(), [1, 2].map(NodeId));
-    assert_eq!(survivor.found(NEW, into.path()).await.unwrap(), NodeIdentity { lineage: NEW, node_id: NodeId(3) });
+    assert_eq!(
+        survivor.found(NEW, into.path(), Open).await.unwrap(),
+        NodeIdentity { lineage: NEW, node_id: NodeId(3) }
+    );
 
     let founded = state_in(into.path());
     assert_eq!(founded.last, Some(position_of(log_id(4, 10))));
@@ -133,7 +137,7 @@ async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
         Entry { log_id: log_id(4, index), payload }
     }));
     node(dir.path(), &log, log.len()).await;
-    survivor(dir.path()).await.unwrap().found(NEW, into.path()).await.unwrap();
+    survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open).await.unwrap();
     let table =
         |dir: &Path| HolderTable::read(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap();
     assert_eq!(table(dir.path()).holders.len(), 1);
@@ -145,7 +149,7 @@ async fn a_recovered_cluster_elects_its_node_in_a_later_term() {
     let dir = tempfile::tempdir().unwrap();
     let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
-    let membership = survivor(dir.path()).await.unwrap().found(NEW, into.path()).await.unwrap();
+    let membership = survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open).await.unwrap();
     let announcement = Announcement { levels: SupportedLevels::supported_here(), ..Announcement::none() };
     let options = ReplicaOptions { announcement, ..quick_replica(into.path(), membership) };
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
@@ -176,7 +180,7 @@ async fn entries_that_contradict_what_was_committed_are_left_out() {
     }
     let survivor = survivor(dir.path()).await.unwrap();
     assert_eq!((survivor.report().last, survivor.report().contradicted), (Revision::new(5), 4));
-    survivor.found(NEW, into.path()).await.unwrap();
+    survivor.found(NEW, into.path(), Open).await.unwrap();
     assert_eq!(state_in(into.path()).last, Some(position_of(log_id(6, 5))));
 }
 
@@ -232,7 +236,7 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
 
     checkpoint();
     let membership =
-        Replay::open(&files, into.path(), reported).unwrap().found(NEW, BTreeSet::new(), None).await.unwrap();
+        Replay::open(&files, into.path(), reported).unwrap().found(NEW, BTreeSet::new(), None, Open).await.unwrap();
     assert_eq!(membership, NodeIdentity { lineage: NEW, node_id: old.next_node_id });
     let founded = state_in(into.path());
     assert_eq!(founded.retired, BTreeSet::from([1, 2, 3].map(NodeId)));
@@ -252,8 +256,37 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     let abandoned = Lineage(0xc);
     let in_location = BTreeSet::from([OLD.lineage, NEW, abandoned]);
     let expected = BackupInfo { lineage: NEW, chain: founded.chain, ..reported };
-    Replay::open(&files, again.path(), expected).unwrap().found(Lineage(0xd), in_location, None).await.unwrap();
+    Replay::open(&files, again.path(), expected).unwrap().found(Lineage(0xd), in_location, None, Open).await.unwrap();
     assert_eq!(previous_in(again.path()), [previous(abandoned, 0), previous(OLD.lineage, 10), previous(NEW, 10)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_closed_cluster_gets_the_level_that_earlier_versions_refuse() {
+    let (dir, closed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let open_state = |dir: &Path| RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap();
+    let settings = |dir: &Path| ClusterSettings::read(&open_state(dir)).map(|it| (it.level, it.is_closed)).unwrap();
+    node(dir.path(), &entries(4, 10), 11).await;
+    let open = tempfile::tempdir().unwrap();
+    survivor(dir.path()).await.unwrap().found(NEW, open.path(), Open).await.unwrap();
+    assert_eq!(settings(open.path()), (FeatureLevel::FIRST, false));
+
+    survivor(dir.path()).await.unwrap().found(NEW, closed.path(), Closed).await.unwrap();
+    assert_eq!(settings(closed.path()), (FeatureLevel::CLOSED_CLUSTERS, true));
+    assert_eq!(state_in(closed.path()).last, Some(position_of(log_id(10, 11))), "above the term of its vote");
+    assert_eq!(previous_in(closed.path()), [previous(OLD.lineage, 10)], "the old cluster had another entry 11");
+
+    // The backup of a closed cluster gives whatever its restore asks for.
+    for access in [Open, Closed] {
+        let (sent, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let files = sent.path().join("files");
+        open_state(closed.path()).checkpoint(&files).unwrap();
+        let chain = state_in(closed.path()).chain;
+        let expected = BackupInfo { lineage: NEW, revision: Revision::new(11), term: 10, chain };
+        let replay = Replay::open(&files, into.path(), expected).unwrap();
+        replay.found(Lineage(0xc), BTreeSet::new(), None, access).await.unwrap();
+        assert_eq!(settings(into.path()), (FeatureLevel::CLOSED_CLUSTERS, access == Closed));
+        assert_eq!(state_in(into.path()).revision(), Revision::new(11));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::path::Path;
 use futures::future::BoxFuture;
 use quorate_core::model::{Lineage, NodeIdentity};
 use quorate_raft::{SurvivalReport, Survivor, SurvivorError};
+use quorate_state_machine::InitialAccess;
 use quorate_storage::store::StoreOptions;
 
 use super::data_dir_swap::holds_data;
@@ -57,17 +58,17 @@ impl Recovery {
     /// Founds the new cluster in place of the old data, which is set aside. If interrupted, the node stays as it was,
     /// or its next start finishes the founding.
     #[inline(never)]
-    pub fn perform(self) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
-        Box::pin(self.found())
+    pub fn perform(self, access: InitialAccess) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
+        Box::pin(self.found(access))
     }
 
     /// Creates the new cluster, with a random lineage, and installs its data in the directory.
-    async fn found(self) -> Result<NodeIdentity, RecoverError> {
+    async fn found(self, access: InitialAccess) -> Result<NodeIdentity, RecoverError> {
         let Self { data, survivor } = self;
         // Never 0, which stands for "none" between nodes.
         let lineage = Lineage(rand::random::<u64>().max(1));
         let into = data.begin_founding()?;
-        let membership = survivor.found(lineage, &into).await?;
+        let membership = survivor.found(lineage, &into, access).await?;
         data.decide_founding(Identity { membership, origin: Origin::Recover })?;
         Ok(membership)
     }

@@ -9,6 +9,7 @@ use quorate_audit::BACKLOG_DIRECTORY;
 use quorate_core::model::{Lineage, NodeIdentity, TimestampMs};
 use quorate_raft::{BackupInfo, Replay, RestoreError};
 use quorate_runtime::security::KEY_USE_FILE;
+use quorate_state_machine::InitialAccess;
 use quorate_tokens::ISSUER_KEYS_DIRECTORY;
 
 use super::identity::{DataDir, Identity, IdentityError, Origin, failed};
@@ -62,12 +63,13 @@ impl Restoration {
         state: Replay,
         in_location: BTreeSet<Lineage>,
         taken: Option<TimestampMs>,
+        access: InitialAccess,
     ) -> BoxFuture<'static, Result<NodeIdentity, RestorationError>> {
         Box::pin(async move {
             // Never 0, which stands for "none" between nodes. The new lineage distinguishes nodes and zookies from before
             // and after the restore.
             let lineage = Lineage(rand::random::<u64>().max(1));
-            let membership = state.found(lineage, in_location, taken).await?;
+            let membership = state.found(lineage, in_location, taken, access).await?;
             self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
             Ok(membership)
         })

@@ -55,6 +55,7 @@ pub(super) fn member_status(status: &ReplicaStatus, state_age: Option<Duration>)
         feature_level: status.settings.level.number(),
         highest_feature_level: status.supported.highest.number(),
         home_region: name_or_empty(status.settings.home_region.as_ref()),
+        closed: status.settings.is_closed,
         local_reads: from_local_reads(&status.local_reads),
         confirmed_ms: status.confirmed.map(millis),
         last_handover: status.last_handover.as_ref().map(|handover| wire::LeaderHandover {

@@ -204,6 +204,7 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::ChangeReadLeases(ChangeReadLeases::SetRegions { regions }) => {
             (Cluster, json!({ "action": "local_reads", "regions": regions.iter().map(text).collect::<Vec<_>>() }))
         }
+        CommandBody::OpenCluster => (Cluster, json!({ "action": "open" })),
         CommandBody::RepairTime(repair) => {
             (Cluster, json!({ "action": "repair_time", "from": time_text(repair.from), "to": time_text(repair.to) }))
         }

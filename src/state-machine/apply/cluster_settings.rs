@@ -9,6 +9,7 @@ use quorate_core::model::{Locality, LocalityName, NodeId};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
+use super::closure;
 use crate::{FeatureLevel, Outcome, RaiseLevel, Refusal, codec};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,11 +20,14 @@ pub struct ClusterSettings {
     pub localities: BTreeMap<NodeId, Locality>,
     /// The home region, where the leader should be, if one is set.
     pub home_region: Option<LocalityName>,
+    /// Whether the cluster refuses queries. This has a record of its own: see `closure`.
+    #[serde(skip)]
+    pub is_closed: bool,
 }
 
 impl Default for ClusterSettings {
     fn default() -> Self {
-        Self { level: FeatureLevel::FIRST, localities: BTreeMap::new(), home_region: None }
+        Self { level: FeatureLevel::FIRST, localities: BTreeMap::new(), home_region: None, is_closed: false }
     }
 }
 
@@ -39,10 +43,12 @@ impl ClusterSettings {
     }
 
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
-        store.meta(MetaKey::Settings)?.map_or_else(|| Ok(Self::default()), |record| Self::decode(&record))
+        let stored =
+            store.meta(MetaKey::Settings)?.map_or_else(|| Ok(Self::default()), |record| Self::decode(&record))?;
+        Ok(Self { is_closed: closure::is_closed(store)?, ..stored })
     }
 
-    /// Decodes a record of [`MetaKey::Settings`].
+    /// Decodes a record of [`MetaKey::Settings`], which does not say whether the cluster is closed.
     pub fn decode(record: &[u8]) -> Result<Self, StoreError> {
         codec::decode(record).map_err(|e| StoreError::Corrupt { location: "cluster settings", what: e.to_string() })
     }

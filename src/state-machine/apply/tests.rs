@@ -449,6 +449,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
+        | CommandBody::OpenCluster
         | CommandBody::AnnounceMemberChange
         | CommandBody::ChangeBackups(_)
         | CommandBody::AlterStore(_)

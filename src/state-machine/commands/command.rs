@@ -119,6 +119,8 @@ pub enum CommandBody {
     DeleteObject(DeleteObject),
     /// Suspend subjects, or end suspensions, once for an idempotency key.
     KeyedSuspensions { change: ChangeSuspensions, request: KeyedRequest },
+    /// Let a restored or recovered cluster answer queries.
+    OpenCluster,
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.

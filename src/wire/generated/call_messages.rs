@@ -172,6 +172,8 @@ call_message!(crate::quorate::v1::ListStoresRequest);
 call_message!(crate::quorate::v1::ListStoresResponse);
 call_message!(crate::quorate::v1::ListSuspensionsRequest);
 call_message!(crate::quorate::v1::ListSuspensionsResponse);
+call_message!(crate::quorate::v1::OpenRequest);
+call_message!(crate::quorate::v1::OpenResponse);
 call_message!(crate::quorate::v1::OpenSourceRequest);
 call_message!(crate::quorate::v1::OpenSourceResponse);
 call_message!(crate::quorate::v1::OverviewRequest);

@@ -149,6 +149,9 @@ pub struct StatusResponse {
     /// The cluster's continuous backups, as far as this node has applied the log.
     #[prost(message, repeated, tag = "34")]
     pub backups: ::prost::alloc::vec::Vec<ContinuousBackup>,
+    /// Whether the cluster refuses queries until `Open` is called, as far as this node has applied the log.
+    #[prost(bool, tag = "35")]
+    pub closed: bool,
     /// An upper bound on the staleness of this node's state, in milliseconds; absent until the node has confirmed its state once.
     #[prost(uint64, optional, tag = "40")]
     pub state_age_ms: ::core::option::Option<u64>,
@@ -582,6 +585,14 @@ pub struct UpgradeResponse {
     pub feature_level: u32,
     /// False if nothing had to be changed.
     #[prost(bool, tag = "2")]
+    pub changed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenResponse {
+    /// False if the cluster was open already.
+    #[prost(bool, tag = "1")]
     pub changed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1026,6 +1037,29 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("quorate.v1.ClusterService", "Upgrade"));
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
+        /// Opens a cluster that a restore or a recovery has left closed, so that it answers queries and feeds watches and edges. Does
+        /// nothing if the cluster is open. Any node accepts this call and forwards it.
+        pub async fn open(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OpenRequest>,
+        ) -> std::result::Result<tonic::Response<super::OpenResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.ClusterService/Open",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.ClusterService", "Open"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
         /// Sets the preferred region of the leader. A leader elsewhere transfers leadership as soon as a voter in that region is ready
         /// to lead. The region must have a voter. Any node accepts this call and forwards it.
         pub async fn set_home_region(
@@ -1287,6 +1321,12 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::UpgradeRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::UpgradeResponse>, tonic::Status>> + Send;
+        /// Opens a cluster that a restore or a recovery has left closed, so that it answers queries and feeds watches and edges. Does
+        /// nothing if the cluster is open. Any node accepts this call and forwards it.
+        fn open(
+            &self,
+            request: tonic::Request<super::OpenRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<super::OpenResponse>, tonic::Status>> + Send;
         /// Sets the preferred region of the leader. A leader elsewhere transfers leadership as soon as a voter in that region is ready
         /// to lead. The region must have a voter. Any node accepts this call and forwards it.
         fn set_home_region(
@@ -1774,6 +1814,41 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpgradeSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.ClusterService/Open" => {
+                    #[allow(non_camel_case_types)]
+                    struct OpenSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::OpenRequest> for OpenSvc<T> {
+                        type Response = super::OpenResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OpenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::open(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OpenSvc(inner);
                         let codec = crate::codec::MessageCodec::default();
                         let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
                         Ok(res)

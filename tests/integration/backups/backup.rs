@@ -152,6 +152,7 @@ async fn a_backup_under_load_comes_back_as_it_was() {
             assert!(old.members.iter().all(|before| before.node_id != member.node_id), "an id again: {status:?}");
         }
     }
+    assert_eq!(run_at(&cluster, 1, &["cluster", "open"]).await.code, Some(0));
     for node in [0, 1] {
         let client = cluster.client(node);
         assert_eq!(documents(&client, &at).await, expected, "node {node}");
@@ -173,11 +174,12 @@ async fn a_backup_under_load_comes_back_as_it_was() {
 
     // The same backup once more: the first restored cluster has left a backup, so its zookies are known to be lost too.
     let abandoned = client.write([delete("document:once#viewer@user:tom")]).await.unwrap();
-    backup(&cluster, 0, &repository).await;
+    let replacing = ["backup", "create", "--to", repository.to_str().unwrap(), "--replace-cluster", &old.lineage];
+    assert_eq!(run_at(&cluster, 0, &replacing).await.code, Some(0));
     let name = said["name"].as_str().unwrap();
     let data = cluster.nodes[2].data.clone();
     fs::remove_dir_all(&data).unwrap();
-    let restored = restore(&repository, &data, &["--at", name]).await;
+    let restored = restore(&repository, &data, &["--at", name, "--open"]).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(cluster.nodes[2].start().await, "member");
     let client = cluster.client(2);

@@ -80,7 +80,7 @@ impl Place {
     async fn restore(&self, cluster: &mut Cluster, more: &[&str]) -> (BTreeSet<String>, Value) {
         cluster.nodes.iter_mut().filter(|node| node.runs()).for_each(|node| node.kill());
         fs::remove_dir_all(&cluster.nodes[0].data).expect("it is there");
-        let restored = self.restore_to(&cluster.nodes[0].data, more).await;
+        let restored = self.restore_to(&cluster.nodes[0].data, &[more, &["--open"]].concat()).await;
         assert_eq!(restored.code, Some(0), "{restored:?}");
         cluster.nodes[0].start().await;
         let client = cluster.client(0);
@@ -221,15 +221,20 @@ async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed()
         assert!(refused.code == Some(1) && refused.err.contains("no log of a continuous backup covers"), "{refused:?}");
     }
     assert!(at_end.contains(ANN) && !at_end.contains(TOM));
-    assert_eq!(place.restore(&mut cluster, &[]).await.0, at_end);
+    let (found, said) = place.restore(&mut cluster, &[]).await;
+    assert_eq!(found, at_end);
 
-    // The restored cluster goes on in the same place, and an empty one must not.
-    let again = place.ship(&cluster, &[]);
+    // The restored cluster goes on in the same place if it names the old one, and an empty one must not.
+    let old = said["old_lineage"].as_str().unwrap();
+    let refused = run_command(place.shipper(&cluster, &[]), LIMIT).await;
+    assert!(refused.code == Some(1) && refused.err.contains(&format!("--replace-cluster {old}")), "{refused:?}");
+    let again = place.ship(&cluster, &["--replace-cluster", old]);
     again.says("wrote the full backup").await;
     let last = write(&cluster, 0, "document:new#viewer@user:max").await;
     again.stop().await;
     let empty = Cluster::form_beside(&cluster, 1).await;
-    let refused = run_command(place.shipper(&empty, &[]), LIMIT).await;
+    let refused =
+        run_command(place.shipper(&empty, &["--replace-cluster", said["lineage"].as_str().unwrap()]), LIMIT).await;
     assert!(refused.code == Some(1) && refused.err.contains("was not restored from it"), "{refused:?}");
     let refused = run_at(&empty, 0, &["backup", "create", "--to", &place.address]).await;
     assert!(refused.code == Some(1) && refused.err.contains("was not restored from it"), "{refused:?}");

@@ -1,4 +1,5 @@
 //! Backups, continuous backups and restores.
 
 mod backup;
+mod closed_cluster;
 mod continuous_backup;

@@ -36,7 +36,8 @@ async fn after_a_panic_in_apply_no_revocation_is_lost_unnoticed() {
     // With the bug, a restore serves again. It lacks the revocation, which the change log has.
     let (data, kept) = (node.data.clone(), node.data.with_extension("kept"));
     std::fs::rename(&data, &kept).expect("it is ours");
-    let restored = run(&["restore", "--from", &backup, "--data-dir", &data.display().to_string()], SETTLE_LIMIT).await;
+    let restored =
+        run(&["restore", "--open", "--from", &backup, "--data-dir", &data.display().to_string()], SETTLE_LIMIT).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     node.flags.clear();
     node.start().await;

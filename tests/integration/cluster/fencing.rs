@@ -42,7 +42,7 @@ async fn restart(cluster: &mut Cluster, index: usize) {
 
 /// Makes a new cluster from the directory of a stopped node.
 async fn recover(data: &Path, lineage: &str) -> Ran {
-    run(&["recover", "--data-dir", data.to_str().unwrap(), "--abandon-cluster", lineage], SETTLE_LIMIT).await
+    run(&["recover", "--data-dir", data.to_str().unwrap(), "--abandon-cluster", lineage, "--open"], SETTLE_LIMIT).await
 }
 
 /// A cluster in which only two nodes have a revocation, and an image of one of them from before it.

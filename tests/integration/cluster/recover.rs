@@ -13,7 +13,7 @@ use crate::harness::wire::authzed::ZedToken;
 use crate::harness::wire::cluster::status_response::State;
 use crate::harness::{
     Cluster, Load, Ran, SETTLE_LIMIT, at_least, binary, copy_directory, create, eventually, exactly, filter, fully,
-    reason_of, run_command, touch,
+    reason_of, run_at, run_command, touch,
 };
 
 async fn recover(data: &Path, more: &[&str]) -> Ran {
@@ -74,6 +74,11 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
     assert_eq!(Some(status.lineage.as_str()), done.json()["founded"].as_str());
     assert_ne!(status.lineage, before.lineage);
     assert_eq!(status.members.iter().map(|member| member.node_id).collect::<Vec<_>>(), [status.node_id]);
+
+    assert!(status.closed, "{status:?}");
+    let refused = check(&cluster, survivor, "document:old#view@user:tom", &old).await;
+    assert_eq!(refused, Err("UNAVAILABLE".to_owned()));
+    assert_eq!(run_at(&cluster, survivor, &["cluster", "open"]).await.code, Some(0));
 
     // Everything that was acknowledged is there, and writing goes on.
     let client = cluster.client(survivor);
@@ -148,7 +153,7 @@ async fn a_recovery_that_was_cut_short_is_finished_by_the_next_start() {
     let data = cluster.nodes[0].data.clone();
     let untouched = data.with_extension("untouched");
     copy_directory(&data, &untouched);
-    let done = recover(&data, &["--abandon-cluster", &lineage, "--json"]).await;
+    let done = recover(&data, &["--abandon-cluster", &lineage, "--json", "--open"]).await;
     assert_eq!(done.code, Some(0), "{done:?}");
     let founded = done.json()["founded"].as_str().expect("it says so").to_owned();
 

@@ -21,7 +21,7 @@ use crate::harness::{
 const ONE_REQUEST: Duration = Duration::from_secs(30);
 /// The highest feature level of the version that is replaced.
 const OLD: u32 = 16;
-/// That of its successor. No command has this level, and only a debug build can be told to support it.
+/// That of its successor.
 const NEWEST: u32 = 17;
 /// Between two tries of a request.
 const BACK_OFF: Duration = Duration::from_millis(20);

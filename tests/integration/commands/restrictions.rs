@@ -558,6 +558,7 @@ async fn a_restored_cluster_refuses_queries_about_the_lost_period() {
     site.done(&format!("backup create --to {backups}")).await;
     site.done("relationship touch payment:5#approver@user:eve").await;
     let lost = moment().await;
+    let old = site.cluster.status(0).await.lineage;
     let node = &mut site.cluster.nodes[0];
     node.kill();
     std::fs::remove_dir_all(&node.data).unwrap();
@@ -569,7 +570,7 @@ async fn a_restored_cluster_refuses_queries_about_the_lost_period() {
     })
     .await;
     let since = moment().await;
-    site.done(&format!("backup create --to {backups}")).await;
+    site.done(&format!("backup create --to {backups} --replace-cluster {old}")).await;
     for place in [String::new(), format!(" --backup {backups}")] {
         let ask = |time: &str| format!("permission check payment:5 approver user:ann --at {time}{place}");
         let refused = site.run(KEY, &ask(&lost)).await;

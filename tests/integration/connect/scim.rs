@@ -279,6 +279,8 @@ async fn after_a_restore_a_confirmation_removes_rows_that_the_provider_did_not_r
     let again = json!({ "Operations": [{ "op": "Add", "path": "members", "value": [{ "value": ids[0] }] }] });
     provider.call(&idp, &format!("PATCH /Groups/{red}"), again).await;
     listed(&cluster, "has 3 rows no longer").await;
+    // So far, the connector has worked with a closed cluster.
+    command(&cluster, "cluster open").await;
     assert!(is_incomplete(&cluster).await && members(&cluster).await.len() == 3);
     command(&cluster, "connect sources confirm idp").await;
     listed(&cluster, "following").await;

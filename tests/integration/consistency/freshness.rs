@@ -288,7 +288,7 @@ async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     fs::remove_dir_all(&cluster.nodes[0].data).expect("writable");
     let mut restore = binary();
-    restore.args(["restore", "--from", &location, "--data-dir"]).arg(&cluster.nodes[0].data);
+    restore.args(["restore", "--open", "--from", &location, "--data-dir"]).arg(&cluster.nodes[0].data);
     let restored = run_command(restore, Duration::from_secs(60)).await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     cluster.nodes[0].start().await;

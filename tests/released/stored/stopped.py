@@ -163,6 +163,14 @@ def check_nodes(site: Site) -> None:
     check(site.open_cluster(), is_new_cluster=False)
 
 
+def open_new_cluster(site: Site) -> Nodes:
+    """Starts a restored or recovered node. Its cluster is closed, whatever feature level the release had."""
+    nodes = site.start_nodes()
+    assert nodes.status()["closed"], "the new cluster is open"
+    nodes.command(0, "cluster", "open")
+    return nodes
+
+
 def check_recovery(site: Site) -> None:
     """One node survives. Which zookies stay valid depends on what that node knew to be committed."""
     site.unpack("nodes")
@@ -170,11 +178,11 @@ def check_recovery(site: Site) -> None:
         shutil.rmtree(site.home / "data" / lost)
     cluster = json.loads(site.offline("recover", "--data-dir=data/node-1", "--json", status=2))["lineage"]
     site.offline("recover", "--data-dir=data/node-1", f"--abandon-cluster={cluster}")
-    check(site.start_nodes(), is_new_cluster=True, keeps_zookies=False)
+    check(open_new_cluster(site), is_new_cluster=True, keeps_zookies=False)
 
 
 def check_backup(archive: str, site: Site) -> None:
     site.unpack(archive)
     site.offline("backup", "verify", archive)
     site.offline("restore", f"--from={archive}", "--data-dir=data/node-1")
-    check(site.start_nodes(), is_new_cluster=True)
+    check(open_new_cluster(site), is_new_cluster=True)

@@ -9,6 +9,7 @@ use quorate_backup::{Digest, Entry, Location, Manifest, Plan, Planner, Target};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, print_answer, progress};
 use quorate_raft::inspect_backup;
+use quorate_state_machine::InitialAccess;
 use quorate_storage::store::Inspection;
 use serde_json::json;
 
@@ -84,7 +85,10 @@ async fn restore(source: &Source, args: &VerifyArgs) -> Result<Exit, Failure> {
     let target = args.at.as_deref().map_or(Target::Latest, Target::BackupWithLog);
     let (plan, Replayed { state, holder, .. }) = source.restore_node(target, &temporary.path().join("node")).await?;
     let (name, index, until) = (&plan.full.name, state.position().index, time_text(plan.until_ms));
-    holder.perform(state, BTreeSet::new(), None).await.map_err(|error| Failure::new(error.to_string()).at(name))?;
+    holder
+        .perform(state, BTreeSet::new(), None, InitialAccess::Closed)
+        .await
+        .map_err(|error| Failure::new(error.to_string()).at(name))?;
     let document = json!({ "name": name, "index": index.index(), "until": until, "restored": true });
     print_answer(
         args.json,

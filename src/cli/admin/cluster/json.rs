@@ -58,6 +58,7 @@ fn status_json(status: &StatusResponse) -> Value {
         "last_handover": status.last_handover.as_ref().map(handover_json),
         "feature_level": status.feature_level,
         "highest_feature_level": status.highest_feature_level,
+        "closed": status.closed,
         "home_region": status.home_region,
         "local_reads": status.local_reads.as_ref().map(local_reads_json),
         "backups": Vec::from_iter(status.backups.iter().map(|backup| {

@@ -27,7 +27,7 @@ use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::print_answer;
 use quorate_wire::quorate::v1::{
-    InitRequest, SetHomeRegionRequest, SnapshotRequest, TransferLeaderRequest, UpgradeRequest,
+    InitRequest, OpenRequest, SetHomeRegionRequest, SnapshotRequest, TransferLeaderRequest, UpgradeRequest,
 };
 use serde_json::json;
 
@@ -49,6 +49,9 @@ enum ClusterCommand {
     Join(join::JoinArgs),
     /// Show the members, the leader, and how far each member is behind
     Status(status::StatusArgs),
+    /// Let a restored or recovered cluster answer queries
+    #[command(after_help = OPEN_EXAMPLES)]
+    Open,
     /// Turn a learner into a voter
     #[command(after_help = member::PROMOTE_EXAMPLES)]
     Promote(member::MemberArgs),
@@ -103,6 +106,7 @@ impl ClusterArgs {
             }
             ClusterCommand::Join(_) => Some("the node may continue to join; repeat the command to follow its progress"),
             ClusterCommand::Init
+            | ClusterCommand::Open
             | ClusterCommand::Promote(_)
             | ClusterCommand::Demote(_)
             | ClusterCommand::Remove(_)
@@ -131,6 +135,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
             Some(interval) => dashboard::run(&args.connection, interval).await,
             None => status::run(&args.connection, status).await,
         },
+        ClusterCommand::Open => open(&args.connection).await,
         ClusterCommand::Promote(member) => member::promote(&args.connection, member).await,
         ClusterCommand::Demote(member) => member::demote(&args.connection, member).await,
         ClusterCommand::Remove(member) => member::remove(&args.connection, member).await,
@@ -168,6 +173,23 @@ async fn init(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let node_id = answer.node_id;
     let text = format!("cluster {lineage} formed; this is node {node_id}");
     print_answer(connection.json, json!({ "lineage": lineage, "node_id": node_id }), text)
+}
+
+const OPEN_EXAMPLES: &str = "\
+Examples:
+  quorate cluster open
+
+A restored or recovered cluster starts closed, since it may lack revocations. It takes writes and suspensions, but refuses \
+watches, edges, and the queries of applications. Repeat the lost revocations, let the connectors catch up, and check the \
+result with `quorate permission check` and a key that also has the scope `admin`. Then run this command, at any node.
+
+Repeating the command is safe. No command closes a cluster again.";
+
+async fn open(connection: &ConnectionArgs) -> Result<Exit, Failure> {
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let answer = cluster.write(async |node| node.cluster().open(OpenRequest {}).await).await?;
+    let already = if answer.changed { "" } else { " already" };
+    print_answer(connection.json, json!({ "changed": answer.changed }), format_args!("the cluster is open{already}"))
 }
 
 const TRANSFER_LEADER_EXAMPLES: &str = "\

@@ -230,6 +230,9 @@ impl ClusterOverview {
         }
         output.line(format_args!("cluster {}, term {}: {}", asked.lineage, asked.term, self.leader()))?;
         output.line(self.settings())?;
+        if asked.closed {
+            output.line("closed to queries until `quorate cluster open`")?;
+        }
         let handovers = self.members.iter().flatten().filter_map(|node_status| node_status.last_handover.as_ref());
         if let Some(last) = handovers.min_by_key(|handover| handover.age_ms) {
             let (age, from, to) = (age_text(last.age_ms), last.from_node_id, last.to_node_id);

@@ -328,6 +328,7 @@ mod tests {
             | SetLocality { .. }
             | SetHomeRegion { .. }
             | RepairTime(_)
+            | OpenCluster
             | AnnounceMemberChange
             | ChangeReadLeases(_)
             | ChangeBackups(_)

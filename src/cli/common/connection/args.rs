@@ -112,6 +112,12 @@ impl ConnectionArgs {
         flags
     }
 
+    /// Returns the same flags for queries that a person has typed, which a closed cluster answers. Not for a command that passes
+    /// its answers on to another system.
+    pub fn interactive(&self) -> Self {
+        self.with_metadata(metadata::INTERACTIVE, "true")
+    }
+
     /// Returns the same flags for a server of this process.
     pub fn redirected(&self, endpoint: String, key: String) -> Self {
         Self { endpoint: vec![endpoint], key: Some(key), trust: TlsArgs::default(), ..self.clone() }

@@ -71,7 +71,7 @@ enum PermissionCommand {
 }
 
 pub(super) async fn run(args: PermissionArgs) -> Result<Exit, Failure> {
-    let connection = &args.connection.with_schema_version(args.schema_version);
+    let connection = &args.connection.interactive().with_schema_version(args.schema_version);
     let outcome = match args.command {
         PermissionCommand::Check(check) => check::run(connection, check).await,
         PermissionCommand::Bulk(bulk) => bulk::run(connection, bulk).await,

@@ -73,7 +73,7 @@ enum RelationshipCommand {
 }
 
 pub(super) async fn run(args: RelationshipArgs) -> Result<Exit, Failure> {
-    let connection = &args.connection;
+    let connection = &args.connection.interactive();
     let outcome = match args.command {
         RelationshipCommand::Create(write) => write::run(connection, write, Operation::Create).await,
         RelationshipCommand::Touch(write) => write::run(connection, write, Operation::Touch).await,

@@ -55,6 +55,7 @@ impl CommandBody {
             Self::RaiseLevel(_) => cluster_setting("raise the feature level", FeatureLevel::FIRST),
             Self::SetHomeRegion { .. } => cluster_setting("set the home region", FeatureLevel::LOCALITIES),
             Self::RepairTime(_) => cluster_setting("repair the log's time", FeatureLevel::TIME_REPAIR),
+            Self::OpenCluster => cluster_setting("open the cluster", FeatureLevel::CLOSED_CLUSTERS),
             Self::AdmitNode(address) => housekeeping("admit node", FeatureLevel::FIRST, TrailRule::AdmitNode(address)),
             Self::SetLocality { .. } => housekeeping("place node", FeatureLevel::LOCALITIES, TrailRule::Command),
             Self::AdvanceWatermark { .. } => {

@@ -51,7 +51,8 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     let after_the_restore = now().await;
     write(&new, 0, ANN).await;
     new.client(0).write([delete(ANN)]).await.unwrap();
-    let shipper = place.ship(&new, &[]);
+    let replaced = old.status(0).await.lineage;
+    let shipper = place.ship(&new, &["--replace-cluster", &replaced]);
     shipper.says("wrote the full backup").await;
     shipped(&new, 0, &new.client(0).write([delete(TOM)]).await.unwrap()).await;
     Fault::Resume.inflict(old_shipper.child.id());
@@ -64,8 +65,10 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     later.stop().await;
     let name = aside.bases().await[0]["name"].as_str().unwrap().to_owned();
     copy_directory(&Path::new(&aside.address).join(&name), &Path::new(&place.address).join(&name));
-    for cluster in [&new, &old] {
-        assert_eq!(run_at(cluster, 0, &["backup", "create", "--to", &singles.address]).await.code, Some(0));
+    for cluster in [&old, &new, &old] {
+        let created =
+            run_at(cluster, 0, &["backup", "create", "--to", &singles.address, "--replace-cluster", &replaced]).await;
+        assert_eq!(created.code, Some(0), "{created:?}");
     }
     shipper.stop().await;
     let earlier = place.restore_to(&aside.home.path().join("earlier"), &["--at", &before_the_restore]).await;

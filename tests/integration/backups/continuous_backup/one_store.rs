@@ -150,13 +150,14 @@ async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
     let evening = now().await;
     done(&cluster, "store delete acme --yes").await;
     shipper.stop().await;
+    let old = cluster.status(0).await.lineage;
     place.restore(&mut cluster, &["--at", &evening]).await;
     done(&cluster, "subject suspend user:ann --reason theft --store acme").await;
     done(&cluster, "store delete acme --yes").await;
     let again = format!("store restore acme --from {} --at {noon}", place.address);
     let refused = ran(&cluster, &again).await;
     assert!(refused.code == Some(1) && refused.err.contains("only a backup of another cluster"), "{refused:?}");
-    done(&cluster, &format!("backup create --to {}", place.address)).await;
+    done(&cluster, &format!("backup create --to {} --replace-cluster {old}", place.address)).await;
     done(&cluster, &again).await;
     assert_eq!(viewers(&cluster, "acme").await, [""; 0]);
 }
