@@ -69,6 +69,7 @@ const RUNBOOKS: &[&str] = &[
     "a-source-waits-for-a-confirmation",
     "a-source-is-incomplete",
     "a-store-is-paused",
+    "the-cluster-is-closed",
     "expired-relationships-wait-for-removal",
     "an-output-is-behind",
     "an-edge-does-not-answer",
