@@ -7,13 +7,13 @@ use ecow::EcoString;
 use futures::future::Either;
 use http::{Extensions, HeaderMap, Request, Response};
 use http_body_util::BodyExt as _;
-use hyper::body::Frame;
+use hyper::body::{Body as _, Frame};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::{note_client, note_unread_answer};
-use quorate_runtime::security::{ConnectionHandle, Denied, KeyHolder, Keyring, Scope};
+use quorate_runtime::security::{CallRights, ConnectionHandle, Denied, KeyHolder, Keyring, Scope, StreamEnd};
 use quorate_runtime::sharing::Client;
 use quorate_service::{AdmissionControl, ClusterAdmin};
-use quorate_tokens::{AdmissionCheck, ExpiringBody};
+use quorate_tokens::ExpiringBody;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -114,12 +114,7 @@ impl RequireKey {
 
     /// The name of the holder of such a key.
     pub(crate) fn holder_name(&self, headers: &HeaderMap) -> Option<EcoString> {
-        match self.keyring.admit(bearer(headers), Scope::Read) {
-            Ok(KeyHolder { name, .. }) | Err(Denied::Scope { name, .. } | Denied::TokenScope { name, .. }) => {
-                Some(name)
-            }
-            Err(Denied::Missing | Denied::Wrong | Denied::Token(_)) => None,
-        }
+        self.keyring.identify(bearer(headers)).map(|(name, _)| name)
     }
 
     /// Checks that the key of an admitted call has `scope` too, without other limits than those that the call obeys.
@@ -149,35 +144,22 @@ impl RequireKey {
         headers: &HeaderMap,
         method: Option<&Method>,
     ) -> Result<KeyHolder, Status> {
-        let mut known = None;
-        let mut known_token = None;
-        let error = match self.keyring.admit(bearer(headers), self.scope_of(headers, method)) {
-            Ok(holder) if holder.stores.is_none() || method.is_some_and(Method::is_of_one_store) => {
-                let Err(error) = key_binding::admit(&holder.binding, method) else { return Ok(holder) };
-                (known, known_token) = (Some(holder.name), holder.token);
-                error
-            }
+        let (known, known_token, error) = match self.keyring.admit(bearer(headers), self.scope_of(headers, method)) {
             Ok(holder) => {
-                let message = format!("{} is bound to stores, but this call concerns the whole cluster", holder.who());
-                (known, known_token) = (Some(holder.name), holder.token);
-                Error::new(ErrorCode::ScopeMissing, message)
+                let in_stores =
+                    if method.is_some_and(Method::is_of_one_store) { Ok(()) } else { holder.require_all_stores() };
+                let Err(error) = in_stores.and_then(|()| key_binding::admit(&holder.binding, method)) else {
+                    return Ok(holder);
+                };
+                (Some(holder.name), holder.token, error)
             }
-            Err(Denied::Missing) => {
-                const MESSAGE: &str = "no preshared key: send it as the metadata `authorization: Bearer KEY`";
-                Error::new(ErrorCode::Unauthenticated, MESSAGE)
-            }
-            Err(Denied::Wrong) => Error::new(ErrorCode::PermissionDenied, "invalid preshared key: invalid token"),
-            Err(Denied::Token(error)) => error,
-            Err(Denied::TokenScope { name, token, needs }) => {
-                let message =
-                    format!("no grant in the key file gives the {name} the scope {needs}, which this call needs");
-                known_token = Some(token);
-                Error::new(ErrorCode::ScopeMissing, message).with("scope", needs)
-            }
-            Err(Denied::Scope { name, needs }) => {
-                let message = format!("the key {name} lacks the scope {needs}, which this call needs");
-                known = Some(name);
-                Error::new(ErrorCode::ScopeMissing, message).with("scope", needs)
+            Err(denied) => {
+                let (known, known_token) = match &denied {
+                    Denied::Scope { name, .. } => (Some(name.clone()), None),
+                    Denied::TokenScope { token, .. } => (None, Some(Arc::clone(token))),
+                    Denied::Missing | Denied::Wrong | Denied::Token(_) => (None, None),
+                };
+                (known, known_token, Error::from(denied))
             }
         };
         let status = to_status(error);
@@ -197,19 +179,9 @@ impl RequireKey {
         if method.checks.is_some() || !self.keyring.has_file() {
             return None;
         }
-        let called = request.extensions().get::<CallInfo>()?.clone();
-        let at_s = called.token.as_ref().map_or(u64::MAX, |token| token.ends_at_s);
-        let key = bearer(request.headers()).map(str::to_owned);
+        let CallInfo { token, bound: stores, points, binding, .. } = request.extensions().get::<CallInfo>()?.clone();
         let scope = self.scope_of(request.headers(), Some(method));
-        let keyring = Arc::clone(&self.keyring);
-        let is_admitted = move || {
-            keyring.admit(key.as_deref(), scope).is_ok_and(|KeyHolder { binding, stores, points, .. }| {
-                (!binding.is_bound() || binding == called.binding)
-                    && (stores.is_none() || stores == called.bound)
-                    && (points.types.is_none() || points.types == called.points.types)
-            })
-        };
-        Some(StreamEnd { at_s, is_admitted: Arc::new(is_admitted) })
+        Some(self.keyring.stream_end(bearer(request.headers()), scope, CallRights { token, stores, points, binding }))
     }
 
     pub(crate) fn keyring(&self) -> &Arc<Keyring> {
@@ -258,15 +230,11 @@ impl Middleware<Body> for RequireKey {
         if method.is_some_and(|method| !method.has(Property::OneCheck)) {
             admitted.open_unread();
         }
+        if !request.body().is_end_stream() {
+            request.extensions_mut().insert(admitted.clone());
+        }
         with_permit(sampling_cpu(call(request)), admitted, write, end)
     }
-}
-
-/// When the streams of a call end.
-struct StreamEnd {
-    /// When its token expires, in seconds since 1970.
-    at_s: u64,
-    is_admitted: AdmissionCheck,
 }
 
 /// Keeps the reserved places of a request until its answer has been sent. The error of a `write` gets its outcome, and a

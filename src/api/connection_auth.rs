@@ -4,17 +4,13 @@
 
 use ecow::EcoString;
 use http::{HeaderMap, Request, Response};
-use quorate_runtime::security::{ConnectionHandle, ConnectionOwner, OpenCall};
+use quorate_runtime::security::{ConnectionHandle, ConnectionOwner, MAX_UNAUTHENTICATED_CALLS, OpenCall};
 use tonic::body::Body;
 
 use crate::auth::RequireKey;
 use crate::methods::Method;
 use crate::middleware::{AnswerFuture, Middleware, MiddlewareLayer, boxed};
 use crate::response::has_ended;
-
-/// The maximum number of open calls on a connection before its client has authenticated; with one more, the connection
-/// ends. Health checks and reflection need a few.
-const MAX_UNAUTHENTICATED_CALLS: usize = 32;
 
 /// Notes a client's request at its connection. The key is checked before the request is processed, because many may come at
 /// once over a new connection. The call must keep the result until its answer has been sent.
@@ -30,7 +26,7 @@ pub(crate) fn note_request(
 }
 
 pub(crate) fn connection_owner(key: EcoString, method: Option<&Method>) -> ConnectionOwner {
-    ConnectionOwner { key, is_administration: method.is_some_and(Method::is_administration) }
+    ConnectionOwner { key: key.as_str().into(), is_administration: method.is_some_and(Method::is_administration) }
 }
 
 /// Notes the requests of a node at their connection. A successful answer authenticates the node: only nodes make such calls. The

@@ -19,6 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_core::model::limits;
+use quorate_io::HTTP1_HEADERS;
 use quorate_runtime::log_debug;
 use quorate_runtime::security::{Connection, Listener};
 use tokio::runtime::Handle;
@@ -30,8 +31,6 @@ use crate::connection_age::{AgeLimit, ConnectionAge};
 
 /// Time limit for the head of the next request, from the end of the previous one.
 const NEXT_REQUEST: Duration = Duration::from_secs(75);
-/// The maximum number of headers in a request. Each contextual relationship is one.
-const HEADERS: usize = 5 * limits::CONTEXTUAL_RELATIONSHIPS + 100;
 /// Time limit for discarding the rest of a body; `LEFTOVER_BYTES` limits its size.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEFTOVER_BYTES: usize = limits::MESSAGE_BYTES;
@@ -87,7 +86,7 @@ async fn serve_one(connection: Connection, router: Router, age: ConnectionAge, s
         .timer(TokioTimer::new())
         .header_read_timeout(NEXT_REQUEST)
         .max_buf_size(limits::REQUEST_HEADER_BYTES)
-        .max_headers(HEADERS)
+        .max_headers(HTTP1_HEADERS)
         .serve_connection(TokioIo::new(connection), service);
     let mut serving = std::pin::pin!(serving);
     let served = tokio::select! {

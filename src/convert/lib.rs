@@ -14,6 +14,7 @@ mod proofs;
 mod reflection;
 mod relationship_count;
 mod relationships;
+mod request_headers;
 mod revision_metadata;
 mod staleness;
 mod status_size;
@@ -42,6 +43,7 @@ pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,
 };
+pub use request_headers::{bearer, metadata_value, named_store, to_metadata};
 pub use revision_metadata::{add_history_hash, history_hash, record_field, revision_metadata, text_field};
 pub use staleness::StalenessBound;
 pub use status_size::bound_status;

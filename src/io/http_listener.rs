@@ -1,5 +1,5 @@
-//! Serves HTTP/1.1 and HTTP/2 on one port, for edges and connectors. The number of connections is limited, and so is the
-//! time for the head of a request. Silent and stalled clients have the time limits of a node's ports.
+//! Serves HTTP/1.1 and HTTP/2 on one port, for edges and connectors. Connections, headers, and the time of silent and
+//! stalled clients have the limits of a node's ports.
 
 use std::convert::Infallible;
 use std::io;
@@ -9,23 +9,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use http::header::CONNECTION;
-use http::{HeaderValue, Request, Response, Version};
+use http::{HeaderMap, HeaderValue, Request, Response, Version};
+use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Bytes, Incoming};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
+use quorate_core::model::limits;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::util::MapResponse;
 use tower::{Service, ServiceExt as _};
 use tracing::Level;
 
 use crate::certificate::Certificate;
-use crate::listener::{HandshakeError, ServerStream, TlsListener};
+use crate::connection::Connection;
+use crate::connection_limits::{ConnectionLimiter, ConnectionLimits, ConnectionOwner, MAX_UNAUTHENTICATED_CALLS};
+use crate::listener::TlsListener;
 use crate::public_address::PublicAddress;
 use crate::timed_stream::TimedStream;
 use crate::{BoxError, http2_limits, open_files};
@@ -33,19 +36,26 @@ use crate::{BoxError, http2_limits, open_files};
 /// The name by which filters of the log know this module.
 const LOG_TARGET: &str = "quorate_edge::server::listener";
 
-/// Further connections wait in the system's queue.
-const MAX_CONNECTIONS: usize = 10_000;
+const CONNECTIONS: ConnectionLimits = ConnectionLimits { max_total: 10_000, max_per_address: None };
 /// A port accepts this many even if descriptors are scarce, so that probes reach it while clients fill another port.
 const MIN_CONNECTIONS: usize = 4;
 /// While descriptors are scarce: the time between two looks at them, and between two warnings.
 const DESCRIPTOR_POLL: Duration = Duration::from_millis(50);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// While descriptors are scarce: the time that a client has to authenticate before its connection is closed for a new one.
+const AUTHENTICATION_GRACE: Duration = Duration::from_secs(1);
+/// The time in which the task of such a connection usually closes its descriptor.
+const CLOSING_TIME: Duration = Duration::from_millis(1);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_HEAD_BYTES: u32 = 64 << 10;
+/// The maximum number of headers in a request of HTTP/1.1, at nodes too. Each contextual relationship is one.
+pub const HTTP1_HEADERS: usize = 5 * limits::CONTEXTUAL_RELATIONSHIPS + 100;
 /// The time between two pings of HTTP/2, and the time limit for each.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// The time limit for requests in progress after a stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The name of the key in a request, if that key is known. The connection of the request then counts for this key.
+pub type OwnerLookup = Arc<dyn Fn(&HeaderMap) -> Option<Arc<str>> + Send + Sync>;
 
 /// What answers the requests of a port.
 pub trait HttpService:
@@ -105,40 +115,48 @@ impl HttpListener {
         self.listener.address()
     }
 
-    /// Serves until `stop`, and then finishes the requests in progress.
-    pub async fn serve(self, services: impl HttpService, stop: CancellationToken) {
-        self.serve_peers(move |_| services.clone(), stop).await;
+    /// The certificate; `None` without TLS.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.listener.certificate().map(Arc::as_ref)
     }
 
-    /// Like [`Self::serve`], with services that know the address which their connection comes from.
-    pub async fn serve_peers<S: HttpService>(self, services: impl Fn(SocketAddr) -> S, stop: CancellationToken) {
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    /// Serves until `stop`, and then finishes the requests in progress.
+    pub async fn serve(self, services: impl HttpService, stop: CancellationToken) {
+        let anybody: OwnerLookup = Arc::new(|_: &HeaderMap| Some("anybody".into()));
+        self.serve_peers(move |_| services.clone(), anybody, stop).await;
+    }
+
+    /// Like [`Self::serve`], with services that know the address which their connection comes from. At a full port,
+    /// the connections without an owner yield first.
+    pub async fn serve_peers<S: HttpService>(
+        self,
+        services: impl Fn(SocketAddr) -> S,
+        owners: OwnerLookup,
+        stop: CancellationToken,
+    ) {
+        let limiter = ConnectionLimiter::new("http", CONNECTIONS);
         let connections = TaskTracker::new();
         let mut warned_at = None;
         loop {
             let accept = async {
-                let slot = Arc::clone(&slots).acquire_owned().await.expect("nobody closes the semaphore");
-                self.wait_for_descriptor(&connections, &mut warned_at).await;
-                (slot, self.listener.accept(log_accept_error).await)
+                self.wait_for_descriptor(&limiter, &connections, &mut warned_at).await;
+                self.listener.accept(log_accept_error).await
             };
-            let (slot, connection) = tokio::select! {
+            let accepted = tokio::select! {
                 accepted = accept => accepted,
                 () = stop.cancelled() => break,
             };
-            let (from, certificate) = (connection.peer, self.listener.certificate().cloned());
-            let services = services(from);
-            let stop = stop.clone();
+            // Without a slot, the connection is dropped and so closed.
+            let Some(slot) = limiter.admit(accepted.peer) else { continue };
+            let certificate = self.listener.certificate().cloned();
+            let (services, owners, stop) = (services(accepted.peer), Arc::clone(&owners), stop.clone());
             connections.spawn(async move {
-                match connection.establish().await {
-                    Ok(stream) => serve_connection(stream, from, certificate, services, stop).await,
-                    Err(HandshakeError::Failed(error)) => {
-                        tracing::event!(target: LOG_TARGET, Level::DEBUG, %error, "a TLS handshake failed");
-                    }
-                    Err(HandshakeError::TimedOut) => {
-                        tracing::event!(target: LOG_TARGET, Level::DEBUG, "a TLS handshake took too long");
-                    }
+                // hyper's own time limits begin only once the first bytes have shown the version of HTTP.
+                let established =
+                    Connection::establish(accepted, slot, TimedStream::FIRST_CALL_TIMEOUT, certificate).await;
+                if let Some(stream) = established {
+                    serve_connection(stream, services, owners, stop).await;
                 }
-                drop(slot);
             });
         }
         connections.close();
@@ -146,7 +164,12 @@ impl HttpListener {
     }
 
     /// Returns once one more connection leaves the process the descriptors for its own calls.
-    async fn wait_for_descriptor(&self, connections: &TaskTracker, warned_at: &mut Option<Instant>) {
+    async fn wait_for_descriptor(
+        &self,
+        limiter: &ConnectionLimiter,
+        connections: &TaskTracker,
+        warned_at: &mut Option<Instant>,
+    ) {
         while connections.len() >= MIN_CONNECTIONS && open_files::only_spare_ones_are_free(&self.listener) {
             if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                 *warned_at = Some(Instant::now());
@@ -158,7 +181,8 @@ impl HttpListener {
                     "new connections wait, since the limit of open files is nearly reached; raise it (`ulimit -n`, LimitNOFILE)"
                 );
             }
-            tokio::time::sleep(DESCRIPTOR_POLL).await;
+            let is_closing = limiter.make_room_after(AUTHENTICATION_GRACE);
+            tokio::time::sleep(if is_closing { CLOSING_TIME } else { DESCRIPTOR_POLL }).await;
         }
     }
 }
@@ -175,29 +199,33 @@ struct Http1State {
 }
 
 async fn serve_connection<S: HttpService>(
-    stream: ServerStream,
-    from: SocketAddr,
-    certificate: Option<Arc<Certificate>>,
+    stream: Connection,
     services: S,
+    owners: OwnerLookup,
     stop: CancellationToken,
 ) {
-    // hyper's own time limits begin only once the first bytes have shown the version of HTTP.
-    let has_request = Arc::new(AtomicBool::new(false));
-    let stream = TimedStream::new(stream, TimedStream::FIRST_CALL_TIMEOUT, Arc::clone(&has_request));
-    let stream = stream.verified_by(certificate, from);
+    let handle = stream.handle().clone();
     let distrusted = stream.distrusted();
     let state = Arc::new(Http1State::default());
-    let (on_request, on_response) = (Arc::clone(&state), Arc::clone(&state));
-    let services = services.map_request(move |request: Request<Incoming>| {
-        has_request.store(true, Ordering::Relaxed);
+    let on_request = Arc::clone(&state);
+    let service = service_fn(move |request: Request<Incoming>| {
+        handle.asked();
+        // Before the call is counted, because many may come at once over a new connection.
+        handle.prove_as(|| Some(ConnectionOwner { key: owners(request.headers())?, is_administration: false }));
+        let call = handle.open_call(MAX_UNAUTHENTICATED_CALLS);
         on_request.is_used.store(request.version() < Version::HTTP_2, Ordering::Relaxed);
-        request
-    });
-    let services = MapResponse::new(services, move |mut response: Response<S::Body>| {
-        if on_response.is_closing.load(Ordering::Relaxed) {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        response
+        let on_response = Arc::clone(&on_request);
+        TryFutureExt::map_ok(services.clone().oneshot(request), move |mut response: Response<S::Body>| {
+            if on_response.is_closing.load(Ordering::Relaxed) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            // The call is open until its body is dropped. Unlike `map_frame`, `map_err` keeps the body's length.
+            let keep_open = move |error: <S::Body as HttpBody>::Error| {
+                let _call = &call;
+                error
+            };
+            response.map(|body| BodyExt::map_err(body, keep_open))
+        })
     });
     let retired = async {
         stop.run_until_cancelled(distrusted.cancelled()).await;
@@ -207,7 +235,12 @@ async fn serve_connection<S: HttpService>(
         }
     };
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(limits::REQUEST_HEADER_BYTES)
+        .max_headers(HTTP1_HEADERS);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -220,8 +253,8 @@ async fn serve_connection<S: HttpService>(
         .max_send_buf_size(http2_limits::SEND_BUFFER_BYTES)
         .max_pending_accept_reset_streams(http2_limits::PENDING_RESETS)
         .max_local_error_reset_streams(http2_limits::ERROR_RESETS)
-        .max_header_list_size(MAX_HEAD_BYTES);
-    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(services));
+        .max_header_list_size(limits::REQUEST_HEADER_BYTES as u32);
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let outcome = tokio::select! {
         outcome = &mut connection => outcome,

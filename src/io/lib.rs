@@ -6,10 +6,13 @@
 pub mod atomic_file;
 pub mod http2_limits;
 pub mod open_files;
+pub mod process_memory;
 
 mod certificate;
 mod certificate_check;
 mod client_tls;
+mod connection;
+mod connection_limits;
 mod crypto_provider;
 mod environment;
 mod grpc_channel;
@@ -35,11 +38,16 @@ pub use client_tls::{
     ClientTls, ClientTlsError, client_config, fingerprint, libpq_client_config, pinned_client_config,
     unverified_client_config,
 };
+pub use connection::Connection;
+pub use connection_limits::{
+    ConnectionEvent, ConnectionHandle, ConnectionLimiter, ConnectionLimits, ConnectionOwner, ConnectionSlot,
+    MAX_UNAUTHENTICATED_CALLS, OpenCall,
+};
 pub use crypto_provider::crypto_provider;
 pub use environment::variable;
 pub use grpc_channel::GrpcEndpoint;
 pub use http_client::{HttpClient, HttpError};
-pub use http_listener::{HttpListener, HttpService};
+pub use http_listener::{HTTP1_HEADERS, HttpListener, HttpService, OwnerLookup};
 pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
 pub use metric_table::{SecondsGauge, gauge_value, metrics_text, zeroed_family};

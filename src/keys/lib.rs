@@ -3,6 +3,7 @@
 //!
 //! This crate does not know which API calls exist.
 
+mod admission;
 mod credentials;
 mod key_file;
 mod key_holder;
@@ -14,6 +15,7 @@ mod scope;
 mod scope_limits;
 mod tokens;
 
+pub use admission::{CallRights, StreamEnd};
 pub use credentials::certificate_credential;
 pub use key_file::{KeyEntry, KeyEntryError, KeyFileError};
 pub use key_holder::{Denied, KeyHolder, PointQuota, TokenIdentity};

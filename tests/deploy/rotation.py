@@ -139,7 +139,7 @@ class SecuredDeployment(Deployment):
         (folder / "idp.zed").write_text("definition user {}\ndefinition team { relation member: user }\n")
         (folder / "idp.toml").write_text(
             f'source = "idp"\n[scim]\nlisten = "127.0.0.1:{self.scim}"\ncertificate = "{at}/tls.crt"\nkey = "{at}/tls.key"\n'
-            f'token_file = "{at}/scim"\n[tables.members]\nrelationships = ["team:{{id}}#member@user:{{externalId}}"]\n')
+            f'token_file = "{at}/scim"\nsuspend = "user:{{externalId}}"\n[tables.members]\nrelationships = ["team:{{id}}#member@user:{{externalId}}"]\n')
         cluster.command(0, "store", "create", "idp")
         cluster.command(0, "schema", "write", f"{folder}/idp.zed", "--store=idp")
         self.start("scim", "connect", "run", f"{folder}/idp.toml", "--store=idp")
@@ -350,10 +350,10 @@ def rotate_everything(deployment: SecuredDeployment, old: Generation, new: Gener
     for name, server in cluster.servers.items():
         server.await_any(name)
     current = cluster.operator.context()
-    for port, refusal in zip(http_ports, (403, 401), strict=True):
+    for port in http_ports:
         attempts = ((new.key, current), (old.key, current), (new.key, outsider.context()), (new.key, short_lived.context()))
         statuses = [call(port, "POST", EVALUATION, views("ada"), 60, key, tls)[0] for key, tls in attempts]
-        assert statuses == [200, refusal, None, None], (port, statuses)
+        assert statuses == [200, 403, None, None], (port, statuses)
     wait_for("SCIM takes only the new token", lambda: [
         call(deployment.scim, "POST", "/scim/v2/Groups", {"displayName": os.urandom(8).hex()}, 60, each.token, current)[0] for each in (old, new)
     ] == [401, 201], pause=0.5)

@@ -3,6 +3,7 @@
 //! the leader.
 
 mod added_relations;
+mod admission;
 mod attributes;
 mod audit;
 mod awaited_nodes;

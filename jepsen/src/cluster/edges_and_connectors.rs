@@ -74,6 +74,8 @@ impl Cluster {
             let hash = blake3::hash(KEY.as_bytes());
             let key = format!("[[key]]\nname = \"edges\"\nhash = \"{hash}\"\nscopes = [\"read\", \"edge\"]\n");
             words.extend(["--key-file".to_owned(), written(&plan.folder.join("edge-keys.toml"), &key)?]);
+        } else {
+            words.extend(owned(["--client-key", KEY]));
         }
         Ok(words)
     }
@@ -202,7 +204,8 @@ fn of_connector(plan: &Plan, address: &str) -> Result<Vec<String>, ClusterError>
         SourceLocation::Provider => {
             let token = written(&plan.folder.join("scim.token"), TOKEN)?;
             let gives = [format!("{kind}:{{externalId}}#holder@user:{{externalId}}")];
-            let scim = format!("[scim]\nlisten = \"127.0.0.1:0\"\nplaintext = true\ntoken_file = {token:?}");
+            let suspend = "suspend = \"user:left-{externalId}\"";
+            let scim = format!("[scim]\nlisten = \"127.0.0.1:0\"\nplaintext = true\ntoken_file = {token:?}\n{suspend}");
             (format!("{scim}\n[tables.users]\nrelationships = {gives:?}"), "--listen", address.to_owned())
         }
     };

@@ -15,14 +15,8 @@ pub(crate) use history::{
 };
 pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key, is_single_use, may_shorten};
 pub(crate) use names::{NAMES, Treatment, is_read, refuse_malformed_freshness, refuse_unsupported_names};
+pub(crate) use quorate_convert::bearer;
 pub(crate) use raised_floor::respond;
-
-/// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
-pub(crate) fn bearer(headers: &http::HeaderMap) -> Option<&str> {
-    const SCHEME: &str = "bearer ";
-    let (scheme, key) = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?.split_at_checked(SCHEME.len())?;
-    scheme.eq_ignore_ascii_case(SCHEME).then(|| key.trim_ascii())
-}
 
 /// The items of a header that is a list: HTTP lets a sender or a proxy join the values of one name with commas. An empty value has none.
 fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {

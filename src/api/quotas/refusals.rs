@@ -25,19 +25,8 @@ pub(super) fn refused(exceeded: LimitExceeded, whose: QuotaOwner<'_>, client: &C
         QuotaOwner::Node => ("all clients of this node together".to_owned(), "node", ["node_rate", "node_concurrency"]),
     };
     let share = if whose == QuotaOwner::Node { format!(", and {}", client.over_share()) } else { String::new() };
-    match exceeded {
-        LimitExceeded::Rate(wait) => {
-            count(rate, client);
-            let message = format!("{who} exceeded the limit of requests per second{share}; try again in {wait:.1?}");
-            Error::new(ErrorCode::RateLimited, message).with("limit_of", of).retry_after(wait)
-        }
-        LimitExceeded::Concurrency => {
-            count(concurrency, client);
-            let message =
-                format!("{who} exceeded the limit of requests at the same time{share}; wait for answers first");
-            Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", of)
-        }
-    }
+    count(if exceeded == LimitExceeded::Concurrency { concurrency } else { rate }, client);
+    exceeded.to_error(&who, of, &share)
 }
 
 /// The error for a watch that would exceed the limit of `max_watches` open ones.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
 use quorate_convert::{AdditionWindow, require_supported_point, to_questions, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_core::schema::PointLimits;
@@ -30,8 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::stream::{ConfirmationReceiver, FollowedScope, StateSender, StreamStart};
 use crate::clock;
 use crate::divergence::DIGEST_TIMEOUT;
-use crate::keyring::Keyring;
-use crate::server::check_metadata;
+use crate::server::{binding_for, check_metadata};
 use crate::shared::Shared;
 
 /// The most messages that wait for the reader.
@@ -44,10 +43,6 @@ const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves other edges.
 pub(crate) struct DownstreamService {
     pub(crate) shared: Arc<Shared>,
-    /// `None` if no edge may follow.
-    pub(crate) keyring: Option<Arc<dyn Keyring>>,
-    /// Finds the key of a request.
-    pub(crate) key: fn(&HeaderMap) -> Option<&[u8]>,
 }
 
 fn refused(code: ErrorCode, message: &str) -> Status {
@@ -59,27 +54,21 @@ fn refuse_node_call<T>() -> Result<T, Status> {
 }
 
 impl DownstreamService {
-    /// The keyring, and the key in the request.
-    fn keyring_and_key(&self, headers: &HeaderMap) -> Result<(&dyn Keyring, String), Status> {
-        const NOBODY: &str = "this edge does not serve other edges; start it with --key-file, which has their keys";
+    /// Checks the metadata of a request, and that the binding of its key admits this call of the service.
+    fn require(&self, headers: &HeaderMap, call: &str) -> Result<(), Status> {
         const ELSEWHERE: &str = "this edge follows another store, or was started without --store";
-        const NO_KEY: &str = "the request has no key; send `authorization: Bearer KEY`";
-        let keyring = self.keyring.as_deref().ok_or_else(|| refused(ErrorCode::Unsupported, NOBODY))?;
         if headers.get(metadata::STORE).is_some_and(|store| !self.shared.follows(store.as_bytes())) {
             return Err(refused(ErrorCode::InvalidArgument, ELSEWHERE));
         }
-        check_metadata(&self.shared, headers, &[HeaderName::from_static(metadata::KEEPS_TO_SCOPE)])
-            .map_err(to_status)?;
-        let key = (self.key)(headers).and_then(|key| String::from_utf8(key.to_vec()).ok());
-        Ok((keyring, key.ok_or_else(|| refused(ErrorCode::Unauthenticated, NO_KEY))?))
+        check_metadata(&self.shared, headers, &[]).map_err(to_status)?;
+        binding_for(&format!("quorate.v1.EdgeService/{call}")).map(drop).map_err(to_status)
     }
 
-    /// The limits of the request's key, if it may make this call of the service.
-    fn key_limits(&self, headers: &HeaderMap, call: &str) -> Result<PointLimits, Status> {
-        let (keyring, key) = self.keyring_and_key(headers)?;
-        let (limits, binding) = keyring.edges(&key).map_err(to_status)?;
-        binding.require_call(&format!("quorate.v1.EdgeService/{call}")).map_err(to_status)?;
-        Ok(limits)
+    /// The limits of the request's key, if it may make this call of the service as a follower.
+    fn key_limits<T>(&self, request: &Request<T>, call: &str) -> Result<PointLimits, Status> {
+        const MESSAGE: &str = "the call was not admitted as that of a follower; this is a bug";
+        self.require(request.metadata().as_ref(), call)?;
+        request.extensions().get::<PointLimits>().cloned().ok_or_else(|| refused(ErrorCode::Internal, MESSAGE))
     }
 }
 
@@ -90,7 +79,7 @@ impl EdgeService for DownstreamService {
         const SCOPE_FIRST: &str = "the first message of an enforcement point must be its scope";
         const STOPPING: &str = "this edge is stopping; continue at another one, from the last confirmed state";
         const WRONG: &str = "the edge above has discarded what it has sent; load everything again";
-        let key_limits = self.key_limits(request.metadata().as_ref(), "Follow")?;
+        let key_limits = self.key_limits(&request, "Follow")?;
         let (headers, _, mut requests) = request.into_parts();
         let first = timeout(FIRST_MESSAGE_TIMEOUT, requests.message())
             .await
@@ -139,9 +128,7 @@ impl EdgeService for DownstreamService {
     }
 
     async fn list_points(&self, request: Request<ListPointsRequest>) -> Result<Response<ListPointsResponse>, Status> {
-        let (keyring, key) = self.keyring_and_key(request.metadata().as_ref())?;
-        let binding = keyring.may_ask(&key).map_err(to_status)?;
-        binding.require_call("quorate.v1.EdgeService/ListPoints").map_err(to_status)?;
+        self.require(request.metadata().as_ref(), "ListPoints")?;
         let points = self.shared.downstream.registry().list(clock::now());
         let state = self.shared.state.load_full();
         let modes = state.as_ref().and_then(|state| state.sent_modes.clone()).unwrap_or_default().modes;
@@ -153,7 +140,7 @@ impl EdgeService for DownstreamService {
         &self,
         request: Request<DigestScopeRequest>,
     ) -> Result<Response<DigestScopeResponse>, Status> {
-        let key_limits = self.key_limits(request.metadata().as_ref(), "DigestScope")?;
+        let key_limits = self.key_limits(&request, "DigestScope")?;
         let request = request.into_inner();
         let questions = to_questions(self.shared.language(), request.questions.clone()).map_err(to_status)?;
         key_limits.check(&questions).map_err(to_status)?;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_convert::from_questions;
-use quorate_core::model::{Decision, Error, ErrorCode, KeyBinding};
-use quorate_core::schema::{PointLimits, Question};
+use quorate_core::model::Decision;
 use quorate_gate::forward_auth::Origin;
+use quorate_keys::Keyring;
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
@@ -24,7 +24,6 @@ use super::*;
 use crate::answer::NoAnswer;
 use crate::cluster_client::ClusterEndpoints;
 use crate::edge::Edge;
-use crate::keyring::Keyring;
 use crate::not_ready::NotReadyReason;
 use crate::server::{EdgeListener, EdgeServices, serve};
 use crate::settings::Settings;
@@ -32,22 +31,15 @@ use crate::testing::{
     LINEAGE, Node, RELATIONS, SCHEMA, Stream, addition, changes, check_item, loaded, page, progress, until,
 };
 
-/// A keyring that lets edges with a key follow, for queries about documents.
-#[derive(Debug)]
-struct Documents;
-
-impl Keyring for Documents {
-    fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
-        self.edges(key).map(|(_, binding)| binding)
-    }
-
-    fn edges(&self, key: &str) -> Result<(PointLimits, KeyBinding), Error> {
-        let types = Some(Arc::from(["document".parse::<Question>().expect("valid").definition]));
-        match key {
-            "edge" => Ok((PointLimits { types, ..PointLimits::default() }, KeyBinding::unlimited())),
-            _ => Err(Error::new(ErrorCode::Unauthenticated, "the key is wrong")),
-        }
-    }
+/// A keyring that lets edges with the key `edge` follow, for queries about documents.
+fn keyring() -> Arc<Keyring> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let hash = blake3::hash(b"edge");
+    let text = format!(
+        "[[key]]\nname = \"edges\"\nhash = \"{hash}\"\nscopes = [\"read\", \"edge\"]\ntypes = [\"document\"]\n"
+    );
+    std::fs::write(file.path(), text).expect("writable");
+    Arc::new(Keyring::new::<&str>(&[], Some(file.path().to_owned())).expect("one key"))
 }
 
 fn settings(question: &str, endpoints: ClusterEndpoints) -> Settings {
@@ -64,8 +56,13 @@ async fn serving(node: &Node) -> (Edge, Stream, ClusterEndpoints) {
     edge.ready().await;
     let listening = EdgeListener::open("127.0.0.1:0".parse().expect("valid"), None, false).await.expect("a free port");
     let endpoint = Endpoint::from_shared(format!("http://{}", listening.address().expect("open"))).expect("valid");
-    let front =
-        EdgeServices { keys: Vec::new(), keyring: Some(Arc::new(Documents)), rules: None, origin: Origin::Original };
+    let front = EdgeServices {
+        keys: Vec::new(),
+        keyring: Some(keyring()),
+        rules: None,
+        origin: Origin::Original,
+        allows_anonymous: false,
+    };
     let served = edge.clone();
     tokio::spawn(async move { serve(&served, listening, &front).await });
     let authorization = Some("Bearer edge".parse().expect("plain"));
@@ -118,7 +115,7 @@ async fn a_downstream_edge_is_limited_by_its_key_and_by_the_upstream_scope() {
     let (_upper, _stream, endpoints) = serving(&node).await;
     for (question, key, words) in [
         ("team#member", "edge", "does not allow enforcement points to answer for team"),
-        ("document", "wrong", "the key is wrong"),
+        ("document", "wrong", "invalid preshared key"),
         ("document#edit", "edge", "edit"),
     ] {
         let endpoints = ClusterEndpoints { authorization: format!("Bearer {key}").parse().ok(), ..endpoints.clone() };

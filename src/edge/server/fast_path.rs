@@ -11,14 +11,14 @@ use axum::{BoxError, Router};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryFutureExt as _};
 use http::{Method, Request, Response};
-use quorate_core::model::KeyBinding;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsServiceServer;
 use tonic::body::Body;
 use tonic::server::NamedService as _;
 use tower::Service;
 
-use super::keys::{Keys, is_grpc, with_binding};
+use super::keys::{Admission, Keys, with_binding};
 use super::permissions::Permissions;
+use super::protocol::{Protocol, is_grpc};
 
 /// The service of checks.
 type Checks = PermissionsServiceServer<Permissions>;
@@ -30,7 +30,7 @@ pub(super) struct FastPath(Arc<Parts>);
 struct Parts {
     router: Router,
     /// The service, and the keys that it requires.
-    checks: Option<(Checks, Keys)>,
+    checks: Option<(Checks, Arc<Keys>)>,
 }
 
 impl FastPath {
@@ -40,22 +40,20 @@ impl FastPath {
     }
 
     /// Calls of `checks` with one of these keys go to it directly. The router must have the same service behind the
-    /// same keys: it gets all other calls, and refuses those without a valid key.
-    pub(super) fn new(router: Router, checks: Checks, keys: Keys) -> Self {
+    /// same keys: it gets all other calls, and refuses those that are not admitted.
+    pub(super) fn new(router: Router, checks: Checks, keys: Arc<Keys>) -> Self {
         Self(Arc::new(Parts { router, checks: Some((checks, keys)) }))
     }
 }
 
 impl Parts {
-    /// The service and the binding of the request's key, if the router would pass this request on to it.
-    fn direct<B>(&self, request: &Request<B>) -> Option<(Checks, KeyBinding)> {
+    /// The service and the admission of the request, if the router would pass this request on to it.
+    fn direct<B>(&self, request: &Request<B>) -> Option<(Checks, Admission)> {
         let (checks, keys) = self.checks.as_ref()?;
-        let may_pass = is_check_path(request.uri().path())
-            && request.method() == Method::POST
-            && is_grpc(request.headers())
-            && keys.stream_key(request).is_none();
-        let binding = may_pass.then(|| keys.admit(request.headers()))??;
-        Some((checks.clone(), binding))
+        let may_pass =
+            is_check_path(request.uri().path()) && request.method() == Method::POST && is_grpc(request.headers());
+        let admission = may_pass.then(|| keys.admit(request, Protocol::Grpc))?.ok()?;
+        Some((checks.clone(), admission))
     }
 }
 
@@ -85,7 +83,9 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         match self.0.direct(&request) {
-            Some((mut checks, binding)) => with_binding(binding, checks.call(request)).map_ok(bounded).boxed(),
+            Some((mut checks, Admission { binding, answer: guard, .. })) => {
+                with_binding(binding, checks.call(request)).map_ok(|answer| bounded(guard.attach(answer))).boxed()
+            }
             None => self.0.router.clone().call(request).map_ok(|answer| bounded(answer.map(Body::new))).boxed(),
         }
     }
@@ -93,12 +93,10 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
     use axum::middleware::from_fn_with_state;
     use http::HeaderValue;
-    use quorate_core::model::{Error, ErrorCode};
-    use quorate_core::schema::PointLimits;
+    use quorate_gate::forward_auth::Origin;
+    use quorate_keys::{KeyEntry, Keyring, Scope};
     use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
     use quorate_wire::authzed::v1::{CheckPermissionRequest, ObjectReference, SubjectReference};
     use tonic::service::Routes;
@@ -106,31 +104,10 @@ mod tests {
 
     use super::*;
     use crate::edge::Edge;
-    use crate::keyring::Keyring;
+    use crate::server::EdgeServices;
     use crate::server::keys::admit;
     use crate::settings::Settings;
     use crate::testing::Node;
-
-    /// A keyring with one key, until that is withdrawn.
-    #[derive(Debug, Default)]
-    struct Ring {
-        is_withdrawn: AtomicBool,
-    }
-
-    impl Keyring for Ring {
-        fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
-            let is_valid = key == "key" && !self.is_withdrawn.load(Relaxed);
-            if is_valid {
-                Ok(KeyBinding::unlimited())
-            } else {
-                Err(Error::new(ErrorCode::Unauthenticated, "the key is wrong"))
-            }
-        }
-
-        fn edges(&self, _: &str) -> Result<(PointLimits, KeyBinding), Error> {
-            Ok((PointLimits::default(), KeyBinding::unlimited()))
-        }
-    }
 
     /// The status of the answer to an empty message, and whether that took the shortcut.
     async fn ask(services: &FastPath, path: &str, key: &str) -> (HeaderValue, bool) {
@@ -146,18 +123,25 @@ mod tests {
         const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
         let queries = vec!["document#view".parse().expect("valid")];
         let edge = Edge::connect(Settings::new("test", queries, Node::start().await.endpoints)).expect("it begins");
-        let ring = Arc::new(Ring::default());
-        let keys = Keys::new(&[], Some(Arc::clone(&ring) as Arc<dyn Keyring>));
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let [(key, entry), (_, other)] = ["own", "other"].map(|name| KeyEntry::generate(name, &[Scope::Read]));
+        let key = key.as_str();
+        std::fs::write(file.path(), entry.to_toml()).expect("writable");
+        let ring = Arc::new(Keyring::new::<&str>(&[], Some(file.path().to_owned())).expect("one key"));
+        let keyring = Some(Arc::clone(&ring));
+        let enabled =
+            EdgeServices { keys: Vec::new(), keyring, rules: None, origin: Origin::Original, allows_anonymous: false };
+        let keys = Arc::new(Keys::new(&enabled, None, true));
         let checks = Checks::new(Permissions { shared: Arc::clone(&edge.shared) });
         let router = Routes::new(checks.clone()).into_axum_router().layer(from_fn_with_state(keys.clone(), admit));
         let shortcut = FastPath::new(router.clone(), checks, keys);
         let router = FastPath::none(router);
         for (path, key, expected) in [
-            (CHECK, "key", ("3", true)),
-            (CHECK, "other", ("16", false)),
-            ("/authzed.api.v1.PermissionsService/Unknown", "key", ("12", true)),
-            ("/authzed.api.v1.PermissionsService/", "key", ("12", false)),
-            ("/authzed.api.v1.SchemaService/ReadSchema", "key", ("12", false)),
+            (CHECK, key, ("3", true)),
+            (CHECK, "other", ("7", false)),
+            ("/authzed.api.v1.PermissionsService/Unknown", key, ("12", true)),
+            ("/authzed.api.v1.PermissionsService/", key, ("12", false)),
+            ("/authzed.api.v1.SchemaService/ReadSchema", key, ("12", false)),
         ] {
             let (status, is_direct) = ask(&shortcut, path, key).await;
             assert_eq!((status.to_str().expect("a number"), is_direct), expected, "{path} {key}");
@@ -171,12 +155,13 @@ mod tests {
             subject: Some(SubjectReference { object: object("user"), optional_relation: String::new() }),
             ..CheckPermissionRequest::default()
         });
-        check.metadata_mut().insert("quorate-key", "key".parse().expect("plain"));
+        check.metadata_mut().insert("quorate-key", key.parse().expect("plain"));
         let mut client = PermissionsServiceClient::new(shortcut.clone());
         let refused = client.check_permission(check).await.expect_err("the edge is loading");
         assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused:?}");
 
-        ring.is_withdrawn.store(true, Relaxed);
-        assert_eq!(ask(&shortcut, CHECK, "key").await, (HeaderValue::from_static("16"), false));
+        std::fs::write(file.path(), other.to_toml()).expect("writable");
+        assert!(ring.reload().expect("another key"));
+        assert_eq!(ask(&shortcut, CHECK, key).await, (HeaderValue::from_static("7"), false));
     }
 }

@@ -1,5 +1,5 @@
-//! Authenticates requests to an edge by their API keys, and enforces each key's *binding*: the calls and object types
-//! that the key is limited to.
+//! Admits requests to an edge by their API keys, with the rules of `quorate_keys` that nodes apply too, and enforces each key's
+//! *binding*: the calls and object types that the key is limited to.
 //!
 //! The code that answers queries is shared by all requests, and does not see their keys. So the binding is stored in a
 //! task-local variable, from the authentication of the request until the answer begins.
@@ -7,24 +7,24 @@
 //! Invariant: rights have no default. A task without a binding, such as one that was spawned for a call, is refused.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use futures::StreamExt as _;
+use http::HeaderMap;
 use quorate_audit::TokenHolder;
-use quorate_convert::to_status;
-use quorate_core::model::{Error, ErrorCode, KeyBinding, TypeName};
-use quorate_keys::RateLimits;
-use quorate_tokens::{AdmissionCheck, ExpiringBody};
-use quorate_wire::metadata;
+use quorate_core::model::{Error, ErrorCode, KeyBinding, StoreRef, TypeName, limits};
+use quorate_core::schema::PointLimits;
+use quorate_keys::{Denied, KeyHolder, Keyring, RateLimits, Scope, StreamEnd};
+use quorate_tokens::ExpiringBody;
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::body::Body;
 
+use super::protocol::Protocol;
+use super::routes::EdgeServices;
 use crate::call_record::note_refusal;
-use crate::keyring::Keyring;
-
-/// A separate header for gateways, whose requests contain the credentials of somebody else.
-pub(super) static KEY: HeaderName = HeaderName::from_static(metadata::KEY);
 
 /// The calls that queries count as, in any protocol.
 pub(super) const CHECK: &str = "authzed.api.v1.PermissionsService/CheckPermission";
@@ -34,6 +34,12 @@ pub(super) const SUBJECTS: &str = "authzed.api.v1.PermissionsService/LookupSubje
 pub(super) const SCHEMA: &str = "authzed.api.v1.SchemaService/ReflectSchema";
 /// The call by which another edge follows this one.
 pub(super) const FOLLOW: &str = "quorate.v1.EdgeService/Follow";
+pub(super) const KEY_USE: &str = "quorate.v1.KeyService/ListKeyUse";
+const DIGEST: &str = "quorate.v1.EdgeService/DigestScope";
+const EDGE_SERVICE: &str = "quorate.v1.EdgeService/";
+
+/// The time limit for discarding the message of a request that exceeds the limits of its key.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     static BINDING: KeyBinding;
@@ -45,7 +51,7 @@ pub(super) fn with_binding<F: Future>(binding: KeyBinding, answer: F) -> impl Fu
 }
 
 /// The binding of the key of the request that this task serves, if it admits this call.
-pub(super) fn binding_for(call: &str) -> Result<KeyBinding, Error> {
+pub(crate) fn binding_for(call: &str) -> Result<KeyBinding, Error> {
     const MESSAGE: &str = "the call was refused, because the edge lost track of its key; this is a bug";
     let binding = BINDING.try_with(KeyBinding::clone).map_err(|_| Error::new(ErrorCode::Internal, MESSAGE))?;
     binding.require_call(call).map(|()| binding)
@@ -57,170 +63,201 @@ pub(super) fn require<'t>(call: &str, types: impl IntoIterator<Item = &'t TypeNa
     binding.inspect_err(|_| note_refusal())
 }
 
-/// The keys that may ask queries.
-#[derive(Debug, Clone)]
+/// The keys that an edge knows.
+#[derive(Debug)]
 pub(super) struct Keys {
-    /// The keys of `--client-key`; `None` if there are none.
-    fixed: Option<Arc<quorate_keys::Keyring>>,
-    /// Further keys, which may change.
-    ring: Option<Arc<dyn Keyring>>,
+    /// The keys of `--client-key`, which may ask every query; `None` if there are none.
+    fixed: Option<Keyring>,
+    file: Option<Arc<Keyring>>,
+    /// The store that the edge follows, if it is named.
+    store: Option<StoreRef>,
+    /// Whether queries need no key.
+    is_open: bool,
+    /// Whether every path belongs to the application behind a gateway.
+    only_gateways: bool,
 }
 
-pub(super) fn presented_key(headers: &HeaderMap) -> Option<&[u8]> {
-    let own = headers.get(&KEY).map(HeaderValue::as_bytes);
-    own.or_else(|| bearer(headers.get(header::AUTHORIZATION)?.as_bytes()))
+/// The rights of an admitted request.
+pub(super) struct Admission {
+    pub(super) binding: KeyBinding,
+    /// For the calls of an edge that follows this one.
+    points: Option<PointLimits>,
+    pub(super) answer: AnswerGuard,
 }
 
-fn bearer(value: &[u8]) -> Option<&[u8]> {
-    let (scheme, key) = value.split_at_checked(7)?;
-    scheme.eq_ignore_ascii_case(b"bearer ").then(|| key.trim_ascii())
+/// What the answer to an admitted request holds until it has been sent.
+#[derive(Default)]
+pub(super) struct AnswerGuard {
+    permit: Option<OwnedSemaphorePermit>,
+    end: Option<StreamEnd>,
+}
+
+impl AnswerGuard {
+    /// The answer of a gRPC call, which keeps the call's place among those of its key, and ends with the key's rights.
+    pub(super) fn attach(self, answer: http::Response<Body>) -> http::Response<Body> {
+        match self {
+            Self { permit: None, end: None } => answer,
+            Self { permit, end: None } => answer.map(|body| Body::new(ExpiringBody::answer(body, u64::MAX, permit))),
+            Self { permit, end: Some(StreamEnd { at_s, is_admitted }) } => {
+                answer.map(|body| Body::new(ExpiringBody::answer(body, at_s, permit).while_admitted(is_admitted)))
+            }
+        }
+    }
 }
 
 impl Keys {
-    pub(super) fn new(fixed: &[String], ring: Option<Arc<dyn Keyring>>) -> Self {
-        let keyring = || Arc::new(quorate_keys::Keyring::of_setting("client_key", fixed, RateLimits::default()));
-        Self { fixed: (!fixed.is_empty()).then(keyring), ring }
-    }
-
-    /// The binding of the key in a request, if the key is valid now.
-    pub(super) fn admit(&self, headers: &HeaderMap) -> Option<KeyBinding> {
-        if self.fixed.is_none() && self.ring.is_none() {
-            return Some(KeyBinding::unlimited());
-        }
-        // Nobody has an empty key, even if a list of keys does.
-        let key = presented_key(headers).filter(|key| !key.is_empty())?;
-        if self.fixed_name(key).is_some() {
-            return Some(KeyBinding::unlimited());
-        }
-        self.ring.as_ref()?.may_ask(std::str::from_utf8(key).ok()?).ok()
-    }
-
-    /// The name of a key in the audit log. Fixed keys are named by their position.
-    pub(super) fn name(&self, key: &[u8]) -> Option<String> {
-        let fixed = self.fixed_name(key).map(str::to_owned);
-        fixed.or_else(|| self.ring.as_ref()?.name(std::str::from_utf8(key).ok()?))
-    }
-
-    /// The holder of a key that is a token.
-    pub(super) fn token_holder(&self, key: &[u8]) -> Option<TokenHolder> {
-        self.ring.as_ref()?.token_holder(std::str::from_utf8(key).ok()?)
-    }
-
-    /// The keyring, and the key in a request.
-    fn ring_and_key<'h>(&self, headers: &'h HeaderMap) -> Option<(&dyn Keyring, &'h str)> {
-        Some((self.ring.as_deref()?, std::str::from_utf8(presented_key(headers)?).ok()?))
-    }
-
-    /// The keyring and the key of a request whose answer is a stream, if that key can be removed.
-    pub(super) fn stream_key<'r, B>(&self, request: &'r http::Request<B>) -> Option<(&Arc<dyn Keyring>, &'r str)> {
-        let call = request.uri().path().strip_prefix('/')?;
-        let ring = self.ring.as_ref().filter(|_| [RESOURCES, SUBJECTS, FOLLOW].contains(&call))?;
-        let key = std::str::from_utf8(presented_key(request.headers())?).ok()?;
-        // A fixed key is not one for following.
-        (call == FOLLOW || self.fixed_name(key.as_bytes()).is_none()).then_some((ring, key))
-    }
-
-    /// When the answer to a request must end: if it is a stream, and the key is a token.
-    fn stream_end_s<B>(&self, request: &http::Request<B>) -> Option<u64> {
-        self.stream_key(request).and_then(|(ring, key)| ring.ends_at_s(key))
-    }
-
-    /// Why a request is not admitted.
-    fn refusal(&self, headers: &HeaderMap) -> Error {
-        const MESSAGE: &str = "the request has no valid key; send `authorization: Bearer KEY` or `quorate-key: KEY`";
-        let refused = self.ring_and_key(headers).and_then(|(ring, key)| ring.may_ask(key).err());
-        let has = |error: &Error, detail: &str| error.details.iter().any(|(name, _)| *name == detail);
-        match refused {
-            Some(error) if has(&error, "token") => error,
-            Some(error) if has(&error, "bound_to") => Error::new(ErrorCode::Unauthenticated, error.message),
-            Some(_) | None => Error::new(ErrorCode::Unauthenticated, MESSAGE),
+    /// The keys of an edge that follows `store`. Without any key, and unless `may_be_open`, every query is refused.
+    pub(super) fn new(enabled: &EdgeServices, store: Option<StoreRef>, may_be_open: bool) -> Self {
+        let fixed = || Keyring::of_setting("client_key", &enabled.keys, RateLimits::default());
+        Self {
+            fixed: (!enabled.keys.is_empty()).then(fixed),
+            file: enabled.keyring.clone(),
+            store,
+            is_open: may_be_open && !enabled.has_keys(),
+            only_gateways: enabled.serves_only_gateways(),
         }
     }
 
-    fn fixed_name(&self, key: &[u8]) -> Option<&str> {
-        self.fixed.as_ref()?.fixed_name(key)
+    pub(super) fn protocol<B>(&self, request: &http::Request<B>) -> Protocol {
+        Protocol::of(request, self.only_gateways)
+    }
+
+    /// Admits a request, and counts it against the limits of its key. A refused request is not counted.
+    pub(super) fn admit<B>(&self, request: &http::Request<B>, protocol: Protocol) -> Result<Admission, Error> {
+        const NO_FOLLOWERS: &str =
+            "this edge does not serve other edges; start it with --key-file, which has their keys";
+        let call = request.uri().path().strip_prefix('/').filter(|_| protocol == Protocol::Grpc).unwrap_or_default();
+        if self.file.is_none() && call.starts_with(EDGE_SERVICE) {
+            return Err(Error::new(ErrorCode::Unsupported, NO_FOLLOWERS));
+        }
+        let unlimited = || Admission { binding: KeyBinding::unlimited(), points: None, answer: AnswerGuard::default() };
+        if self.is_open {
+            return Ok(unlimited());
+        }
+        // A follower receives everything that the edge holds, so a key for queries is not enough.
+        let scope = if call == FOLLOW || call == DIGEST { Scope::Edge } else { Scope::Read };
+        let key = protocol.key(request.headers());
+        if scope == Scope::Read && self.fixed_name(key).is_some() {
+            return Ok(unlimited());
+        }
+        let Some(file) = &self.file else { return Err(key.map_or(Denied::Missing, |_| Denied::Wrong).into()) };
+        let holder = file.admit(key, scope)?;
+        if call == KEY_USE {
+            holder.require_all_stores()?;
+        }
+        self.require_store(&holder)?;
+        // A follower's stream is open for days, so it takes no place of a request.
+        let permit = if call == FOLLOW { Ok(None) } else { holder.usage.permit() };
+        // Counted last, because the rate cannot be given back.
+        let permit = permit.and_then(|permit| holder.usage.count().map(|()| permit));
+        let permit = permit.map_err(|exceeded| holder.refusal(exceeded))?;
+        let is_stream = [RESOURCES, SUBJECTS, FOLLOW].contains(&call);
+        let end = is_stream.then(|| file.stream_end(key, scope, holder.clone().into()));
+        let points = (scope == Scope::Edge).then(|| PointLimits {
+            key: holder.name.as_str().into(),
+            types: holder.points.types.clone(),
+            most: holder.points.max_points,
+        });
+        Ok(Admission { binding: holder.binding, points, answer: AnswerGuard { permit, end } })
+    }
+
+    /// A key for one store must not give access to another one.
+    fn require_store(&self, holder: &KeyHolder) -> Result<(), Error> {
+        if holder.stores.as_ref().is_none_or(|stores| self.store.as_ref().is_some_and(|own| stores.contains(own))) {
+            return Ok(());
+        }
+        let message = format!(
+            "{} is bound to other stores than this edge follows; the edge's --store has to name it as the key does",
+            holder.who()
+        );
+        Err(Error::new(ErrorCode::ScopeMissing, message).with("bound_to", "other stores"))
+    }
+
+    /// Whom the connection of a request counts for; `None` if the request needs a key, and has no known one.
+    pub(super) fn connection_owner(&self, headers: &HeaderMap) -> Option<Arc<str>> {
+        if self.is_open {
+            return Some("anybody".into());
+        }
+        let key = Protocol::Http.key(headers);
+        let fixed = self.fixed_name(key).map(Arc::from);
+        fixed.or_else(|| Some(self.file.as_ref()?.identify(key)?.0.as_str().into()))
+    }
+
+    /// For the audit log: the name of a key, or the holder of a token. Fixed keys are named by their position.
+    pub(super) fn identify(&self, key: Option<&str>) -> (Option<String>, Option<TokenHolder>) {
+        if let Some(name) = self.fixed_name(key) {
+            return (Some(name.to_owned()), None);
+        }
+        match self.file.as_ref().and_then(|file| file.identify(key)) {
+            Some((_, Some(token))) => (None, Some(token.holder.clone())),
+            Some((name, None)) => (Some(name.to_string()), None),
+            None => (None, None),
+        }
+    }
+
+    fn fixed_name(&self, key: Option<&str>) -> Option<&str> {
+        self.fixed.as_ref()?.fixed_name(key?.as_bytes())
     }
 }
 
-/// Whether it is a gRPC request.
-pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
-    headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-}
-
-/// Ends the stream of an answer at `end_s`, or once its call is not admitted any more.
-fn while_admitted(answer: Response, end_s: u64, is_admitted: Option<AdmissionCheck>) -> Response {
-    let Some(is_admitted) = is_admitted else { return answer };
-    answer.map(|body| {
-        Body::new(ExpiringBody::answer(tonic::body::Body::new(body), end_s, ()).while_admitted(is_admitted))
-    })
-}
-
-/// Ends the stream of an edge that follows this one when its key is removed, or gets other limits. The service admits it.
-pub(super) async fn watch_follower_key(State(keys): State<Keys>, request: Request, next: Next) -> Response {
-    let is_admitted = keys.stream_key(&request).map(|(ring, key)| -> AdmissionCheck {
-        let ring = Arc::clone(ring);
-        let key = key.to_owned();
-        let rights = move || ring.edges(&key).ok().map(|(limits, binding)| (limits.types, binding));
-        let before = rights();
-        Arc::new(move || rights().is_some_and(|now| before.as_ref() == Some(&now)))
-    });
-    while_admitted(next.run(request).await, u64::MAX, is_admitted)
-}
-
-/// Lets requests with a valid key pass. If there are no keys, every client that reaches the port may ask.
-pub(super) async fn admit(State(keys): State<Keys>, request: Request, next: Next) -> Response {
-    let is_grpc = is_grpc(request.headers());
-    let fetch = keys.ring_and_key(request.headers()).and_then(|(ring, key)| ring.pending(key));
+/// Lets admitted requests pass.
+pub(super) async fn admit(State(keys): State<Arc<Keys>>, mut request: Request, next: Next) -> Response {
+    let protocol = keys.protocol(&request);
+    let fetch = keys.file.as_ref().and_then(|file| file.pending(protocol.key(request.headers())?));
     if let Some(fetch) = fetch {
         fetch.await;
     }
-    if let Some(binding) = keys.admit(request.headers()) {
-        let end_s = keys.stream_end_s(&request).unwrap_or(u64::MAX);
-        let is_admitted = keys.stream_key(&request).map(|(ring, key)| -> AdmissionCheck {
-            let ring = Arc::clone(ring);
-            let key = key.to_owned();
-            let before = binding.clone();
-            Arc::new(move || ring.may_ask(&key).is_ok_and(|now| !now.is_bound() || now == before))
-        });
-        return while_admitted(with_binding(binding, next.run(request)).await, end_s, is_admitted);
+    let admitted = keys.admit(&request, protocol);
+    let Admission { binding, points, answer: guard } = match admitted {
+        Ok(admission) => admission,
+        Err(error) => return refuse(request, protocol, error).await,
+    };
+    if let Some(points) = points {
+        request.extensions_mut().insert(points);
     }
-    note_refusal();
-    let error = keys.refusal(request.headers());
-    if is_grpc {
-        return to_status(error).into_http::<Body>();
+    let answer = with_binding(binding, next.run(request)).await;
+    match protocol {
+        Protocol::Grpc => guard.attach(answer.map(Body::new)).map(axum::body::Body::new),
+        // These answers are complete when they begin.
+        Protocol::Http | Protocol::ForwardAuth => answer,
     }
-    let is_passing = error.code == ErrorCode::Unavailable;
-    (if is_passing { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::UNAUTHORIZED }, error.message).into_response()
+}
+
+async fn refuse(request: Request, protocol: Protocol, error: Error) -> Response {
+    let (head, body) = request.into_parts();
+    let is_over_limit = matches!(error.code, ErrorCode::RateLimited | ErrorCode::ResourceExhausted);
+    if !is_over_limit {
+        note_refusal();
+    } else if protocol != Protocol::ForwardAuth {
+        // Messages that arrive after their answers count as errors of the client, and would end a connection with good calls too.
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await;
+    }
+    protocol.refuse(&head.headers, error)
+}
+
+async fn discard(body: axum::body::Body) {
+    let (mut pieces, mut left) = (body.into_data_stream(), limits::MESSAGE_BYTES);
+    while let Some(Ok(piece)) = pieces.next().await {
+        let Some(less) = left.checked_sub(piece.len()) else { return };
+        left = less;
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::schema::PointLimits;
+    use quorate_gate::forward_auth::Origin;
+    use quorate_keys::KeyEntry;
 
     use super::*;
 
-    /// A keyring with one key.
-    #[derive(Debug)]
-    struct Ring;
+    fn services(keys: &[&str], keyring: Option<Arc<Keyring>>) -> EdgeServices {
+        let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+        EdgeServices { keys, keyring, rules: None, origin: Origin::Original, allows_anonymous: false }
+    }
 
-    impl Keyring for Ring {
-        fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
-            if key == "third" {
-                Ok(KeyBinding::unlimited())
-            } else if key == "of a tenant" {
-                Err(Error::new(ErrorCode::ScopeMissing, "see --store").with("bound_to", "other stores"))
-            } else {
-                Err(Error::new(ErrorCode::Unauthenticated, "it is another key"))
-            }
-        }
-
-        fn edges(&self, _: &str) -> Result<(PointLimits, KeyBinding), Error> {
-            Ok((PointLimits::default(), KeyBinding::unlimited()))
-        }
-
-        fn ends_at_s(&self, _: &str) -> Option<u64> {
-            Some(7)
-        }
+    fn admit(keys: &Keys, call: &str, (name, value): (&str, &str)) -> Result<Admission, ErrorCode> {
+        let request = http::Request::post(format!("/{call}")).header(name, value).body(()).expect("valid");
+        keys.admit(&request, Protocol::Grpc).map_err(|error| error.code)
     }
 
     #[tokio::test]
@@ -236,58 +273,69 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_store_is_refused_with_the_reason() {
-        let keys = Keys::new(&[], Some(Arc::new(Ring) as Arc<dyn Keyring>));
-        let headers = HeaderMap::from_iter([(KEY.clone(), http::HeaderValue::from_static("of a tenant"))]);
-        assert!(keys.admit(&headers).is_none());
-        let refusal = keys.refusal(&headers);
-        assert_eq!((refusal.code, refusal.message.as_str()), (ErrorCode::Unauthenticated, "see --store"));
-    }
-
-    #[test]
-    fn only_streams_authenticated_by_a_token_expire() {
-        let keys = Keys::new(&["first".to_owned()], Some(Arc::new(Ring) as Arc<dyn Keyring>));
-        let end_s = |call: &str, key: &str| {
-            keys.stream_end_s(&http::Request::post(format!("/{call}")).header(&KEY, key).body(()).expect("valid"))
-        };
-        assert_eq!(
-            [end_s(RESOURCES, "third"), end_s(RESOURCES, "first"), end_s(CHECK, "third")],
-            [Some(7), None, None]
-        );
-    }
-
-    #[test]
     fn only_valid_keys_are_admitted_from_either_header() {
-        let with = |name: &'static str, value: &str| {
-            HeaderMap::from_iter([(http::HeaderName::from_static(name), value.parse().expect("plain"))])
+        let keys = Keys::new(&services(&["first", "second key", ""], None), None, true);
+        assert_eq!(keys.identify(Some("second key")).0.as_deref(), Some("client_key[1]"));
+        for (header, expected) in [
+            (("authorization", "Bearer first"), None),
+            (("authorization", "bearer second key"), None),
+            (("quorate-key", "first"), None),
+            (("x-other", "first"), Some(ErrorCode::Unauthenticated)),
+            (("authorization", "first"), Some(ErrorCode::Unauthenticated)),
+            (("authorization", "Basic first"), Some(ErrorCode::Unauthenticated)),
+            (("authorization", "Bearer "), Some(ErrorCode::Unauthenticated)),
+            (("quorate-key", ""), Some(ErrorCode::Unauthenticated)),
+            (("authorization", "Bearer firs"), Some(ErrorCode::PermissionDenied)),
+            (("quorate-key", "third"), Some(ErrorCode::PermissionDenied)),
+        ] {
+            assert_eq!(admit(&keys, CHECK, header).err(), expected, "{header:?}");
+        }
+    }
+
+    #[test]
+    fn an_edge_without_keys_answers_only_if_it_may_be_open_and_nobody_follows_it() {
+        for may_be_open in [true, false] {
+            let keys = Keys::new(&services(&[], None), None, may_be_open);
+            for header in [("x-other", "1"), ("authorization", "Bearer of somebody else")] {
+                assert_eq!(admit(&keys, CHECK, header).is_ok(), may_be_open);
+                assert_eq!(admit(&keys, FOLLOW, header).err(), Some(ErrorCode::Unsupported));
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_of_the_file_is_good_for_its_scopes_its_store_and_its_places() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("keys.toml");
+        let store = |name: &str| name.parse::<StoreRef>().expect("valid");
+        let add = |name: &str, scopes: &[Scope], stores: Option<Vec<StoreRef>>| {
+            let (key, entry) = KeyEntry::generate(name, scopes);
+            KeyEntry { stores, concurrent: std::num::NonZeroU32::new(1), ..entry }.append_to(&file).expect("writable");
+            key
         };
-        let fixed = ["first".to_owned(), "second key".to_owned(), String::new()];
-        let keys = Keys::new(&fixed, None);
-        assert_eq!(keys.name(b"second key").as_deref(), Some("client_key[1]"));
-        for good in [
-            with("authorization", "Bearer first"),
-            with("authorization", "bearer second key"),
-            with("quorate-key", "first"),
-        ] {
-            assert!(keys.admit(&good).is_some(), "{good:?}");
+        let reader = add("reader", &[Scope::Read], None);
+        let edge = add("edge", &[Scope::Edge], None);
+        let bound = add("bound", &[Scope::Edge], Some(vec![store("acme")]));
+        let keyring = Arc::new(Keyring::new::<&str>(&[], Some(file.clone())).expect("three keys"));
+        for (own, expected) in [(None, false), (Some("acme"), true), (Some("other"), false)] {
+            let keys = Keys::new(&services(&["fixed"], Some(Arc::clone(&keyring))), own.map(store), true);
+            let begin = |call: &str, key: &str| admit(&keys, call, ("quorate-key", key));
+            let may = |call| {
+                ["fixed", reader.as_str(), edge.as_str(), bound.as_str(), ""].map(|key| begin(call, key).is_ok())
+            };
+            assert_eq!(may(CHECK), [true, true, false, false, false]);
+            assert_eq!([may(FOLLOW), may(DIGEST)], [[false, false, true, expected, false]; 2], "{own:?}");
+
+            let ends = |call: &str, key: &str| begin(call, key).expect("admitted").answer.end.is_some();
+            assert_eq!(
+                [ends(RESOURCES, &reader), ends(RESOURCES, "fixed"), ends(CHECK, &reader)],
+                [true, false, false]
+            );
+
+            let _following = [begin(FOLLOW, &edge), begin(FOLLOW, &edge)].map(|it| it.expect("it takes no place"));
+            let open = begin(RESOURCES, &reader).expect("the only place");
+            assert_eq!(begin(CHECK, &reader).err(), Some(ErrorCode::ResourceExhausted));
+            drop(open);
         }
-        for bad in [
-            HeaderMap::new(),
-            with("authorization", "first"),
-            with("authorization", "Basic first"),
-            with("authorization", "Bearer "),
-            with("authorization", "Bearer firs"),
-            with("quorate-key", "third"),
-            with("quorate-key", ""),
-        ] {
-            assert!(keys.admit(&bad).is_none(), "{bad:?}");
-        }
-        assert!(Keys::new(&[], None).admit(&HeaderMap::new()).is_some());
-        assert!(Keys::new(&[], None).admit(&with("authorization", "Bearer of somebody else")).is_some());
-        let ring = || Some(Arc::new(Ring) as Arc<dyn Keyring>);
-        assert!(Keys::new(&fixed, ring()).admit(&with("quorate-key", "third")).is_some());
-        assert!(Keys::new(&fixed, ring()).admit(&with("quorate-key", "first")).is_some());
-        assert!(Keys::new(&[], ring()).admit(&with("quorate-key", "first")).is_none());
-        assert!(Keys::new(&[], ring()).admit(&HeaderMap::new()).is_none(), "a file of keys lets nobody in without one");
     }
 }

@@ -2,30 +2,44 @@
 //! refused, since ignoring them would change the answer.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_audit::ACTOR;
-use quorate_convert::require_announced_relationships;
+use quorate_convert::{RequiredFreshness, named_store, require_announced_relationships, to_metadata};
 use quorate_core::model::{Error, ErrorCode, Language};
-use quorate_gate::authzen::{CONSISTENCY, METADATA_PREFIX, ZOOKIE};
+use quorate_gate::authzen::{CONSISTENCY, ZOOKIE};
 use quorate_wire::metadata;
 
-use super::keys::KEY;
 use crate::shared::Shared;
 
-/// Metadata of writes. A node ignores it in a query, so a client may send it with all its calls.
-const ONLY_FOR_WRITES: [&str; 4] = [metadata::AWAIT, metadata::IDEMPOTENCY_KEY, metadata::OPERATION, metadata::REASON];
 /// The header that names a model, in stores of OpenFGA's.
 const MODEL: &str = "openfga-authorization-model-id";
+
+/// Whether an entry cannot change the answer to a query. A node ignores the same ones there, so a client may send them with all
+/// its calls.
+fn is_harmless(name: &str, value: &HeaderValue) -> bool {
+    match name {
+        metadata::AWAIT
+        | metadata::IDEMPOTENCY_KEY
+        | metadata::OPERATION
+        | metadata::REASON
+        | metadata::MAY_SHORTEN
+        | metadata::NEW_ID
+        | metadata::WRITE_TIMES
+        | metadata::WATCH_SNAPSHOT
+        | metadata::KEEPS_TO_SCOPE => true,
+        metadata::PAST | metadata::LOCAL_ONLY => value == "false",
+        metadata::RELATIONSHIP => value.is_empty(),
+        _ => false,
+    }
+}
 
 /// Checks that an edge supports the metadata of a query: its key, its actor, its store if that is the edge's own, and those
 /// that `protocol` adds.
 pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName]) -> Result<(), Error> {
-    let is_supported = |name: &HeaderName, value: &HeaderValue| {
-        !name.as_str().starts_with(metadata::PREFIX)
-            || *name == KEY
-            || *name == ACTOR
-            || ONLY_FOR_WRITES.contains(&name.as_str())
-            || protocol.contains(name)
-            || (name == metadata::STORE && shared.follows(value.as_bytes()))
+    let mut has_store = false;
+    let mut is_supported = |name: &HeaderName, value: &HeaderValue| match name.as_str() {
+        other if !other.starts_with(metadata::PREFIX) => true,
+        metadata::KEY | metadata::ACTOR => true,
+        metadata::STORE => !std::mem::replace(&mut has_store, true) && shared.follows(value.as_bytes()),
+        other => protocol.contains(name) || is_harmless(other, value),
     };
     match headers.iter().find(|&(name, value)| !is_supported(name, value)) {
         // Any contextual relationship would have been refused.
@@ -33,6 +47,7 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
         Some((name, _)) if name == metadata::STORE => {
             const MESSAGE: &str = "this edge follows another store than `quorate-store` names, or was started without \
                                    --store; send this query to a node";
+            named_store(headers)?;
             Err(Error::new(ErrorCode::Unsupported, MESSAGE))
         }
         Some((name, _)) => {
@@ -42,16 +57,11 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
     }
 }
 
-/// [`check`] for a query of AuthZEN. A node also takes contextual relationships and their count from headers with a prefix, so
-/// the edge must not overlook those.
+/// [`check`] for a query of AuthZEN, whose headers are read as a node reads them.
 pub(super) fn check_http(shared: &Shared, headers: &HeaderMap) -> Result<(), Error> {
-    let contextual = headers.iter().filter_map(|(name, value)| {
-        let name = name.as_str().strip_prefix(METADATA_PREFIX)?;
-        let known = [metadata::RELATIONSHIP, metadata::RELATIONSHIP_COUNT].into_iter().find(|known| *known == name)?;
-        Some((HeaderName::from_static(known), value.clone()))
-    });
-    check(shared, headers, &[ZOOKIE, CONSISTENCY])?;
-    check(shared, &contextual.collect(), &[])
+    let metadata = to_metadata(headers);
+    check(shared, metadata.as_ref(), &[ZOOKIE, CONSISTENCY])?;
+    RequiredFreshness::of_metadata(&metadata).map(drop)
 }
 
 /// Checks that a query of AuthZEN, for a store of this language, does not name a model: an edge has only the latest one.

@@ -12,10 +12,12 @@ mod list_relay;
 mod metadata;
 mod pagination;
 mod permissions;
+mod protocol;
 mod recorder;
 mod routes;
 mod rule_warnings;
 
+pub(crate) use keys::binding_for;
 pub(crate) use metadata::check as check_metadata;
 pub use quorate_io::{Certificate, HttpListener as EdgeListener, TlsError, TlsFiles};
 pub use routes::{EdgeServices, serve};

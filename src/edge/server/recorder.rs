@@ -14,17 +14,18 @@ use axum::response::IntoResponse as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use quorate_audit::{AnswerSummary, AuditLog, Caller, CheckAnswer, Kind, Line, Outcome, Selection, actor, code_name};
-use quorate_convert::to_status;
+use quorate_convert::{metadata_value, to_status};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_gate::authzen::REQUEST_ID;
-use quorate_gate::forward_auth;
+use quorate_wire::metadata;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 use tower::Service;
 
 use super::fast_path::FastPath;
-use super::keys::{CHECK, CHECKS, FOLLOW, Keys, RESOURCES, SUBJECTS, is_grpc, presented_key};
+use super::keys::{CHECK, CHECKS, FOLLOW, Keys, RESOURCES, SUBJECTS};
+use super::protocol::Protocol;
 use crate::answer::NoAnswer;
 use crate::call_record::CallRecord;
 use crate::shared::Shared;
@@ -46,15 +47,13 @@ pub(super) struct Recorder {
 struct Audit {
     shared: Arc<Shared>,
     log: Arc<AuditLog>,
-    keys: Keys,
-    /// Whether every path belongs to the application behind a gateway.
-    only_gateways: bool,
+    keys: Arc<Keys>,
 }
 
 /// What a request says about its caller, not put into words yet: most calls get no line.
 struct Origin {
     uri: Uri,
-    key: Option<Vec<u8>>,
+    key: Option<String>,
     peer: Option<SocketAddr>,
     is_grpc: bool,
 }
@@ -67,8 +66,8 @@ impl Origin {
 }
 
 impl Recorder {
-    pub(super) fn new(services: FastPath, shared: &Arc<Shared>, keys: Keys, only_gateways: bool) -> Self {
-        let audit = |log| Arc::new(Audit { shared: Arc::clone(shared), log, keys, only_gateways });
+    pub(super) fn new(services: FastPath, shared: &Arc<Shared>, keys: Arc<Keys>) -> Self {
+        let audit = |log| Arc::new(Audit { shared: Arc::clone(shared), log, keys });
         Self { services, audit: shared.settings.audit.clone().map(audit), peer: None }
     }
 
@@ -96,14 +95,17 @@ where
         let Some(audit) = self.audit.clone() else { return self.services.call(request) };
         let headers = request.headers();
         let path = request.uri().path();
-        let is_gateway = audit.only_gateways || path == forward_auth::PATH || path.strip_prefix('/') == Some(ENVOY);
-        let record = CallRecord::new(headers, is_gateway);
+        let protocol = audit.keys.protocol(&request);
+        let is_gateway = protocol == Protocol::ForwardAuth || path.strip_prefix('/') == Some(ENVOY);
+        let mut record = CallRecord::new(headers, is_gateway);
+        if protocol == Protocol::Http && !is_gateway {
+            record.actor = metadata_value(headers, metadata::ACTOR).cloned();
+        }
         let origin = Origin {
             uri: request.uri().clone(),
-            key: presented_key(headers).map(<[u8]>::to_vec),
+            key: protocol.key(headers).map(str::to_owned),
             peer: self.peer,
-            // The client of a gateway chooses the content type, and an error of gRPC has the status that lets it pass.
-            is_grpc: is_grpc(headers) && !audit.only_gateways && path != forward_auth::PATH,
+            is_grpc: protocol == Protocol::Grpc,
         };
         let answer = record.scope(self.services.call(request));
         Box::pin(async move {
@@ -169,10 +171,11 @@ impl Audit {
                 (if is_grpc { "grpc" } else { "json" }, METHODS.into_iter().find(is_at).map_or("other", |it| it.0))
             }
         };
+        let (key, token) = self.keys.identify(origin.key.as_deref());
         let caller = Caller {
             request_id: id.to_str().unwrap_or_default().to_owned(),
-            key: origin.key.as_deref().and_then(|key| self.keys.name(key)),
-            token: origin.key.as_deref().and_then(|key| self.keys.token_holder(key)),
+            key,
+            token,
             actor: record.actor.as_ref().map(actor),
             peer: origin.peer.map(|peer| peer.to_string()),
             via,

@@ -2,6 +2,7 @@
 //! and metrics.
 
 use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -12,12 +13,15 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
 use http::{HeaderMap, StatusCode, header};
-use quorate_core::model::{Error, ErrorCode, limits};
+use quorate_convert::metadata_value;
+use quorate_core::model::{Error, ErrorCode, StoreRef, limits};
 use quorate_gate::authzen::{self, PublicAddress};
 use quorate_gate::forward_auth::{self, Origin};
-use quorate_gate::{DECISION_TIMEOUT, ExtAuthz, Gate, ReloadableRules, RuleWarning, RuleWarningKind};
-use quorate_io::encode_detached_stream;
+use quorate_gate::{DECISION_TIMEOUT, ExtAuthz, Gate, ReloadableRules, RuleWarning};
+use quorate_io::{Certificate, OwnerLookup, encode_detached_stream};
+use quorate_keys::Keyring;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsServiceServer;
+use quorate_wire::metadata::STORE;
 use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
 use tonic::service::Routes;
@@ -27,15 +31,15 @@ use super::fast_path::FastPath;
 use super::gateway_decider::GatewayDecider;
 use super::health::HealthService;
 use super::key_use::KeyUseService;
-use super::keys::{Keys, admit, is_grpc, presented_key, watch_follower_key};
+use super::keys::{Keys, admit};
 use super::permissions::Permissions;
+use super::protocol::{Protocol, is_grpc};
 use super::recorder::Recorder;
 use super::rule_warnings::{self, WatchedRules};
 use super::{EdgeListener, metadata};
 use crate::answer::NoAnswer;
 use crate::downstream::DownstreamService;
 use crate::edge::Edge;
-use crate::keyring::Keyring;
 use crate::shared::Shared;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -44,27 +48,58 @@ const METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-
 /// The enabled services, and the keys for them.
 #[derive(Debug, Clone)]
 pub struct EdgeServices {
-    /// The keys that may ask; if empty and without a keyring, every client that reaches the port may ask.
+    /// The keys that may ask; without any, and without a keyring, see [`Self::require_authentication`].
     pub keys: Vec<String>,
     /// Further keys, and the keys of edges that may follow this one; `None` if no edge may follow.
-    pub keyring: Option<Arc<dyn Keyring>>,
+    pub keyring: Option<Arc<Keyring>>,
     /// The rules that convert a request to an application to a query; `None` if no gateway asks.
     pub rules: Option<Arc<ReloadableRules>>,
     /// Where an HTTP gateway puts the original request.
     pub origin: Origin,
+    /// Whether an edge without keys answers other machines too, which a service mesh may have authenticated.
+    pub allows_anonymous: bool,
+}
+
+impl EdgeServices {
+    /// Fails if an edge at this address, with this certificate, would answer anybody on the network, and that is not allowed.
+    /// [`serve`] then refuses every query.
+    pub fn require_authentication(&self, at: SocketAddr, tls: Option<&Certificate>) -> Result<(), Error> {
+        let asks_for_certificates = tls.is_some_and(|tls| tls.files().ca.is_some());
+        if self.has_keys() || asks_for_certificates || self.allows_anonymous || at.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        let message = format!(
+            "anybody who reaches {at} could ask who has access to what; require a key with --client-key or --key-file, or \
+             client certificates with --tls-ca. If a service mesh authenticates the callers, add --allow-anonymous"
+        );
+        Err(Error::new(ErrorCode::InvalidArgument, message))
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        !self.keys.is_empty() || self.keyring.is_some()
+    }
+
+    /// Whether every path belongs to the application behind a gateway.
+    pub(super) fn serves_only_gateways(&self) -> bool {
+        self.rules.is_some() && self.origin == Origin::RequestLine
+    }
 }
 
 /// Serves this port until the edge stops. Boxed, or the crate that awaits it would compile it once more.
 #[inline(never)]
 pub fn serve(edge: &Edge, listening: EdgeListener, enabled: &EdgeServices) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let shared = Arc::clone(&edge.shared);
-    let services = services(&shared, enabled, listening.public_address());
-    let only_gateways = enabled.rules.is_some() && enabled.origin == Origin::RequestLine;
-    let services = Recorder::new(services, &shared, Keys::new(&enabled.keys, enabled.keyring.clone()), only_gateways);
+    let store = shared.cluster.endpoints.store.as_ref().and_then(|store| store.to_str().ok()?.parse::<StoreRef>().ok());
+    let may_be_open =
+        listening.address().is_ok_and(|at| enabled.require_authentication(at, listening.certificate()).is_ok());
+    let keys = Arc::new(Keys::new(enabled, store, may_be_open));
+    let services = services(&shared, enabled, Arc::clone(&keys), listening.public_address());
+    let services = Recorder::new(services, &shared, Arc::clone(&keys));
+    let owners: OwnerLookup = Arc::new(move |headers: &HeaderMap| keys.connection_owner(headers));
     let rules = enabled.rules.clone();
     Box::pin(async move {
         tokio::select! {
-            () = listening.serve_peers(move |peer| services.for_peer(peer), shared.stop.clone()) => {}
+            () = listening.serve_peers(move |peer| services.for_peer(peer), owners, shared.stop.clone()) => {}
             never = rule_warnings::log(&shared, rules) => match never {},
         }
     })
@@ -72,9 +107,13 @@ pub fn serve(edge: &Edge, listening: EdgeListener, enabled: &EdgeServices) -> Pi
 
 const UNKNOWN_ADDRESS: &str = "this edge does not know where clients reach it; start it with --advertise https://HOST";
 
-fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<PublicAddress>) -> FastPath {
-    let known = Keys::new(&enabled.keys, enabled.keyring.clone());
-    let keys = middleware::from_fn_with_state(known.clone(), admit);
+fn services(
+    shared: &Arc<Shared>,
+    enabled: &EdgeServices,
+    known: Arc<Keys>,
+    address: Option<PublicAddress>,
+) -> FastPath {
+    let keys = middleware::from_fn_with_state(Arc::clone(&known), admit);
     let decider = GatewayDecider(Arc::clone(shared));
     let gate = |rules: &Arc<ReloadableRules>| {
         Arc::new(Gate::with_reloadable_rules(decider.clone(), Arc::clone(rules), DECISION_TIMEOUT))
@@ -101,13 +140,10 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
     }
     let health = Routes::new(HealthServer::new(HealthService(Arc::clone(shared)))).into_axum_router().reset_fallback();
     let grpc = grpc.into_axum_router().layer(middleware::from_fn(only_grpc));
-    // A follower receives everything that the edge holds, so a key for queries is not enough.
-    let downstream =
-        DownstreamService { shared: Arc::clone(shared), keyring: enabled.keyring.clone(), key: presented_key };
+    let downstream = DownstreamService { shared: Arc::clone(shared) };
     let downstream = EdgeServiceServer::new(downstream).max_decoding_message_size(limits::MESSAGE_BYTES);
     let downstream = Routes::new(downstream).into_axum_router().reset_fallback();
     let downstream = downstream.layer(middleware::map_response(encode_stream)).layer(middleware::from_fn(only_grpc));
-    let downstream = downstream.layer(middleware::from_fn_with_state(known.clone(), watch_follower_key));
     // Probes need no key.
     let mut probes: Router = Router::new()
         .route("/healthz", get(async || text(StatusCode::OK, "alive\n")))
@@ -118,7 +154,7 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
     if enabled.rules.is_some() {
         probes = probes.merge(authzen::description(address.ok_or(UNKNOWN_ADDRESS)));
     }
-    FastPath::new(grpc.merge(http).layer(keys).merge(downstream).merge(probes), permissions, known)
+    FastPath::new(grpc.merge(http).merge(downstream).layer(keys).merge(probes), permissions, known)
 }
 
 async fn encode_stream(response: Response) -> Response {
@@ -145,7 +181,7 @@ async fn only_answerable(State(shared): State<Arc<Shared>>, request: Request, ne
     });
     match answerable {
         Ok(()) => next.run(request).await,
-        Err(error) => refuse(headers, error),
+        Err(error) => Protocol::Http.refuse(headers, error),
     }
 }
 
@@ -157,17 +193,15 @@ async fn only_followed(
     next: Next,
 ) -> Response {
     const MESSAGE: &str = "this edge follows another store than the path names, or was started without --store";
-    if shared.follows(store.as_bytes()) {
+    const TWICE: &str = "both the path and quorate-store name a store; name one store";
+    let error = if metadata_value(request.headers(), STORE).is_some() {
+        Error::new(ErrorCode::InvalidArgument, TWICE)
+    } else if shared.follows(store.as_bytes()) {
         return next.run(request).await;
-    }
-    refuse(request.headers(), Error::new(ErrorCode::UnknownStore, MESSAGE))
-}
-
-/// The answer to a request of AuthZEN with these headers.
-fn refuse(headers: &HeaderMap, error: Error) -> Response {
-    let mut response = authzen::refuse(error.into()).map(Body::from);
-    response.headers_mut().extend(headers.get(authzen::REQUEST_ID).map(|id| (authzen::REQUEST_ID, id.clone())));
-    response
+    } else {
+        Error::new(ErrorCode::UnknownStore, MESSAGE)
+    };
+    Protocol::Http.refuse(request.headers(), error)
 }
 
 fn text(code: StatusCode, text: impl Into<Cow<'static, str>>) -> Response {
@@ -175,12 +209,11 @@ fn text(code: StatusCode, text: impl Into<Cow<'static, str>>) -> Response {
 }
 
 /// Reports whether the edge can answer, and then the types and permissions that the rules need and the schema lacks.
-/// Those do not make the edge unready. Other warnings are only logged: they name trusted headers, and this endpoint
-/// needs no key.
+/// Those do not make the edge unready.
 async fn readyz(State(watched): State<WatchedRules>) -> Response {
     match watched.shared.obstacle() {
         None => {
-            let warnings = watched.warnings().into_iter().filter(|it| it.kind == RuleWarningKind::MissingInSchema);
+            let warnings = watched.warnings().into_iter();
             let warnings = warnings.map(|RuleWarning { file, line, message, .. }| {
                 let file = file.rsplit('/').next().unwrap_or_default();
                 format!("warning: {file}:{line}: {message}\n")
@@ -219,8 +252,8 @@ mod tests {
         let text = "[[rule]]\npath = \"/open\"\nopen = true\n";
         let rules = Arc::new(Rules::read("rules.toml", text).expect("valid"));
         let rules = Some(Arc::new(ReloadableRules::fixed(rules, Trust::Gateway).expect("without tokens")));
-        let enabled = EdgeServices { keys: Vec::new(), keyring: None, rules, origin };
-        let services = services(&edge.shared, &enabled, None);
+        let enabled = EdgeServices { keys: Vec::new(), keyring: None, rules, origin, allows_anonymous: false };
+        let services = services(&edge.shared, &enabled, Arc::new(Keys::new(&enabled, None, true)), None);
         let mut codes = Vec::new();
         for (path, kind) in asked {
             let request = http::Request::builder().uri(*path).header(header::CONTENT_TYPE, *kind).body(Body::empty());
@@ -230,6 +263,30 @@ mod tests {
             codes.push(answer.status().as_u16());
         }
         codes
+    }
+
+    #[test]
+    fn off_loopback_an_edge_needs_a_key_or_the_permission_to_be_open() {
+        let open = EdgeServices {
+            keys: Vec::new(),
+            keyring: None,
+            rules: None,
+            origin: Origin::Unset,
+            allows_anonymous: false,
+        };
+        let keyed = EdgeServices { keys: vec!["key".to_owned()], ..open.clone() };
+        let in_mesh = EdgeServices { allows_anonymous: true, ..open.clone() };
+        for (at, is_loopback) in [
+            ("127.0.0.1:1", true),
+            ("[::1]:1", true),
+            ("[::ffff:127.0.0.1]:1", true),
+            ("0.0.0.0:1", false),
+            ("[::]:1", false),
+            ("192.0.2.1:1", false),
+        ] {
+            let may = |enabled: &EdgeServices| enabled.require_authentication(at.parse().expect("valid"), None).is_ok();
+            assert_eq!([may(&open), may(&keyed), may(&in_mesh)], [is_loopback, true, true], "{at}");
+        }
     }
 
     #[tokio::test]
@@ -261,8 +318,19 @@ mod tests {
         let edge = edge.expect("it begins");
         let rules = Arc::new(Rules::read("rules.toml", "").expect("valid"));
         let rules = Some(Arc::new(ReloadableRules::fixed(rules, Trust::Gateway).expect("without tokens")));
-        let enabled = EdgeServices { keys: vec!["key".to_owned()], keyring: None, rules, origin: Origin::Original };
-        let services = services(&edge.shared, &enabled, Some("https://edge.example".parse().expect("valid")));
+        let enabled = EdgeServices {
+            keys: vec!["key".to_owned()],
+            keyring: None,
+            rules,
+            origin: Origin::Original,
+            allows_anonymous: false,
+        };
+        let services = services(
+            &edge.shared,
+            &enabled,
+            Arc::new(Keys::new(&enabled, None, true)),
+            Some("https://edge.example".parse().expect("valid")),
+        );
         let ask = async |request: http::Request<Body>| {
             services.clone().oneshot(request).await.unwrap_or_else(|never| match never {}).status().as_u16()
         };
@@ -272,6 +340,8 @@ mod tests {
             ("quorate-store", "acme", 503),
             ("quorate-consistency", "full", 503),
             ("quorate-store", "other", 400),
+            ("grpc-metadata-quorate-store", "acme", 503),
+            ("grpc-metadata-quorate-store", "other", 400),
             ("quorate-max-staleness", "1s", 400),
             ("x-quorate-relationship-count", "1", 400),
             ("grpc-metadata-x-quorate-relationship-count", "0", 503),

@@ -1,21 +1,20 @@
 //! A listener of a node: admits connections within its limits, and queues them for the server. Handshakes run
 //! concurrently. A connection in a handshake may be closed to make room, like any other that has not authenticated.
 
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::Stream;
-use quorate_io::{AcceptedConnection, HandshakeError, ServerStream, TlsListener};
+use quorate_io::{ConnectionEvent, ConnectionLimiter, TimedStream, TlsListener};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::connection_limits::{Admission, ConnectionSlot};
 use super::{Connection, ConnectionLimits, Protocol, Tls};
-use crate::{log_debug, log_warn};
+use crate::log_warn;
+use crate::telemetry::{ConnectionEndLabels, ConnectionLabels, METRICS};
 
 /// The maximum number of accepted connections that wait for the server.
 const ACCEPT_QUEUE: usize = 256;
@@ -74,8 +73,11 @@ impl Listener {
 async fn accept_connections(socket: TcpListener, settings: ListenerSettings, sender: mpsc::Sender<Connection>) {
     let ListenerSettings { name, protocol, limits, tls } = settings;
     let listener = TlsListener::new(socket, tls.as_ref().map(|tls| Arc::clone(&tls.certificate)));
-    let authenticates = tls.as_ref().is_some_and(|tls| tls.asks_for_certificates());
-    let admission = Admission::new(name, limits);
+    let first_request_timeout = match protocol {
+        Protocol::Http2 => TimedStream::FIRST_CALL_TIMEOUT,
+        Protocol::Http1 => Connection::FIRST_PAGE_TIMEOUT,
+    };
+    let admission = ConnectionLimiter::observed(name, limits, count);
     let on_error = |error: &io::Error| {
         log_warn!(listener = name, %error, "a connection could not be accepted");
         admission.make_room();
@@ -89,12 +91,10 @@ async fn accept_connections(socket: TcpListener, settings: ListenerSettings, sen
         let Some(slot) = admission.admit(accepted.peer) else { continue };
         let (sender, certificate) = (sender.clone(), listener.certificate().cloned());
         let enqueue = async move {
-            let Some(stream) = establish(accepted, &slot).await else { return };
-            if authenticates {
-                slot.handle().prove();
-            }
+            let established = Connection::establish(accepted, slot, first_request_timeout, certificate).await;
+            let Some(connection) = established else { return };
             // An error means that the node is stopping.
-            let _ = sender.send(Connection::new(stream, slot, protocol, certificate)).await;
+            let _ = sender.send(connection).await;
         };
         if tls.is_some() {
             handshakes.spawn(enqueue);
@@ -104,19 +104,15 @@ async fn accept_connections(socket: TcpListener, settings: ListenerSettings, sen
     }
 }
 
-/// `None` if the handshake fails, or the connection loses its slot meanwhile.
-async fn establish(accepted: AcceptedConnection, slot: &ConnectionSlot) -> Option<ServerStream> {
-    let from = accepted.peer;
-    let outcome = tokio::select! {
-        outcome = accepted.establish() => outcome,
-        () = poll_fn(|context| slot.handle().poll_ended(context)) => return None,
-    };
-    match outcome {
-        Ok(stream) => return Some(stream),
-        Err(HandshakeError::Failed(error)) => log_debug!(%from, %error, "a TLS handshake failed"),
-        Err(HandshakeError::TimedOut) => log_debug!(%from, "a TLS handshake took too long"),
+fn count(listener: &'static str, event: ConnectionEvent) {
+    let open = || METRICS.connections.get_or_create(&ConnectionLabels { listener }).clone();
+    match event {
+        ConnectionEvent::Counted => _ = open().inc(),
+        ConnectionEvent::Uncounted => _ = open().dec(),
+        ConnectionEvent::Ended(reason) => {
+            METRICS.connections_ended.get_or_create(&ConnectionEndLabels { listener, reason }).inc();
+        }
     }
-    None
 }
 
 #[cfg(test)]

@@ -71,11 +71,6 @@ impl Tls {
         super::certificate_credential(listener, &self.certificate)
     }
 
-    /// Whether the other side must present a certificate.
-    pub fn asks_for_certificates(&self) -> bool {
-        self.files().ca.is_some()
-    }
-
     pub fn files(&self) -> &TlsFiles {
         self.certificate.files()
     }

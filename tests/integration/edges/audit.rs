@@ -159,7 +159,7 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
     let stranger = Client::with_key(&edge.address, Some("wrong"));
     let refused =
         stranger.permissions.clone().check_permission(named(CheckPermissionRequest::default(), "no-key")).await;
-    assert_eq!(refused.expect_err("a wrong key").code(), Code::Unauthenticated);
+    assert_eq!(refused.expect_err("a wrong key").code(), Code::PermissionDenied);
     assert_has(&lines_of(&of_edge, "no-key").await[0], &json!({ "kind": "refused", "key": null }));
     for file in [&of_node, &of_edge] {
         assert!(!fs::read_to_string(file).expect("a file").contains("s3cret"), "{:?}", lines(file));

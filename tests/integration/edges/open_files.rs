@@ -18,10 +18,11 @@ const SPARE_FILES: usize = 64;
 const CLIENTS: usize = FILES + 10;
 
 /// Holds one connection, and counts it in `served` at its first answer. Goes on with requests if `stays`.
-async fn client(address: String, served: Arc<AtomicUsize>, stays: bool) {
+async fn client(address: String, key: &str, served: Arc<AtomicUsize>, stays: bool) {
     let mut stream = TcpStream::connect(address).await.expect("the system's queue has room");
+    let request = format!("GET /livez HTTP/1.1\r\nhost: edge\r\nquorate-key: {key}\r\n\r\n");
     let mut ask = async || {
-        stream.write_all(b"GET /livez HTTP/1.1\r\nhost: edge\r\n\r\n").await.expect("the connection stays open");
+        stream.write_all(request.as_bytes()).await.expect("the connection stays open");
         assert!(stream.read(&mut [0; 4096]).await.expect("the connection stays open") > 0);
     };
     ask().await;
@@ -35,20 +36,38 @@ async fn client(address: String, served: Arc<AtomicUsize>, stays: bool) {
     }
 }
 
+fn lower_limit(edge: &Edge) {
+    let lowered =
+        Command::new("prlimit").arg(format!("--pid={}", edge.pid())).arg(format!("--nofile={FILES}")).status();
+    assert!(lowered.expect("util-linux has prlimit").success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_without_a_key_yield_to_a_client_with_one() {
+    let cluster = Cluster::form(1).await;
+    let edge = Edge::start(&cluster).await;
+    lower_limit(&edge);
+    let mut strangers = JoinSet::new();
+    for _ in 0..CLIENTS {
+        strangers.spawn(client(edge.address.clone(), "wrong", Arc::default(), true));
+    }
+    edge.logs("open files").await;
+    let served = within("the client is served", SETTLE_LIMIT, edge.get("/metrics", "")).await;
+    assert!(served.starts_with("HTTP/1.1 200 "), "{served}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_leave_an_edge_the_descriptors_to_reach_its_node() {
     let mut cluster = Cluster::form(1).await;
     let edge = Edge::start(&cluster).await;
     // This client has its connection before the others come.
     comes_to(&edge, QUERY, Ok(false)).await;
-    let lowered =
-        Command::new("prlimit").arg(format!("--pid={}", edge.pid())).arg(format!("--nofile={FILES}")).status();
-    assert!(lowered.expect("util-linux has prlimit").success());
+    lower_limit(&edge);
 
     let served = Arc::new(AtomicUsize::new(0));
     let mut staying = JoinSet::new();
     for _ in 0..CLIENTS {
-        staying.spawn(client(edge.address.clone(), Arc::clone(&served), true));
+        staying.spawn(client(edge.address.clone(), "asks", Arc::clone(&served), true));
     }
     edge.logs("open files").await;
     cluster.nodes[0].kill();
@@ -59,7 +78,7 @@ async fn clients_leave_an_edge_the_descriptors_to_reach_its_node() {
     assert!((16..FILES - SPARE_FILES).contains(&accepted), "{accepted} clients were served");
 
     // A client that had to wait is served once others leave.
-    let late = tokio::spawn(client(edge.address.clone(), served, false));
+    let late = tokio::spawn(client(edge.address.clone(), "asks", served, false));
     staying.shutdown().await;
     within("the late client is served", SETTLE_LIMIT, late).await.expect("it got an answer");
 }

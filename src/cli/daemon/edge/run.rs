@@ -12,7 +12,8 @@ use quorate_cli_common::output::{note, print_line};
 use quorate_cli_common::shutdown::{stop_on_signals, stop_without_parent};
 use quorate_core::text_encoding;
 use quorate_edge::{
-    Certificate, ClusterEndpoints, ConnectOptions, Edge, EdgeListener, EdgeServices, Question, Settings, TlsFiles,
+    Certificate, ClusterEndpoints, ConnectOptions, Edge, EdgeListener, EdgeServices, Keyring, Question, Settings,
+    TlsFiles,
 };
 use quorate_gate::authzen::PublicAddress;
 use quorate_gate::forward_auth::Origin;
@@ -24,7 +25,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::file_reload::{EdgeKeys, ReloadedFiles};
+use super::file_reload::ReloadedFiles;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -102,7 +103,7 @@ struct EdgeSettings {
     /// Let gateways pass requests that other edges refuse, and only report the decision, as in the mode `shadow`
     #[arg(long, env = "QUORATE_EDGE_SHADOW")]
     shadow: bool,
-    /// API key that clients of the edge must present; repeat the flag for several [default: none is needed]
+    /// API key that clients of the edge must present; repeat the flag for several [default: none is needed on loopback]
     #[arg(long, env = "QUORATE_EDGE_CLIENT_KEYS", hide_env_values = true, value_name = "KEY", value_delimiter = ',')]
     client_key: Vec<String>,
     /// File with the hashes of more keys: those with the scope `read` are for clients, those with `edge` for edges that follow
@@ -121,6 +122,9 @@ struct EdgeSettings {
     /// Allow unencrypted connections from other machines; others on the network can then read keys and answers
     #[arg(long, env = "QUORATE_EDGE_PLAINTEXT")]
     plaintext: bool,
+    /// Answer callers from other machines without a key or a client certificate; for a service mesh that authenticates them
+    #[arg(long, env = "QUORATE_EDGE_ALLOW_ANONYMOUS")]
+    allow_anonymous: bool,
     /// Answer only from the edge's own data, and never ask a node
     #[arg(long, env = "QUORATE_EDGE_LOCAL_ONLY")]
     local_only: bool,
@@ -228,6 +232,7 @@ impl EdgeSettings {
             tls_key: self.tls_key.or(file.tls_key),
             tls_ca: self.tls_ca.or(file.tls_ca),
             plaintext: self.plaintext || file.plaintext,
+            allow_anonymous: self.allow_anonymous || file.allow_anonymous,
             local_only: self.local_only || file.local_only,
             max_staleness: self.max_staleness.or(file.max_staleness),
             compare_one_in: self.compare_one_in.or(file.compare_one_in),
@@ -331,26 +336,32 @@ impl EdgeSettings {
         }
     }
 
-    /// Loads the files for an edge that follows the store in `connection`.
-    fn files(&self, questions: &[Question], connection: &ConnectionArgs) -> Result<ReloadedFiles, Failure> {
+    fn files(&self, questions: &[Question]) -> Result<ReloadedFiles, Failure> {
         let trust = if self.gateway_verifies { Trust::Gateway } else { Trust::Verify };
         let rules = self.rules.as_ref().map(|file| ReloadableRules::load(file, trust).map(Arc::new));
-        let keys = self.key_file.as_ref().map(|file| EdgeKeys::load(file, connection.store().cloned()).map(Arc::new));
+        let keys = self.key_file.as_ref().map(|file| Keyring::new::<&str>(&[], Some(file.clone())).map(Arc::new));
         let certificate = self.tls()?.map(|files| Certificate::load(files).map(Arc::new));
         Ok(ReloadedFiles {
             questions: questions.to_vec(),
             rules: rules.transpose().map_err(|error| Failure::usage(error.to_string()))?,
             rules_status: Default::default(),
-            keys: keys.transpose()?,
+            keys: keys.transpose().map_err(|error| Failure::usage(format!("--key-file: {error}")))?,
+            keys_status: Default::default(),
             certificate: certificate.transpose().map_err(|error| Failure::new(error.to_string()))?,
         })
     }
 
     fn front(&self, files: &ReloadedFiles) -> Result<EdgeServices, Failure> {
         let origin = self.origin.as_deref().map_or(Ok(Origin::default()), str::parse::<Origin>);
+        if self.allow_anonymous && (!self.client_key.is_empty() || self.key_file.is_some() || self.tls_ca.is_some()) {
+            return Err(Failure::usage(
+                "--allow-anonymous contradicts --client-key, --key-file and --tls-ca, which require that callers authenticate",
+            ));
+        }
         Ok(EdgeServices {
+            allows_anonymous: self.allow_anonymous,
             keys: self.client_keys()?,
-            keyring: files.keys.clone().map(|keys| keys as Arc<dyn quorate_edge::Keyring>),
+            keyring: files.keys.clone(),
             rules: files.rules.clone(),
             origin: origin.map_err(|problem| Failure::usage(format!("--origin: {problem}")))?,
         })
@@ -366,7 +377,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let file = args.config.as_deref().map(EdgeSettings::read).transpose()?.unwrap_or_default();
     let own = args.own.over(file);
     let questions = own.questions()?;
-    let files = own.files(&questions, connection)?;
+    let files = own.files(&questions)?;
     own.data_dir.iter().for_each(|directory| files.keep_in(directory));
     let front = own.front(&files)?;
     if own.rules.is_none() && (own.origin.is_some() || own.gateway_verifies) {
@@ -381,6 +392,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     started.map_err(|error| Failure::new(error.to_string()))?;
     files.log_unanswered_questions();
     let listen = own.listen.unwrap_or(LISTEN);
+    front
+        .require_authentication(listen, files.certificate.as_deref())
+        .map_err(|error| Failure::usage(error.message))?;
     let listening = EdgeListener::open(listen, files.certificate.clone(), own.plaintext).await;
     let listening = listening.map_err(|error| Failure::new(format!("cannot listen on {listen}: {error}")))?;
     let listening = advertised.into_iter().fold(listening, EdgeListener::advertise);

@@ -13,17 +13,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use ecow::EcoString;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use crate::log_warn;
-use crate::telemetry::{ConnectionEndLabels, ConnectionLabels, METRICS};
+/// The target by which filters of the log know this file.
+const LOG_TARGET: &str = "quorate::security::connection_limits";
 
 /// The minimum time between two log messages about missing room.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,11 +31,15 @@ const MAX_SPARE_PLACES: usize = 16;
 /// A connection without a call for this long yields even to an owner that has more connections.
 const LONG_IDLE: Duration = Duration::from_secs(10);
 
+/// The maximum number of open calls on a connection before its client has authenticated; with one more, the connection
+/// ends. Health checks and reflection need a few.
+pub const MAX_UNAUTHENTICATED_CALLS: usize = 32;
+
 /// Whom a connection counts for, by its first authenticated call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConnectionOwner {
     /// The name of the key's holder.
-    pub key: EcoString,
+    pub key: Arc<str>,
     /// Administration counts apart, since an operator may share a key with the application that has filled the listener.
     pub is_administration: bool,
 }
@@ -50,9 +53,21 @@ pub struct ConnectionLimits {
     pub max_per_address: Option<usize>,
 }
 
-/// Why the node ended or refused a connection; the label of a metric.
+/// What has happened to a connection, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CloseReason {
+pub enum ConnectionEvent {
+    Counted,
+    Uncounted,
+    /// The listener has ended or refused the connection, for the reason with this name.
+    Ended(&'static str),
+}
+
+/// Learns the events at the listener with this name.
+type Observer = fn(&'static str, ConnectionEvent);
+
+/// Why the listener ended or refused a connection; the label of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CloseReason {
     /// Refused: authenticated connections take all places.
     Full,
     /// Refused: authenticated connections take all places of this address.
@@ -88,9 +103,10 @@ impl CloseReason {
 
 /// Admits the connections of one listener, within its limits.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub struct ConnectionLimiter {
     listener: &'static str,
     limits: ConnectionLimits,
+    observer: Observer,
     table: Mutex<ConnectionTable>,
 }
 
@@ -116,7 +132,7 @@ struct AddressEntry {
 struct ConnectionEntry {
     number: u64,
     from: SocketAddr,
-    admission: Arc<Admission>,
+    admission: Arc<ConnectionLimiter>,
     /// Changed only under the lock of the table.
     is_counted: AtomicBool,
     asked: Arc<AtomicBool>,
@@ -125,20 +141,26 @@ struct ConnectionEntry {
     /// The waker of the only task that reads from and writes to the connection.
     waker: AtomicWaker,
     calls: AtomicUsize,
-    /// When the last call ended.
-    last_used: Mutex<Instant>,
+    opened_at: Instant,
+    /// When the last call ended, in nanoseconds since `opened_at`.
+    last_used_ns: AtomicU64,
     /// Set only under the lock of the table.
     owner: OnceLock<ConnectionOwner>,
 }
 
-impl Admission {
-    pub(super) fn new(listener: &'static str, limits: ConnectionLimits) -> Arc<Self> {
-        Arc::new(Self { listener, limits, table: Mutex::default() })
+impl ConnectionLimiter {
+    pub(crate) fn new(listener: &'static str, limits: ConnectionLimits) -> Arc<Self> {
+        Self::observed(listener, limits, |_, _| {})
+    }
+
+    /// A limiter that reports its events to `observer`.
+    pub fn observed(listener: &'static str, limits: ConnectionLimits, observer: Observer) -> Arc<Self> {
+        Arc::new(Self { listener, limits, observer, table: Mutex::default() })
     }
 
     /// Reserves a place for a connection from this address, if necessary by closing a stranger. `None` if there is
     /// neither a place nor a stranger.
-    pub(super) fn admit(self: &Arc<Self>, from: SocketAddr) -> Option<ConnectionSlot> {
+    pub fn admit(self: &Arc<Self>, from: SocketAddr) -> Option<ConnectionSlot> {
         let network = network(from.ip());
         let mut table = self.table.lock();
         if let Some(limit) = self.limits.max_per_address
@@ -172,33 +194,41 @@ impl Admission {
             ended: AtomicBool::default(),
             waker: AtomicWaker::new(),
             calls: AtomicUsize::default(),
-            last_used: Mutex::new(Instant::now()),
+            opened_at: Instant::now(),
+            last_used_ns: AtomicU64::default(),
             owner: OnceLock::new(),
         });
         let address = table.by_address.entry(network).or_default();
         address.open += 1;
         address.strangers.insert(number);
         table.strangers.insert(number, Arc::clone(&entry));
-        METRICS.connections.get_or_create(&ConnectionLabels { listener: self.listener }).inc();
+        (self.observer)(self.listener, ConnectionEvent::Counted);
         Some(ConnectionSlot(ConnectionHandle(entry)))
     }
 
     /// Closes the oldest stranger, because the system has no room for one more connection.
-    pub(super) fn make_room(&self) {
+    pub fn make_room(&self) {
+        self.make_room_after(Duration::ZERO);
+    }
+
+    /// The same, if that stranger has had this time to authenticate. Returns whether one was closed.
+    pub(crate) fn make_room_after(&self, grace: Duration) -> bool {
         let mut table = self.table.lock();
-        let oldest = table.strangers.first_key_value().map(|(number, _)| *number);
-        self.evict(&mut table, oldest);
+        let oldest = table.strangers.first_key_value().filter(|(_, entry)| entry.opened_at.elapsed() >= grace);
+        let oldest = oldest.map(|(number, _)| *number);
+        self.evict(&mut table, oldest)
     }
 
     fn evict(&self, table: &mut ConnectionTable, number: Option<u64>) -> bool {
         let Some(entry) = number.and_then(|number| table.strangers.get(&number)).cloned() else { return false };
         if table.may_warn() {
-            log_warn!(
-                listener = self.listener,
-                most = self.limits.max_total,
-                "there is no room for more connections; the oldest ones without a valid key are closed to accept new \
-                 ones"
-            );
+            tracing::warn!(
+            target: LOG_TARGET,
+                           listener = self.listener,
+                           most = self.limits.max_total,
+                           "there is no room for more connections; the oldest ones without a valid key are closed to accept new \
+                            ones"
+                       );
         }
         entry.uncount(table);
         entry.end(CloseReason::GaveWay);
@@ -229,13 +259,14 @@ impl Admission {
             return entry.end(CloseReason::Full);
         };
         if table.may_warn() {
-            log_warn!(
-                listener = self.listener,
-                most = self.limits.max_total,
-                %key,
-                "there is no room for more connections; those of this key are closed to accept new ones. Does its \
-                 application close its connections?"
-            );
+            tracing::warn!(
+            target: LOG_TARGET,
+                           listener = self.listener,
+                           most = self.limits.max_total,
+                           %key,
+                           "there is no room for more connections; those of this key are closed to accept new ones. Does its \
+                            application close its connections?"
+                       );
         }
         displaced.uncount(&mut table);
         displaced.end(CloseReason::Displaced);
@@ -250,25 +281,25 @@ impl Admission {
         if table.may_warn() {
             let listener = self.listener;
             let limits = self.limits;
-            log_warn!(listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
+            tracing::warn!(target: LOG_TARGET, listener, %from, ?limits, why = why.name(), "connections are refused: there is no room for more");
         }
     }
 
     fn count(&self, why: CloseReason) {
-        let labels = ConnectionEndLabels { listener: self.listener, reason: why.name() };
-        METRICS.connections_ended.get_or_create(&labels).inc();
+        (self.observer)(self.listener, ConnectionEvent::Ended(why.name()));
     }
 }
 
 impl ConnectionTable {
     /// The connection that yields to `new`, whose owner has `owned` connections with it, and the key of that connection.
-    fn displaced_by(&self, new: &ConnectionEntry, owned: usize) -> Option<(EcoString, Arc<ConnectionEntry>)> {
+    fn displaced_by(&self, new: &ConnectionEntry, owned: usize) -> Option<(Arc<str>, Arc<ConnectionEntry>)> {
         let now = Instant::now();
         let all =
             self.authenticated.values().flat_map(|entries| entries.values().map(move |entry| (entries.len(), entry)));
         let yielding = all.filter(|(_, entry)| entry.number != new.number).filter_map(|(count, entry)| {
             let is_idle = entry.calls.load(Ordering::Relaxed) == 0;
-            let unused = now.saturating_duration_since(*entry.last_used.lock());
+            let last_used = entry.opened_at + Duration::from_nanos(entry.last_used_ns.load(Ordering::Relaxed));
+            let unused = now.saturating_duration_since(last_used);
             let yields = count > owned || (is_idle && (count == owned || unused >= LONG_IDLE));
             yields.then_some(((count, is_idle, unused), entry.owner.get()?, entry))
         });
@@ -315,7 +346,7 @@ impl ConnectionEntry {
                 table.by_address.remove(&network);
             }
         }
-        METRICS.connections.get_or_create(&ConnectionLabels { listener: self.admission.listener }).dec();
+        (self.admission.observer)(self.admission.listener, ConnectionEvent::Uncounted);
     }
 
     fn end(&self, why: CloseReason) {
@@ -379,17 +410,17 @@ impl ConnectionHandle {
     }
 
     /// The flag that [`Self::asked`] sets.
-    pub(super) fn has_asked(&self) -> Arc<AtomicBool> {
+    pub(crate) fn has_asked(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.0.asked)
     }
 
     /// Ends the connection: its reads and writes then fail.
-    pub(super) fn end(&self, why: CloseReason) {
+    pub(crate) fn end(&self, why: CloseReason) {
         self.0.end(why);
     }
 
     /// Ready when the connection must end.
-    pub(super) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_ended(&self, context: &mut Context<'_>) -> Poll<()> {
         self.0.waker.register(context.waker());
         if self.0.ended.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -401,17 +432,18 @@ pub struct OpenCall(Arc<ConnectionEntry>);
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        *self.0.last_used.lock() = Instant::now();
+        let since_opened_ns = u64::try_from(self.0.opened_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.0.last_used_ns.store(since_opened_ns, Ordering::Relaxed);
         self.0.calls.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// The place of a connection, released on drop.
 #[derive(Debug)]
-pub(super) struct ConnectionSlot(ConnectionHandle);
+pub struct ConnectionSlot(ConnectionHandle);
 
 impl ConnectionSlot {
-    pub(super) fn handle(&self) -> &ConnectionHandle {
+    pub(crate) fn handle(&self) -> &ConnectionHandle {
         &self.0
     }
 }
@@ -445,7 +477,7 @@ mod tests {
 
     #[test]
     fn the_oldest_unauthenticated_connection_is_evicted_and_authenticated_ones_stay() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 3, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 3, max_per_address: None });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
         let new = admission.admit(from("10.0.0.1")).expect("a stranger gives way");
@@ -465,7 +497,7 @@ mod tests {
 
     #[test]
     fn one_address_has_its_share_only() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(2) });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(2) });
         let theirs: Vec<ConnectionSlot> =
             ["2001:db8::1", "2001:db8::2:1"].map(|a| admission.admit(from(a)).expect("room")).into();
         let other = admission.admit(from("::ffff:10.0.0.1")).expect("another address");
@@ -479,7 +511,7 @@ mod tests {
 
     #[test]
     fn an_unauthenticated_connection_with_too_many_calls_is_closed() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         let slot = admission.admit(from("10.0.0.1")).expect("room");
         let calls: Vec<OpenCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
         drop(calls);
@@ -491,7 +523,7 @@ mod tests {
 
     #[test]
     fn the_per_address_limit_evicts_the_oldest_unauthenticated_connection() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(3) });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(3) });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
         let _fourth = admission.admit(from("10.0.0.1")).expect("in place of the oldest stranger");
@@ -501,7 +533,7 @@ mod tests {
 
     #[test]
     fn an_address_of_ipv4_is_itself_however_it_is_written() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(1) });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(1) });
         let first = admission.admit(from("::ffff:10.0.0.1")).expect("room");
         let other = admission.admit(from("::ffff:10.0.0.2")).expect("another address");
         assert!(!has_ended(&first));
@@ -511,15 +543,16 @@ mod tests {
 
     #[test]
     fn make_room_evicts_the_oldest_unauthenticated_connection() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 10, max_per_address: None });
         admission.make_room();
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
+        assert!(!admission.make_room_after(Duration::from_secs(3600)), "they may still authenticate");
         admission.make_room();
         assert_eq!(slots.iter().map(has_ended).collect::<Vec<_>>(), [false, true, false]);
     }
 
-    fn connect(admission: &Arc<Admission>, key: &str) -> ConnectionSlot {
+    fn connect(admission: &Arc<ConnectionLimiter>, key: &str) -> ConnectionSlot {
         let slot = admission.admit(from("10.0.0.1")).expect("a spare place");
         slot.handle().prove_as(|| Some(ConnectionOwner { key: key.into(), is_administration: false }));
         slot
@@ -527,7 +560,7 @@ mod tests {
 
     #[test]
     fn a_full_listener_closes_the_longest_idle_connection_of_the_key_that_has_most() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
         let slots = ["quiet", "leaky", "leaky", "leaky", "leaky"].map(|key| connect(&admission, key));
         let ended = || slots.each_ref().map(has_ended);
         let _watch = slots[1].handle().open_call(0);
@@ -542,7 +575,7 @@ mod tests {
 
     #[test]
     fn a_certificate_alone_displaces_no_connection() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 4, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 4, max_per_address: None });
         let slots = ["busy"; 4].map(|key| connect(&admission, key));
         let _watches = slots.each_ref().map(|slot| slot.handle().open_call(0));
         for (key, gets_in) in [("busy", false), ("quiet", true)] {
@@ -556,7 +589,7 @@ mod tests {
 
     #[test]
     fn a_busy_connection_yields_only_to_a_key_with_fewer_and_that_of_a_node_never() {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 5, max_per_address: None });
         let nodes = [(); 3].map(|()| admission.admit(from("10.0.0.2")).expect("room"));
         nodes.iter().for_each(|node| node.handle().prove());
         let slots = ["busy"; 2].map(|key| connect(&admission, key));

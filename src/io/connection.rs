@@ -1,22 +1,24 @@
-//! One accepted connection of a node, with or without TLS. The connection is closed when it exceeds a time limit, or
+//! One accepted connection of a node, an edge or a connector, with or without TLS. The connection is closed when it exceeds a time limit, or
 //! when its listener evicts it to admit another one.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_io::{Certificate, ServerStream, StreamTimeout, TimedStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use super::Protocol;
-use super::connection_limits::{CloseReason, ConnectionHandle, ConnectionSlot};
+use crate::certificate::Certificate;
+use crate::connection_limits::{CloseReason, ConnectionHandle, ConnectionSlot};
+use crate::listener::{AcceptedConnection, HandshakeError, ServerStream};
+use crate::timed_stream::{StreamTimeout, TimedStream};
 
-/// Time limit for the first request on a port with only HTTP/1.
-const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The target by which filters of the log know these lines.
+const LOG_TARGET: &str = "quorate::security::listener";
 
 /// An accepted connection.
 #[derive(Debug)]
@@ -26,16 +28,41 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
+    /// Time limit for the first request on a port with only HTTP/1.
+    pub const FIRST_PAGE_TIMEOUT: Duration = Duration::from_secs(8);
+
+    /// Makes the handshake at a listener with this certificate. `None` if that fails, or the connection loses its slot
+    /// meanwhile.
+    pub async fn establish(
+        accepted: AcceptedConnection,
+        slot: ConnectionSlot,
+        first_request_timeout: Duration,
+        certificate: Option<Arc<Certificate>>,
+    ) -> Option<Self> {
+        let from = accepted.peer;
+        let outcome = tokio::select! {
+            outcome = accepted.establish() => outcome,
+            () = poll_fn(|context| slot.handle().poll_ended(context)) => return None,
+        };
+        let failed = |failure: &HandshakeError| match failure {
+            HandshakeError::Failed(error) => {
+                tracing::debug!(target: LOG_TARGET, %from, %error, "a TLS handshake failed")
+            }
+            HandshakeError::TimedOut => tracing::debug!(target: LOG_TARGET, %from, "a TLS handshake took too long"),
+        };
+        let stream = outcome.inspect_err(failed).ok()?;
+        if certificate.as_ref().is_some_and(|certificate| certificate.files().ca.is_some()) {
+            slot.handle().prove();
+        }
+        Some(Self::new(stream, slot, first_request_timeout, certificate))
+    }
+
+    fn new(
         io: ServerStream,
         slot: ConnectionSlot,
-        protocol: Protocol,
+        first_request_timeout: Duration,
         certificate: Option<Arc<Certificate>>,
     ) -> Self {
-        let first_request_timeout = match protocol {
-            Protocol::Http2 => TimedStream::FIRST_CALL_TIMEOUT,
-            Protocol::Http1 => FIRST_PAGE_TIMEOUT,
-        };
         let io = TimedStream::new(io, first_request_timeout, slot.handle().has_asked());
         Self { io: io.verified_by(certificate, slot.handle().from()), slot }
     }
@@ -120,19 +147,18 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::security::ConnectionLimits;
-    use crate::security::connection_limits::Admission;
+    use crate::connection_limits::{ConnectionLimiter, ConnectionLimits};
 
     /// An accepted connection, and its other end. The test clock advances only when all tasks wait for it.
-    async fn connect(protocol: Protocol) -> (Connection, TcpStream) {
+    async fn connect(timeout: Duration) -> (Connection, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("the system takes it");
         let (taken, from) = listener.accept().await.expect("it is there");
-        (Connection::new(ServerStream::Left(taken), slot(from), protocol, None), client)
+        (Connection::new(ServerStream::Left(taken), slot(from), timeout, None), client)
     }
 
     fn slot(from: SocketAddr) -> ConnectionSlot {
-        let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
+        let admission = ConnectionLimiter::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         admission.admit(from).expect("room")
     }
 
@@ -147,24 +173,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_a_complete_request_is_closed() {
-        for (protocol, bytes, expected) in [
-            (Protocol::Http2, 0, TimedStream::FIRST_BYTES_TIMEOUT),
-            (Protocol::Http2, TimedStream::FIRST_BYTES - 1, TimedStream::FIRST_BYTES_TIMEOUT),
-            (Protocol::Http2, TimedStream::FIRST_BYTES, TimedStream::FIRST_CALL_TIMEOUT),
-            (Protocol::Http1, TimedStream::FIRST_BYTES, FIRST_PAGE_TIMEOUT),
+        for (timeout, bytes, expected) in [
+            (TimedStream::FIRST_CALL_TIMEOUT, 0, TimedStream::FIRST_BYTES_TIMEOUT),
+            (TimedStream::FIRST_CALL_TIMEOUT, TimedStream::FIRST_BYTES - 1, TimedStream::FIRST_BYTES_TIMEOUT),
+            (TimedStream::FIRST_CALL_TIMEOUT, TimedStream::FIRST_BYTES, TimedStream::FIRST_CALL_TIMEOUT),
+            (Connection::FIRST_PAGE_TIMEOUT, TimedStream::FIRST_BYTES, Connection::FIRST_PAGE_TIMEOUT),
         ] {
-            let (mut taken, mut client) = connect(protocol).await;
+            let (mut taken, mut client) = connect(timeout).await;
             let message = vec![0; bytes as usize];
             client.write_all(&message).await.expect("the other side is there");
             taken.read_exact(&mut vec![0; message.len()]).await.expect("it was said");
-            assert_eq!(borne(&mut taken).await, expected, "{protocol:?} after {bytes} bytes");
+            assert_eq!(borne(&mut taken).await, expected, "{timeout:?} after {bytes} bytes");
             taken.write_all(b"late").await.expect_err("it has ended");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_may_be_silent_after_its_first_request() {
-        let (mut taken, _client) = connect(Protocol::Http2).await;
+        let (mut taken, _client) = connect(TimedStream::FIRST_CALL_TIMEOUT).await;
         taken.handle().asked();
         let silence = tokio::time::timeout(10 * TimedStream::FIRST_CALL_TIMEOUT, taken.read(&mut [0; 64])).await;
         silence.expect_err("nothing comes, and nothing ends it");
@@ -172,7 +198,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_reads_nothing_is_closed() {
-        let (mut taken, _client) = connect(Protocol::Http2).await;
+        let (mut taken, _client) = connect(TimedStream::FIRST_CALL_TIMEOUT).await;
         taken.handle().asked();
         // More than the system buffers for a reader.
         let much = vec![0; 64 << 20];
