@@ -155,11 +155,14 @@ backup:
   resources: {}
 
 # Edges, connectors and outputs by name. Each needs `keySecret`, a Secret with its key as `key`, and can have `replicas`, `args`,
-# `envFromSecret`, `image`, `serviceAccount`, and the keys of `pod`. An edge can have `service`, as the voters do. An edge that
-# asks its clients for a key needs `metricsKeySecret`, a Secret with one of those keys as `key`, for the PodMonitor.
+# `envFromSecret`, `image`, `serviceAccount`, and the keys of `pod`. An edge can have `service`, as the voters do.
+#
+# An edge needs `clientKeySecret`, a Secret whose `key` its callers must send, or `allowAnonymous: true` if a service mesh
+# authenticates them. If that Secret has several keys with commas between them, or the edge's keys come by `args` or variables,
+# the PodMonitor needs `metricsKeySecret`, a Secret with one of them as `key`.
 #
 # An edge needs a certificate that is not of the nodes' CA, or `plaintext: true`:
-#   documents: { keySecret: edge-key, questions: [document#view], tlsSecret: edge-tls }
+#   documents: { keySecret: edge-key, clientKeySecret: edge-clients, questions: [document#view], tlsSecret: edge-tls }
 edges: {}
 # `file` is the text of the mapping (helm --set-file); the Secret has QUORATE_SOURCE and PGPASSWORD:
 #   crm: { keySecret: crm-key, file: "…", envFromSecret: crm-database }

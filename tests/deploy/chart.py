@@ -147,6 +147,23 @@ def check_services_and_objects_of_the_user(_: Product) -> None:
     assert keys == [None, {"credentials": {"name": "scrape", "key": "key"}}, None], keys
 
 
+def check_an_edge_asks_for_a_key_unless_it_may_be_anonymous(_: Product) -> None:
+    def values(**more: object) -> Values:
+        return {"edges": {"docs": {"keySecret": "key", "plaintext": True} | more}, "metrics": {"podMonitor": True}}
+
+    def container(objects: Objects) -> Any:
+        return objects["StatefulSet", "quorate-edge-docs"]["spec"]["template"]["spec"]["containers"][0]
+
+    for keyless in (values(), values(allowAnonymous=False, args=["--timeout=5s"])):
+        assert "would answer anybody" in template(keyless)[2], keyless
+    secret = {"name": "clients", "key": "key"}
+    keyed = render(values(clientKeySecret="clients"))
+    assert {"name": "QUORATE_EDGE_CLIENT_KEYS", "valueFrom": {"secretKeyRef": secret}} in container(keyed)["env"]
+    assert keyed["PodMonitor", "quorate"]["spec"]["podMetricsEndpoints"][1]["authorization"] == {"credentials": secret}
+    others = (render(values(args=["--key-file=/etc/keys.toml"])), render(values(allowAnonymous=True)))
+    assert ["--allow-anonymous" in container(objects)["args"] for objects in (keyed, *others)] == [False, False, True]
+
+
 def check_chart_is_an_optional_dependency(_: Product) -> None:
     need("helm")
     with tempfile.TemporaryDirectory() as folder:
@@ -264,5 +281,6 @@ def check_values_have_types(_: Product) -> None:
     for empty in (None, "", False, [], {}):
         unset = dict.fromkeys(("replicas", "image", "envFromSecret", "resources", "nodeSelector", "tolerations"), empty) | {"enabled": True}
         render({"voters": {"tolerations": empty, "nodeSelector": empty, "region": empty}, "tls": {"issuer": empty, "secret": "own"},
-                "learners": {"south": unset, "west": empty}, "edges": {"docs": CLIENT | unset | {"tlsSecret": "edge", "plaintext": empty}},
+                "learners": {"south": unset, "west": empty},
+                "edges": {"docs": CLIENT | unset | {"tlsSecret": "edge", "plaintext": empty, "clientKeySecret": "clients"}},
                 "connectors": {"crm": CLIENT | unset | {"file": "a"}}, "outputs": {"db": CLIENT | unset | {"file": "a"}}})

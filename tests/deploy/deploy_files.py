@@ -416,7 +416,7 @@ def check_kustomization_by_kubectl(_):
 def check_chart_is_valid_and_like_the_kustomization(product):
     need("helm")
     values = {"backup": {"to": "s3://bucket/quorate"}, "learners": {"south": {}},
-              "edges": {"docs": {"keySecret": "key", "questions": ["doc#view"], "plaintext": True}},
+              "edges": {"docs": {"keySecret": "key", "clientKeySecret": "clients", "questions": ["doc#view"], "plaintext": True}},
               "connectors": {"crm": {"keySecret": "key", "file": "a"}}, "outputs": {"db": {"keySecret": "key", "file": "a"}}}
     settings = [f"--set-json={name}={json.dumps(value)}" for name, value in values.items()]
     text = succeed("helm", "template", "quorate", str(CHART), "--namespace", "quorate", *settings)

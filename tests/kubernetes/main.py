@@ -59,7 +59,8 @@ def install(release: Release) -> None:
     refused = release.helm(generation=2, recover=recovery)
     assert "of the old cluster still exists" in refused.stderr, refused
     delete_nodes(release)
-    edge = {"keySecret": "quorate-operator", "questions": ["doc#view"], "plaintext": True, "replicas": 1}
+    edge = {"keySecret": "quorate-operator", "questions": ["doc#view"], "plaintext": True, "replicas": 1,
+            "clientKeySecret": "quorate-operator"}
     release.change(learners={"south": {"replicas": 1}}, edges={"docs": edge})
     assert "CLUSTER_CLOSED" in release.must("quorate-g2-0", "quorate cluster status --json")
     assert not release.ready("edge"), "an edge follows a closed cluster"

@@ -2,6 +2,12 @@
 {{- $name := printf "%s-edge-%s" (include "quorate.name" $) $key | include "quorate.setName" }}
 {{- $labels := include "quorate.labels" (list $ "edge" $key) }}
 {{- if not (or $edge.tlsSecret $edge.plaintext) }}{{ fail (printf "edges.%s needs tlsSecret, or plaintext: true" $key) }}{{ end }}
+{{- /* Keys may also come by `args` or by variables; the edge itself refuses to start without any. */}}
+{{- $settings := list $edge.args (include "quorate.extra" (list $ "extraEnv" $edge)) | toJson }}
+{{- $hasOwnKeys := or $edge.envFromSecret (regexMatch "(?i)client.key|key.file|tls.ca|allow.anonymous|--config|EDGE_CONFIG" $settings) }}
+{{- if not (or $edge.clientKeySecret $edge.allowAnonymous $hasOwnKeys) }}
+{{- fail (printf "edges.%s would answer anybody: set clientKeySecret, or allowAnonymous: true if a service mesh authenticates its callers" $key) }}
+{{- end }}
 {{- $scheme := $edge.tlsSecret | empty | ternary "HTTP" "HTTPS" }}
 ---
 {{ include "quorate.service" (list $name $edge.service) }}
@@ -43,8 +49,15 @@ spec:
             {{- else }}
             - --plaintext
             {{- end }}
+            {{- if $edge.allowAnonymous }}
+            - --allow-anonymous
+            {{- end }}
             {{- include "quorate.args" $edge.args | indent 12 }}
           env: {{- include "quorate.client" (list $ (required (printf "edges.%s needs keySecret" $key) $edge.keySecret)) | nindent 12 }}
+            {{- with $edge.clientKeySecret }}
+            - name: QUORATE_EDGE_CLIENT_KEYS
+              valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }
+            {{- end }}
             {{- include "quorate.extra" (list $ "extraEnv" $edge) | indent 12 }}
           ports: [{ name: edge, containerPort: 50201 }]
           readinessProbe:

@@ -20,7 +20,7 @@ spec:
         - { targetLabel: cluster, replacement: {{ $name }} }
     {{- range $key, $edge := .Values.edges }}
     - port: edge
-      {{- with $edge.metricsKeySecret }}
+      {{- with $edge.metricsKeySecret | default $edge.clientKeySecret }}
       authorization:
         credentials: { name: {{ quote . }}, key: key }
       {{- end }}
