@@ -1,5 +1,6 @@
 //! Another Unix user of the machine can neither read a node's data, nor join the node through its loopback peer port.
 
+use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -48,8 +49,7 @@ async fn the_data_is_private_in_a_directory_that_is_open_to_everybody() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let entries = fs::read_dir(&cluster.nodes[0].data).unwrap().map(Result::unwrap);
     let open = entries.filter(|entry| entry.metadata().unwrap().permissions().mode() & 0o077 != 0);
-    // These have only the ids of the node and its cluster.
-    let with_data: Vec<_> =
-        open.map(|entry| entry.file_name()).filter(|name| name != "identity" && name != "lock").collect();
+    let has_data = |name: &OsString| !["ballast", "identity", "lock"].iter().any(|without_data| name == without_data);
+    let with_data: Vec<_> = open.map(|entry| entry.file_name()).filter(has_data).collect();
     assert!(with_data.is_empty(), "{with_data:?}");
 }
