@@ -209,9 +209,9 @@ impl Middleware<Body> for RequireKey {
             None => match self.begin(request.headers(), request.extensions(), method) {
                 Ok(Admission { called, permit: admitted }) => {
                     request.extensions_mut().insert(called);
-                    request = request.map(aborted_if_broken).map(|body| {
-                        if is_stream { Body::new(body) } else { Body::new(RequestBody::new(body, admitted.clone())) }
-                    });
+                    request = request
+                        .map(aborted_if_broken)
+                        .map(|body| if is_stream { Body::new(body) } else { Body::new(RequestBody::new(body)) });
                     admitted
                 }
                 Err(status) => return delayed_refusal(self, request, status),

@@ -1,32 +1,29 @@
-//! The middleware that decompresses requests in the S2 format, which the gRPC library does not know and AuthZed's Go
-//! clients use by default. The library itself handles gzip.
+//! The middleware that gives the services whole, decompressed messages, for which there is memory. Messages are counted before they
+//! are decoded, so gzip is undone here too, and S2, which AuthZed's Go clients use by default.
 //!
 //! Invariant: neither the compressed nor the decompressed message exceeds the service's maximum message size.
 
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::io::Read as _;
 
-use axum::body::HttpBody;
+use axum::body::HttpBody as _;
+use flate2::read::GzDecoder;
 use http::{HeaderName, HeaderValue, Request, Response};
-use hyper::body::Frame;
-use prost::bytes::{BufMut as _, Bytes, BytesMut};
+use quorate_wire::request_messages::{Decompress, RequestMessages, too_long};
+pub(crate) use quorate_wire::request_messages::{HEAD_BYTES, UNCOMPRESSED};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::middleware::{AnswerFuture, Middleware, boxed};
+use crate::quotas::RequestPermit;
 use crate::s2::{self, S2Error};
 
 pub(crate) const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// The accepted encodings: in a request, and in the answer to a request with an unknown encoding.
 pub(crate) const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+pub(crate) const GZIP: &str = "gzip";
 const S2: &str = "s2";
 
-/// The size of the head of each message: whether it is compressed (u8), and its length (u32, big-endian).
-pub(crate) const HEAD_BYTES: usize = 5;
-pub(crate) const UNCOMPRESSED: u8 = 0;
-const COMPRESSED: u8 = 1;
-
-/// Decompresses requests in S2.
+/// Decompresses requests, and counts their messages against the [`RequestPermit`] in their extensions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decompression {
     /// The maximum size of a message, in bytes.
@@ -39,11 +36,23 @@ impl Middleware<Body> for Decompression {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
-        let Self { max_bytes } = *self;
-        let Some(encoding) = request.headers().get(ENCODING) else { return boxed(call(request)) };
-        if encoding.as_bytes() == S2.as_bytes() {
+        let decompress: Option<Decompress> = match request.headers().get(ENCODING) {
+            Some(encoding) if encoding == S2 => Some(from_s2),
+            Some(encoding) if encoding == GZIP => Some(from_gzip),
+            Some(_) | None => None,
+        };
+        if decompress.is_some() {
             request.headers_mut().remove(ENCODING);
-            request = request.map(|body| Body::new(DecompressedBody { body, held: BytesMut::new(), max_bytes }));
+        }
+        // A call on the short path has its message elsewhere.
+        if !request.body().is_end_stream() {
+            let permit = request.extensions_mut().remove::<RequestPermit>();
+            let method = request.uri().clone();
+            request =
+                request.map(|body| Body::new(RequestMessages::new(body, method, self.max_bytes, decompress, permit)));
+        }
+        if !request.headers().contains_key(ENCODING) {
+            return boxed(call(request));
         }
         let answer = call(request);
         Box::pin(async move {
@@ -57,80 +66,33 @@ impl Middleware<Body> for Decompression {
     }
 }
 
-/// The messages of a request, decompressed.
-struct DecompressedBody {
-    body: Body,
-    /// The received part of the next message.
-    held: BytesMut,
-    max_bytes: usize,
+fn from_s2(message: &[u8], max_bytes: usize) -> Result<Vec<u8>, Status> {
+    s2::decompress(message, max_bytes).map_err(|error| match error {
+        S2Error::TooLarge { .. } => too_long(max_bytes),
+        S2Error::Damaged(_) => damaged(S2, &error),
+    })
 }
 
-impl DecompressedBody {
-    /// The next message with its head, once it is complete.
-    fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some((head, _)) = self.held.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-        let [kind, length @ ..] = *head;
-        let length = u32::from_be_bytes(length) as usize;
-        let max_bytes = self.max_bytes;
-        if length > max_bytes {
-            return Err(Status::out_of_range(format!("the message has {length} bytes; the limit is {max_bytes}")));
-        }
-        if self.held.len() < HEAD_BYTES + length {
-            return Ok(None);
-        }
-        let whole = self.held.split_to(HEAD_BYTES + length);
-        if kind != COMPRESSED {
-            return Ok(Some(whole.freeze()));
-        }
-        let message = s2::decompress(&whole[HEAD_BYTES..], max_bytes).map_err(|error| {
-            let problem = format!("the message cannot be decompressed with {S2}: {error}");
-            match error {
-                S2Error::TooLarge { .. } => Status::resource_exhausted(problem),
-                S2Error::Damaged(_) => Status::internal(problem),
-            }
-        })?;
-        let mut plain = BytesMut::with_capacity(HEAD_BYTES + message.len());
-        plain.put_u8(UNCOMPRESSED);
-        plain.put_u32(u32::try_from(message.len()).expect("no larger than a message may be"));
-        plain.put(message.as_slice());
-        Ok(Some(plain.freeze()))
-    }
+fn from_gzip(message: &[u8], max_bytes: usize) -> Result<Vec<u8>, Status> {
+    let mut plain = Vec::new();
+    GzDecoder::new(message)
+        .take(max_bytes as u64 + 1)
+        .read_to_end(&mut plain)
+        .map_err(|error| damaged(GZIP, &error))?;
+    if plain.len() > max_bytes { Err(too_long(max_bytes)) } else { Ok(plain) }
 }
 
-impl HttpBody for DecompressedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = self.get_mut();
-        loop {
-            if let Some(message) = this.next().transpose() {
-                return Poll::Ready(Some(message.map(Frame::data)));
-            }
-            match ready!(Pin::new(&mut this.body).poll_frame(context)) {
-                Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => this.held.put(data),
-                    Err(other) => return Poll::Ready(Some(Ok(other))),
-                },
-                None if !this.held.is_empty() => {
-                    this.held.clear();
-                    return Poll::Ready(Some(Err(Status::internal("the request ends in the middle of a message"))));
-                }
-                ended => return Poll::Ready(ended),
-            }
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.held.is_empty() && self.body.is_end_stream()
-    }
+fn damaged(encoding: &str, error: &dyn std::error::Error) -> Status {
+    Status::internal(format!("the message cannot be decompressed with {encoding}: {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::io::Write as _;
 
     use http_body_util::{BodyExt as _, StreamBody};
+    use hyper::body::Frame;
     use quorate_core::model::limits;
     use tonic::Code;
 
@@ -139,6 +101,12 @@ mod tests {
 
     fn message(kind: u8, content: &[u8]) -> Vec<u8> {
         [&[kind], &u32::try_from(content.len()).expect("short").to_be_bytes()[..], content].concat()
+    }
+
+    fn gzip(content: &[u8]) -> Vec<u8> {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(content).expect("a vector grows");
+        encoder.finish().expect("a vector grows")
     }
 
     /// The bytes that a service reads if `sent` arrives in pieces.
@@ -159,7 +127,7 @@ mod tests {
             .await
             .unwrap_or_else(|never| match never {});
         let (left, read) = receiver.await.expect("it was read");
-        assert_eq!(left, encoding != S2, "the service is told of no encoding that was undone");
+        assert_eq!(left, ![S2, GZIP].contains(&encoding), "the service is told of no encoding that was undone");
         read
     }
 
@@ -171,7 +139,9 @@ mod tests {
         for piece in [1, 7, sent.len()] {
             assert!(read(S2, sent.clone(), piece).await.expect("readable") == expected, "in pieces of {piece}");
         }
-        assert_eq!(read("gzip", sent.clone(), 100).await.expect("not looked into"), sent);
+        assert_eq!(read("lzma", sent.clone(), 100).await.expect("not looked into"), sent);
+        let zipped = message(1, &gzip(b"plain"));
+        assert_eq!(read(GZIP, zipped, 7).await.expect("readable"), message(0, b"plain"));
     }
 
     #[tokio::test]
@@ -180,12 +150,16 @@ mod tests {
         let bomb = [b"\xff\x06\x00\x00S2sTwO", &[0, 9, 0, 0, 0, 0, 0, 0, 0x80, 0x80, 0x80, 0x10, 0][..]].concat();
         let too_long = u32::try_from(limits::MESSAGE_BYTES + 1).expect("it fits").to_be_bytes();
         for (sent, code) in [
-            (message(1, &bomb), Code::ResourceExhausted),
+            (message(1, &bomb), Code::OutOfRange),
             (message(1, b"noise"), Code::Internal),
             (message(1, SHORT)[..20].to_vec(), Code::Internal),
             ([&[1], &too_long[..]].concat(), Code::OutOfRange),
         ] {
             assert_eq!(read(S2, sent, 9).await.expect_err("refused").code(), code);
+        }
+        let bomb = gzip(&vec![0; limits::MESSAGE_BYTES + 1]);
+        for (content, code) in [(&bomb[..], Code::OutOfRange), (&bomb[..100], Code::Internal)] {
+            assert_eq!(read(GZIP, message(1, content), 999).await.expect_err("refused").code(), code);
         }
     }
 

@@ -15,25 +15,25 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use prost::bytes::Bytes;
+use quorate_wire::RequestType;
 use quorate_wire::authzed::v1::CheckPermissionRequest;
 use quorate_wire::authzed::v1::permissions_service_server::{self, PermissionsService as _};
 use quorate_wire::openfga::v1::CheckRequest;
 use quorate_wire::openfga::v1::open_fga_service_server::{self, OpenFgaService as _};
+use quorate_wire::request_messages::{UNCOUNTED_BYTES, claim_for};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tower::Service as _;
 
 use crate::authzed::Permissions;
-use crate::decompression::{ACCEPTED, ENCODING, HEAD_BYTES, UNCOMPRESSED};
+use crate::decompression::{ACCEPTED, ENCODING, GZIP, HEAD_BYTES, UNCOMPRESSED};
 use crate::methods::{Method, Property};
 use crate::middleware::{AnswerFuture, Middleware as _};
 use crate::middleware_stack::ServiceMiddleware;
 use crate::openfga::Openfga;
 use crate::response::STATUS;
 use crate::server::{OpenfgaServer, PermissionsServer};
-
-const GZIP: &str = "gzip";
 
 pub(crate) struct DirectRoutes {
     pub(crate) middleware: ServiceMiddleware,
@@ -59,10 +59,14 @@ impl DirectRoutes {
     /// Answers a call of a [served](Self::serves) method. On the short path, `whole` is the body.
     pub(crate) fn call(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
         method: &Method,
-        whole: Option<Bytes>,
+        mut whole: Option<Bytes>,
     ) -> AnswerFuture<Infallible> {
+        // Only a body passes the middleware that claims memory.
+        if let Some(body) = whole.take_if(|whole| claims_memory(request.uri().path(), whole)) {
+            *request.body_mut() = Body::new(Full::new(body));
+        }
         self.middleware.handle(request, |request| self.call_admitted(request, method, whole))
     }
 
@@ -98,6 +102,11 @@ impl DirectRoutes {
         // Services of gRPC are always ready.
         if is_of_openfga { self.openfga.clone().call(request) } else { self.permissions.clone().call(request) }
     }
+}
+
+fn claims_memory(path: &str, body: &[u8]) -> bool {
+    let claim = || claim_for(RequestType::at(path).decoded_bytes(&body[HEAD_BYTES..], usize::MAX)?, usize::MAX);
+    body.len() > UNCOUNTED_BYTES && claim().is_ok_and(|claim| claim.is_some())
 }
 
 fn accepts_gzip(headers: &HeaderMap) -> bool {

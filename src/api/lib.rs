@@ -48,6 +48,7 @@ mod request_id;
 mod response;
 mod s2;
 mod server;
+mod shared_checks;
 mod store_selector;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@
 //! | audit log | needs a key | needs a key | `audit/recorder.rs` |
 //! | metadata that the call does not obey | needs a key | needs a key | `headers/names.rs` |
 //! | the past of a query, the author of a write | needs a key | needs a key | `history_metadata.rs` |
-//! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
+//! | decompression, and the memory to decode a message | all calls | all calls | `decompression.rs` |
 //! | encoding of lists, and of streams with large messages | needs a key | needs a key | `quorate_io::detach_stream` |
 //!
 //! Calls on the short path (`direct_routes.rs`) pass the same functions as all others. The gateway calls the services in this

@@ -1,4 +1,4 @@
-//! The incoming body of a gRPC request, with limits on its memory and its time.
+//! The incoming body of a gRPC request, with a limit on its time.
 //!
 //! A client that sends half a message and waits occupies memory; without a limit, many of them could occupy all of it.
 //! A client that disconnects in the middle is no error of the node, and must not be reported as one.
@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Bytes, HttpBody};
-use futures::future::{BoxFuture, TryFutureExt as _};
 use http::{Request, Response};
 use hyper::body::{Frame, SizeHint};
 use quorate_core::model::{Error, ErrorCode, limits};
@@ -15,13 +14,9 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::decompression::{Decompression, HEAD_BYTES, UNCOMPRESSED};
+use crate::decompression::Decompression;
 use crate::middleware::{AnswerFuture, Middleware};
-use crate::quotas::RequestPermit;
 use crate::to_status;
-
-/// A compressed message is assumed to grow by this factor.
-const COMPRESSION_RATIO: usize = 8;
 
 /// Wraps `body` so that it ends with ABORTED if its client interrupts it. The transport reports that with many codes,
 /// some of which also mean errors of this node. CANCELLED would fit better, but tonic takes it for the regular end of
@@ -79,21 +74,16 @@ impl HttpBody for CompleteBody {
     }
 }
 
+/// A body that arrives in time, or ends with DEADLINE_EXCEEDED.
 pub(crate) struct RequestBody<B> {
     body: B,
-    admitted: RequestPermit,
-    received: usize,
-    head: [u8; HEAD_BYTES],
-    /// The frame that completes the message, held back until there is memory to decode the message.
-    last_frame: Option<BoxFuture<'static, Result<Frame<Bytes>, Status>>>,
     /// The timer, which starts when the body first has to wait for data.
     late: Option<Pin<Box<Sleep>>>,
 }
 
 impl<B> RequestBody<B> {
-    /// Wraps `body`, and counts its memory against `admitted`.
-    pub(crate) fn new(body: B, admitted: RequestPermit) -> Self {
-        Self { body, admitted, received: 0, head: [0; HEAD_BYTES], last_frame: None, late: None }
+    pub(crate) fn new(body: B) -> Self {
+        Self { body, late: None }
     }
 }
 
@@ -103,40 +93,17 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for RequestBody
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        let exhausted = |full: Status| to_status(Error::new(ErrorCode::ResourceExhausted, full.message()));
-        if let Some(last_frame) = &mut this.last_frame {
-            let frame = ready!(last_frame.as_mut().poll(context));
-            this.last_frame = None;
-            return Poll::Ready(Some(frame.map_err(exhausted)));
-        }
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
             let late = this.late.get_or_insert_with(|| Box::pin(sleep(limits::MESSAGE_TIMEOUT)));
             ready!(late.as_mut().poll(context));
             const LATE: &str = "this request did not arrive completely in time";
             return Poll::Ready(Some(Err(to_status(Error::new(ErrorCode::DeadlineExceeded, LATE)))));
         };
-        if let Some(Ok(frame)) = &frame
-            && let Some(bytes) = frame.data_ref()
-        {
-            let before = this.received;
-            this.received = before.saturating_add(bytes.len());
-            let counted = this.received.saturating_sub(before.max(limits::GRPC_FREE_BYTES));
-            this.admitted.reserve_memory(counted).map_err(exhausted)?;
-            this.head.iter_mut().skip(before).zip(bytes.iter()).for_each(|(known, byte)| *known = *byte);
-            let [kind, length @ ..] = this.head;
-            let end = HEAD_BYTES.saturating_add(u32::from_be_bytes(length) as usize);
-            let plain = if kind == UNCOMPRESSED { end } else { end.saturating_mul(COMPRESSION_RATIO) };
-            if before < end && end <= this.received && plain > limits::GRPC_FREE_BYTES {
-                let frame = Frame::data(bytes.clone());
-                this.last_frame = Some(Box::pin(this.admitted.clone().reserve_decoded(plain).map_ok(|()| frame)));
-                return Pin::new(this).poll_frame(context);
-            }
-        }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.last_frame.is_none() && self.body.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -152,10 +119,12 @@ mod tests {
     use futures::StreamExt as _;
     use http_body_util::{BodyExt as _, Full, StreamBody};
     use quorate_runtime::security::{KeyHolder, RateLimits};
+    use quorate_wire::RequestType;
+    use quorate_wire::request_messages::{HEAD_BYTES, RequestMessages};
     use tonic::Code;
 
     use super::*;
-    use crate::quotas::Quotas;
+    use crate::quotas::{Quotas, RequestPermit};
 
     fn admitted(quotas: &Quotas) -> RequestPermit {
         let holder = KeyHolder::unbound("k", RateLimits::default());
@@ -167,49 +136,85 @@ mod tests {
         Body::new(StreamBody::new(futures::stream::iter(pieces)))
     }
 
+    const BULK: &str = "/authzed.api.v1.PermissionsService/CheckBulkPermissions";
+    const IMPORT: &str = "/authzed.api.v1.PermissionsService/ImportBulkRelationships";
+
+    fn framed(message: &[u8]) -> Bytes {
+        [&[0], &u32::try_from(message.len()).expect("short").to_be_bytes()[..], message].concat().into()
+    }
+
+    /// A call whose first head arrives in two frames.
+    fn call(permit: &RequestPermit, path: &'static str, sent: &Bytes) -> RequestMessages<RequestPermit> {
+        let parts = [sent.slice(..2), sent.slice(2..9), sent.slice(9..)];
+        let body = Body::new(StreamBody::new(futures::stream::iter(parts.map(|it| Ok::<_, Status>(Frame::data(it))))));
+        RequestMessages::new(body, http::Uri::from_static(path), limits::MESSAGE_BYTES, None, Some(permit.clone()))
+    }
+
+    /// Reads a bulk check of this many empty items.
+    async fn read_items(permit: &RequestPermit, count: usize) -> Result<(), Status> {
+        let sent = framed(&[0x12, 0].repeat(count));
+        assert!(call(permit, BULK, &sent).collect().await?.to_bytes() == sent);
+        Ok(())
+    }
+
     #[tokio::test]
     async fn bodies_take_memory_until_their_requests_end() {
         let quotas = Quotas::default();
-        let one = limits::GRPC_BODIES_BYTES / 2;
-        let first = admitted(&quotas);
-        let second = admitted(&quotas);
-        let third = admitted(&quotas);
-        for of in [&first, &second] {
-            RequestBody::new(pieces(1024, one / 1024), of.clone()).collect().await.expect("room");
+        let unfinished = framed(&vec![0; limits::MESSAGE_BYTES]).slice(..limits::MESSAGE_BYTES);
+        let mut held = Vec::new();
+        for _ in 0..limits::GRPC_BODIES_BYTES / limits::MESSAGE_BYTES {
+            held.push(admitted(&quotas));
+            let read = call(&held[held.len() - 1], BULK, &unfinished).collect().await;
+            assert_eq!(read.expect_err("it ends too soon").code(), Code::Internal);
         }
-        let refused = RequestBody::new(pieces(1024, one / 1024), third.clone()).collect().await;
-        assert_eq!(refused.expect_err("no room").code(), Code::ResourceExhausted);
-        RequestBody::new(pieces(1, limits::GRPC_FREE_BYTES), admitted(&quotas)).collect().await.expect("a small one");
-        drop(first);
-        RequestBody::new(pieces(512, one / 1024), third).collect().await.expect("room again");
-    }
-
-    /// Reads a message of `length` bytes, whose head arrives in two frames.
-    async fn read_message(permit: &RequestPermit, kind: u8, length: u32) -> Result<(), Code> {
-        let sent = Bytes::from([vec![kind], length.to_be_bytes().to_vec(), vec![7; length as usize]].concat());
-        let parts = [sent.slice(..2), sent.slice(2..9), sent.slice(9..)];
-        let frames = futures::stream::iter(parts.map(|part| Ok::<_, Status>(Frame::data(part))));
-        let read = RequestBody::new(StreamBody::new(frames), permit.clone()).collect().await;
-        assert!(read.map_err(|status| status.code())?.to_bytes() == sent);
-        Ok(())
+        let last = admitted(&quotas);
+        let read = async || call(&last, BULK, &unfinished).collect().await.expect_err("it ends too soon").code();
+        assert_eq!(read().await, Code::ResourceExhausted);
+        read_items(&admitted(&quotas), 100).await.expect("a small one");
+        held.pop();
+        assert_eq!(read().await, Code::Internal, "there is room again");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_large_message_waits_for_the_memory_to_decode_it_and_delays_no_other_client() {
-        for (kind, length) in [(UNCOMPRESSED, 2 << 20), (1, 256 << 10)] {
-            let quotas = Quotas::default();
-            let [first, second, third, fourth] = [(); 4].map(|()| admitted(&quotas));
-            read_message(&first, kind, length).await.expect("room");
-            read_message(&second, kind, length).await.expect("room");
-            let mut waiting = Box::pin(read_message(&third, kind, length));
-            assert!(tokio::time::timeout(Duration::from_secs(30), &mut waiting).await.is_err());
-            read_message(&admitted(&quotas), kind, 1_000).await.expect("a small one");
-            let quiet = quotas.begin(&KeyHolder::unbound("k", RateLimits::default()), "quiet".into(), None);
-            read_message(&quiet.expect("nothing is bounded"), kind, length).await.expect("another client");
-            first.release_request();
-            waiting.await.expect("room again");
-            assert_eq!(read_message(&fourth, kind, length).await, Err(Code::ResourceExhausted));
+        const ITEMS: usize = 40_000;
+        let quotas = Quotas::default();
+        let [first, second, third, fourth] = [(); 4].map(|()| admitted(&quotas));
+        read_items(&first, ITEMS).await.expect("room");
+        read_items(&second, ITEMS).await.expect("room");
+        let mut waiting = Box::pin(read_items(&third, ITEMS));
+        assert!(tokio::time::timeout(Duration::from_secs(30), &mut waiting).await.is_err());
+        read_items(&admitted(&quotas), 100).await.expect("a small one");
+        let quiet = quotas.begin(&KeyHolder::unbound("k", RateLimits::default()), "quiet".into(), None);
+        read_items(&quiet.expect("nothing is bounded"), ITEMS).await.expect("another client");
+        let never = read_items(&fourth, 1_000_000).await.expect_err("too many");
+        assert!(never.code() == Code::OutOfRange && never.message().contains("limit of 256 MiB"), "{never}");
+        first.release_request();
+        waiting.await.expect("room again");
+        assert_eq!(read_items(&fourth, ITEMS).await.expect_err("no room").code(), Code::ResourceExhausted);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_import_holds_the_memory_of_one_message_and_none_while_it_waits_for_the_next() {
+        let quotas = Quotas::default();
+        // More than the whole budget of a test.
+        let message = framed(&[0x0a, 0].repeat(100_000));
+        let (importer, other) = (admitted(&quotas), admitted(&quotas));
+        let mut import = call(&importer, IMPORT, &Bytes::from(message.repeat(3)));
+        for _ in 0..3 {
+            assert!(import.frame().await.expect("a message").expect("room").data_ref() == Some(&message));
         }
+        assert_eq!(read_items(&other, 1_000).await.expect_err("no room").code(), Code::ResourceExhausted);
+        assert!(import.frame().await.is_none());
+        read_items(&other, 1_000).await.expect("room again");
+    }
+
+    #[test]
+    fn an_element_that_overruns_its_parent_hides_nothing_from_the_count() {
+        // An item of 2 bytes, whose context claims the 4 bytes after the item.
+        let overrun = framed(&[0x12, 2, 0x22, 4, 0x0a, 0, 0x0a, 0]);
+        let refused = RequestType::at(BULK).decoded_bytes(&overrun[HEAD_BYTES..], usize::MAX).expect_err("malformed");
+        assert_eq!(refused.code(), Code::Internal);
     }
 
     #[tokio::test]
@@ -217,7 +222,7 @@ mod tests {
         for lost in [Status::internal("reset"), Status::unknown("broken pipe"), Status::cancelled("gone")] {
             let half = [Ok(Frame::data(Bytes::from_static(b"half"))), Err(lost)];
             let body = Body::new(StreamBody::new(futures::stream::iter(half)));
-            let arriving = RequestBody::new(aborted_if_broken(body), admitted(&Quotas::default()));
+            let arriving = RequestBody::new(aborted_if_broken(body));
             assert_eq!(arriving.collect().await.expect_err("it broke off").code(), Code::Aborted);
         }
     }
@@ -237,7 +242,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_message_that_never_comes_is_not_waited_for() {
         let never = futures::stream::pending::<Result<Frame<Bytes>, Infallible>>().boxed();
-        let arriving = RequestBody::new(Body::new(StreamBody::new(never)), admitted(&Quotas::default()));
+        let arriving = RequestBody::new(Body::new(StreamBody::new(never)));
         let arrived =
             tokio::time::timeout(2 * limits::MESSAGE_TIMEOUT, arriving.collect()).await.expect("not for ever");
         assert_eq!(arrived.expect_err("late").code(), Code::DeadlineExceeded);

@@ -28,8 +28,15 @@ pub(crate) fn context_bytes(context: &CaveatContext) -> usize {
 
 /// Refuses a request whose checks have this many `bytes` of context together, if that is too much.
 pub(crate) fn limit_contexts(bytes: usize) -> Result<(), DecisionError> {
-    const MESSAGE: &str = "the contexts of all checks are too large together; split the request, or omit unused values";
-    if bytes > limits::AUTHZEN_CONTEXTS_BYTES { Err(DecisionError::new(Cause::Malformed, MESSAGE)) } else { Ok(()) }
+    if bytes <= limits::AUTHZEN_CONTEXTS_BYTES {
+        return Ok(());
+    }
+    let message = format!(
+        "the contexts and properties of all checks are too large together: the limit is {} MiB, and shared ones count for each \
+         check; split the request, or omit unused values",
+        limits::AUTHZEN_CONTEXTS_BYTES >> 20
+    );
+    Err(DecisionError::new(Cause::Malformed, message))
 }
 
 fn bulk_item(item: &CheckItem) -> CheckBulkPermissionsRequestItem {

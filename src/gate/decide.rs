@@ -36,13 +36,6 @@ pub trait Decide: Send + Sync {
         Language::Spicedb
     }
 
-    /// Refuses the values for conditions if a query cannot have as many. Then the other queries of the same request
-    /// need not fail.
-    fn fits(&self, context: &CaveatContext) -> Result<(), DecisionError> {
-        let _ = context;
-        Ok(())
-    }
-
     /// Learns the decision about a gateway's request, for the audit log.
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
         let _ = original;
@@ -96,10 +89,6 @@ impl<D: Decide> Decide for Arc<D> {
 
     fn language(&self) -> Language {
         D::language(self)
-    }
-
-    fn fits(&self, context: &CaveatContext) -> Result<(), DecisionError> {
-        D::fits(self, context)
     }
 
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {

@@ -19,8 +19,6 @@ pub(crate) struct FixedDecider {
     pub(crate) silent: Option<Cause>,
     /// It never answers.
     pub(crate) hangs: bool,
-    /// The most bytes of a context; 0 for any number.
-    pub(crate) context_bytes: usize,
     /// Whether the store has OpenFGA's models.
     pub(crate) is_openfga: bool,
     /// The enforcement mode, if it is not the default.
@@ -80,11 +78,6 @@ impl Decide for FixedDecider {
 
     fn language(&self) -> Language {
         if self.is_openfga { Language::Openfga } else { Language::Spicedb }
-    }
-
-    fn fits(&self, context: &CaveatContext) -> Result<(), DecisionError> {
-        let is_large = self.context_bytes > 0 && context.to_json_text().len() > self.context_bytes;
-        if is_large { Err(DecisionError::new(Cause::Malformed, "the context is too large")) } else { Ok(()) }
     }
 
     async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use quorate_core::model::limits;
 use quorate_core::text_encoding;
 
 /// Who may read a new file.
@@ -123,6 +124,10 @@ pub fn edit_text<E: From<io::Error>>(path: &Path, edit: impl FnOnce(&str) -> Res
         None => String::new(),
     };
     let new = edit(&text)?;
+    if new.len() > limits::SETTINGS_FILE_BYTES {
+        let message = format!("it would be longer than the limit of {} MiB", limits::SETTINGS_FILE_BYTES >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message).into());
+    }
     let mut file = AtomicFile::create(&unused_name_beside(&path)?, Access::OwnerOnly)?;
     if let Some(old) = &old {
         file.copy_owner_and_mode(old)?;

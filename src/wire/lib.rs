@@ -8,9 +8,12 @@
 
 mod codec;
 pub mod metadata;
+pub mod request_messages;
+mod request_size;
 mod server;
 
 pub use codec::CallMessage;
+pub use request_size::RequestType;
 
 /// The protocol of SpiceDB.
 pub mod authzed {

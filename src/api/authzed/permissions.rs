@@ -36,6 +36,7 @@ use crate::audit::summary;
 use crate::call_info::CallInfo;
 use crate::headers::{add_zookie, answer, awaits, contextual_tuples, idempotency_key, respond, with_undo};
 use crate::key_binding::{binding, redact_error, redact_tree, require_checks};
+use crate::shared_checks::SharedChecks;
 use crate::to_status;
 
 /// The metadata, with any value, that requests the trace of a check, as `with_tracing` does. As in SpiceDB, bulk checks
@@ -274,9 +275,17 @@ impl PermissionsService for Permissions {
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
-        let request = request.into_inner();
+        let shared = request.extensions().get::<SharedChecks>().cloned();
+        let mut request = request.into_inner();
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
-        let queries = to_check_items(call.language, &request.items).map_err(to_status)?;
+        let queries = match shared {
+            Some(shared) => {
+                request.items.resize_with(shared.0.len(), Default::default);
+                shared.validated(call.language)
+            }
+            None => to_check_items(call.language, &request.items),
+        };
+        let queries = queries.map_err(to_status)?;
         note_request(|| summary::with_contextual(summary::checks(&queries), &contextual));
         require_checks(&binding, &queries).map_err(to_status)?;
         let state = QueryState { consistency: &consistency, contextual: &contextual };

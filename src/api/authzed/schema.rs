@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{ComputableQuery, Services, WriteSchema};
 use quorate_wire::authzed::v1::schema_service_server::SchemaService;
@@ -48,6 +49,15 @@ impl SchemaService for Schema {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let request = request.into_inner();
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
+        // Each filter is compared with each definition.
+        const MAX_FILTERS: usize = 1_000;
+        if request.optional_filters.len() > MAX_FILTERS {
+            let count = request.optional_filters.len();
+            let message = format!(
+                "the request has {count} filters, but the limit is {MAX_FILTERS}; omit them for the whole schema"
+            );
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
+        }
         let filters = to_reflection_filters(request.optional_filters);
         let answer = self.services.schemas.reflect_schema(call, &consistency, filters).await.map_err(to_status)?;
         Ok(Response::new(from_reflection(answer)))

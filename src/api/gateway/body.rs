@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, Stream};
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_core::model::limits;
+use quorate_wire::request_messages::too_long;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -57,7 +58,7 @@ pub(super) async fn one_as(
 
 /// The text of a body, and the memory that it takes.
 pub(super) async fn whole(body: Body, memory: &MemoryBudget) -> Result<(Vec<u8>, MemoryShare), Status> {
-    let mut reading = PartialBody::new(body, memory.clone());
+    let mut reading = PartialBody::new(body, memory);
     while reading.receive().await? {}
     Ok((reading.received, reading.share))
 }
@@ -68,7 +69,7 @@ pub(super) fn many(
     body: Body,
     memory: &MemoryBudget,
 ) -> impl Stream<Item = Result<RequestMessage, Status>> + Send + use<> {
-    stream::unfold(Some((message, PartialBody::new(body, memory.clone()))), async |reading| {
+    stream::unfold(Some((message, PartialBody::new(body, memory))), async |reading| {
         let (kind, mut reading) = reading?;
         match reading.next(&kind).await {
             Ok(Some(message)) => Some((Ok(message), Some((kind, reading)))),
@@ -106,11 +107,11 @@ struct PartialBody {
 }
 
 impl PartialBody {
-    fn new(body: Body, memory: MemoryBudget) -> Self {
+    fn new(body: Body, memory: &MemoryBudget) -> Self {
         Self {
             body: body.into_data_stream(),
             share: memory.share(),
-            memory,
+            memory: memory.clone(),
             longest: 0,
             received: Vec::new(),
             ended: false,
@@ -131,9 +132,7 @@ impl PartialBody {
         let piece = piece.map_err(|error| Status::cancelled(format!("the request was interrupted: {error}")))?;
         let length = self.received.len() + piece.len();
         if length > limits::MESSAGE_BYTES {
-            let max_bytes = limits::MESSAGE_BYTES;
-            let message = format!("a message of this request is longer than the limit of {max_bytes} bytes; split it");
-            return Err(Status::out_of_range(message));
+            return Err(too_long(limits::MESSAGE_BYTES));
         }
         if length > self.longest {
             // The parsed message has copies of the values.
@@ -162,7 +161,7 @@ impl PartialBody {
     /// The first received message, if it is complete.
     async fn next_complete(&mut self, kind: &MessageDescriptor) -> Result<Option<RequestMessage>, Status> {
         let message = kind.clone();
-        let share = self.memory.share();
+        let share = self.memory.share_beside(&self.share);
         let ended = self.ended;
         let mut received = mem::take(&mut self.received);
         let work = move || first(message, &mut received, ended, share).map(|found| (found, received));

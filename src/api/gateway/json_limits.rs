@@ -9,6 +9,7 @@ use std::fmt;
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use quorate_core::text_encoding::ellipsize;
+use quorate_gate::authzen::RESERVED_NAME;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use tonic::Status;
 
@@ -153,6 +154,9 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
             found.reserve(MESSAGE_BYTES)?;
         }
         while let Some(name) = members.next_key::<String>()? {
+            if name == RESERVED_NAME {
+                return Err(found.refuse(Status::invalid_argument(format!("the name {name} is reserved"))));
+            }
             let (inner, deeper, number) = shape.under(&name);
             found.reserve(NAME_BYTES + name.len() + if matches!(inner, Shape::Value) { MESSAGE_BYTES } else { 0 })?;
             let is_new = match number {
@@ -289,9 +293,10 @@ mod tests {
         let updates = |count| format!(r#"{{"updates":[{}]}}"#, vec![TEXT; count].join(","));
         surveyed("WriteRelationshipsRequest", &updates(1000), 16 << 20).expect("an honest write");
         let refused = surveyed("WriteRelationshipsRequest", &updates(20_000), 16 << 20).expect_err("too much");
-        assert_eq!(refused.code(), Code::ResourceExhausted);
+        assert_eq!(refused.code(), Code::OutOfRange, "it would not fit on a retry either");
+        assert!(refused.message().contains("limit of 16 MiB"), "{refused}");
         let names = (0..50_000).map(|n| format!("\"{n}\":0")).collect::<Vec<_>>().join(",");
         let refused = surveyed("CheckPermissionRequest", &format!("{{\"context\":{{{names}}}}}"), 4 << 20);
-        assert_eq!(refused.expect_err("too much").code(), Code::ResourceExhausted);
+        assert_eq!(refused.expect_err("too much").code(), Code::OutOfRange);
     }
 }

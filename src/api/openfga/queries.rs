@@ -25,6 +25,7 @@ use super::request_context::{consistency, model, model_response, resolve_store};
 use super::{ErrorNumber, names, number_of};
 use crate::audit::summary;
 use crate::key_binding::binding;
+use crate::shared_checks::SharedChecks;
 
 /// The maximum size of the names in a list that is sent as one message.
 const LIST_BYTES: usize = limits::MESSAGE_BYTES;
@@ -77,6 +78,7 @@ pub(super) async fn batch_check(
 ) -> Result<Response<BatchCheckResponse>, Status> {
     let consistency = consistency(request.metadata(), request.get_ref().consistency);
     let binding = binding(&request)?;
+    let shared = request.extensions().get::<SharedChecks>().cloned();
     let (call, message) = resolve_store(services, request).await?;
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
     validate_batch(&checks, services.openfga.limits.max_checks_per_batch_check)?;
@@ -84,11 +86,14 @@ pub(super) async fn batch_check(
     let mut results = BTreeMap::new();
     let mut ids = Vec::new();
     let mut queries = Vec::new();
-    for item in checks {
+    for (at, item) in checks.into_iter().enumerate() {
         let id = item.correlation_id.clone();
         // An error in one query does not affect the others.
         match to_check_query(item) {
-            Ok(query) => {
+            Ok(mut query) => {
+                if let Some(check) = shared.as_ref().and_then(|shared| shared.0.get(at)) {
+                    query.context = check.context.clone();
+                }
                 ids.push(id);
                 queries.push(query);
             }

@@ -14,20 +14,23 @@ mod store_rates;
 use std::sync::{Arc, OnceLock};
 
 use ecow::EcoString;
-pub(crate) use memory::{MemoryBudget, MemoryShare};
+pub(crate) use memory::{DecodedBudget, MemoryBudget, MemoryShare};
 use node_rate::NodeRate;
 pub(crate) use overload::{delayed_refusal, queues, refusal, sheds};
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use quorate_core::model::{Error, limits};
+use quorate_io::process_memory;
 use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits};
 use quorate_runtime::sharing::{Claim, Client, FairLimit, UnreadAnswer, UnreadBytes, UnreadMemory};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::AdmissionControl;
+use quorate_wire::request_messages::RequestMemory;
 use refusals::{QuotaOwner, refused, too_many_watches, too_much_unread};
 pub(crate) use store_rates::StoreRates;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
+use tonic::codegen::BoxFuture;
 
 use crate::methods::{CallKind, Method};
 
@@ -55,7 +58,7 @@ pub(crate) struct Quotas {
     max_watches: usize,
     memory: MemoryBudget,
     /// For reads, and for changes: writes that wait for a quorum hold their memory for long, and must keep no read waiting.
-    decoded_memory: [FairLimit; 2],
+    decoded_memory: [DecodedBudget; 2],
     /// The admission to the evaluation threads.
     admission_control: Option<AdmissionControl>,
 }
@@ -71,7 +74,7 @@ struct ReservedPermits {
     _of_node: Option<Claim>,
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
-    decoded_memory: FairLimit,
+    decoded_memory: DecodedBudget,
     decoded_share: Mutex<Option<Claim>>,
     unread_memory: Option<UnreadMemory>,
     unread: OnceLock<UnreadAnswer>,
@@ -128,22 +131,33 @@ impl RequestPermit {
         CHANGE.scope(self, change)
     }
 
-    /// Reserves memory for this many more bytes of the request.
-    pub(crate) fn reserve_memory(&self, bytes: usize) -> Result<(), Status> {
-        self.0.share.lock().reserve(bytes)
-    }
-
-    /// Waits for the memory to decode a message of this many bytes.
-    pub(crate) async fn reserve_decoded(self, bytes: usize) -> Result<(), Status> {
-        let mut claim = self.0.decoded_memory.claim_for(self.0.client.clone());
-        memory::reserve_decoded(&mut claim, bytes).await?;
-        *self.0.decoded_share.lock() = Some(claim);
-        Ok(())
-    }
-
     /// Releases the memory of the request when the answer begins: no request must wait for a stream, which may never end.
     pub(crate) fn release_request(&self) {
         self.0.share.lock().release();
+        *self.0.decoded_share.lock() = None;
+    }
+}
+
+impl RequestMemory for RequestPermit {
+    fn limit(&self) -> usize {
+        self.0.decoded_memory.limit()
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Status> {
+        self.0.share.lock().grow_to(bytes.saturating_sub(limits::GRPC_FREE_BYTES))
+    }
+
+    fn reserve(&self, bytes: usize) -> BoxFuture<(), Status> {
+        let permits = Arc::clone(&self.0);
+        Box::pin(async move {
+            let claim =
+                permits.decoded_memory.reserve(permits.client.clone(), bytes, limits::REQUEST_MEMORY_WAIT).await?;
+            *permits.decoded_share.lock() = Some(claim);
+            Ok(())
+        })
+    }
+
+    fn release(&self) {
         *self.0.decoded_share.lock() = None;
     }
 }
@@ -180,8 +194,8 @@ impl Quotas {
             stores: StoreRates::new(limits.store),
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
-            memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
-            decoded_memory: [(); 2].map(|()| memory::decoded_budget()),
+            memory: MemoryBudget::new(process_memory::bodies_limit()),
+            decoded_memory: [(); 2].map(|()| DecodedBudget::new()),
             admission_control: None,
         }
     }
@@ -384,7 +398,7 @@ mod tests {
         let (quotas, holder) = (Quotas::default(), holder(RateLimits::default()));
         let decode = async |path| {
             let permit = begin(&quotas, &holder, path).expect("room");
-            permit.clone().reserve_decoded(limits::MESSAGE_BYTES).await.map(|()| permit)
+            permit.reserve(limits::MESSAGE_BYTES).await.map(|()| permit)
         };
         let mut writes = Vec::new();
         while let Ok(write) = decode("/authzed.api.v1.PermissionsService/WriteRelationships").await {
@@ -397,7 +411,7 @@ mod tests {
     async fn a_change_that_only_waits_for_enforcement_holds_no_memory() {
         let (quotas, holder) = (Quotas::default(), holder(RateLimits::default()));
         let write = begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/WriteRelationships").expect("room");
-        write.clone().reserve_decoded(100_000).await.expect("room");
+        write.reserve(100_000).await.expect("room");
         assert!(quotas.decoded_memory[1].held() > 0);
         write.clone().serve_change(async { release_applied_change() }).await;
         assert_eq!(quotas.decoded_memory[1].held(), 0);

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use serde_json::{Map, Number, Value as Json};
 
@@ -10,9 +12,28 @@ use super::long_integers::{MAX_EXACT_INTEGER, long_integer};
 
 /// A JSON object of limited size and depth. Its numbers are doubles, as on the wire, so contexts with the same meaning
 /// are equal and have the same text. An integer that is too long for a double becomes a string: see [`long_integer`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+///
+/// Clones and merged contexts share their values: thousands of checks of one batch may have the same large ones.
+#[derive(Debug, Clone, Default)]
 pub struct CaveatContext {
-    values: BTreeMap<String, Json>,
+    /// The first part with a name has its value. No part is empty.
+    parts: Vec<Arc<BTreeMap<String, Json>>>,
+}
+
+impl PartialEq for CaveatContext {
+    fn eq(&self, other: &Self) -> bool {
+        self.parts.iter().map(Arc::as_ptr).eq(other.parts.iter().map(Arc::as_ptr)) || self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for CaveatContext {}
+
+impl Hash for CaveatContext {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        if !self.is_empty() {
+            self.iter().for_each(|member| member.hash(state));
+        }
+    }
 }
 
 /// The error for an invalid context.
@@ -59,7 +80,8 @@ impl CaveatContext {
     /// Makes a context from a JSON object.
     pub fn from_map(map: Map<String, Json>) -> Result<Self, ContextParseError> {
         let values = map.into_iter().map(|(name, value)| Ok((name, canonical(value, Self::MAX_DEPTH)?)));
-        Ok(Self { values: values.collect::<Result<_, _>>()? })
+        let values: BTreeMap<String, Json> = values.collect::<Result<_, ContextParseError>>()?;
+        Ok(Self { parts: if values.is_empty() { Vec::new() } else { vec![Arc::new(values)] } })
     }
 
     /// The canonical JSON text: keys sorted, no blanks.
@@ -69,32 +91,36 @@ impl CaveatContext {
 
     /// The values by name, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Json)> {
-        self.values.iter().map(|(name, value)| (name.as_str(), value))
+        let (only, several) =
+            if self.parts.len() > 1 { (None, &self.parts[..]) } else { (self.parts.first(), &[][..]) };
+        let mut merged: BTreeMap<&String, &Json> = BTreeMap::new();
+        for part in several.iter().rev() {
+            merged.extend(part.iter());
+        }
+        only.into_iter().flat_map(|part| part.iter()).chain(merged).map(|(name, value)| (name.as_str(), value))
     }
 
     pub fn get(&self, name: &str) -> Option<&Json> {
-        self.values.get(name)
+        self.parts.iter().find_map(|part| part.get(name))
     }
 
     /// Whether there is no value at all.
     pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
+        self.parts.is_empty()
     }
 
     /// Joins both contexts. If both have a name, the value of `self` is used.
     pub fn merge(&self, weaker: &Self) -> Self {
-        let mut values = weaker.values.clone();
-        values.extend(self.values.iter().map(|(name, value)| (name.clone(), value.clone())));
-        Self { values }
+        Self { parts: [&self.parts[..], &weaker.parts[..]].concat() }
     }
 }
 
 impl fmt::Display for CaveatContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        for (index, (name, value)) in self.values.iter().enumerate() {
+        for (index, (name, value)) in self.iter().enumerate() {
             let comma = if index == 0 { "" } else { "," };
-            write!(f, "{comma}{}:{value}", Json::String(name.clone()))?;
+            write!(f, "{comma}{}:{value}", Json::from(name))?;
         }
         f.write_str("}")
     }
@@ -168,5 +194,9 @@ mod tests {
         let context = |text| CaveatContext::from_json_text(text).unwrap();
         let merged = context(r#"{"a": 1, "b": 2}"#).merge(&context(r#"{"b": 3, "c": 4}"#));
         assert_eq!(merged.to_json_text(), r#"{"a":1,"b":2,"c":4}"#);
+        assert_eq!(merged.get("b"), Some(&Json::from(2)));
+        let whole = context(r#"{"a":1,"b":2,"c":4}"#);
+        assert_ne!(merged, context(r#"{"a":1,"b":3,"c":4}"#));
+        assert!(std::collections::HashSet::from([whole]).contains(&merged));
     }
 }

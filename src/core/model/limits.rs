@@ -108,8 +108,6 @@ pub const BACKUP_LOCATION_BYTES: usize = 1_024;
 pub const MESSAGE_BYTES: usize = 16 << 20;
 /// The memory that one request may take when it is decoded, by the count of its elements.
 pub const REQUEST_MEMORY_BYTES: usize = 256 << 20;
-/// A request that takes no more memory than this when it is decoded claims none, and so never waits for any.
-pub const REQUEST_FREE_BYTES: usize = 192 << 10;
 /// How long a request may wait for that memory.
 pub const REQUEST_MEMORY_WAIT: Duration = Duration::from_secs(60);
 /// Largest file of settings: a configuration, keys, rules or certificates.
@@ -149,9 +147,6 @@ pub const EXPLAIN_BYTES: usize = 256 << 10;
 pub const EXPLAIN_BULK_BYTES: usize = 4 << 20;
 /// Bytes of schema text in the answer to one bulk check, which repeats the schema for each check that it explains.
 pub const EXPLAIN_SCHEMA_BYTES: usize = 8 << 20;
-/// Memory of the JSON gateway for the bodies of all requests that it reads at the same time, and for the messages made
-/// of them.
-pub const GATEWAY_BODIES_BYTES: usize = 256 << 20;
 /// Memory for the messages of all gRPC requests that are open at the same time, beyond the first [`GRPC_FREE_BYTES`] of
 /// each.
 pub const GRPC_BODIES_BYTES: usize = 256 << 20;
@@ -210,7 +205,7 @@ pub const DELETED_ROWS: u64 = 10_000_000;
 pub const DELETED_ROW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 const _: () = assert!(SCHEMA_BYTES < MESSAGE_BYTES);
-const _: () = assert!(MESSAGE_BYTES < GATEWAY_BODIES_BYTES);
+const _: () = assert!(MESSAGE_BYTES < REQUEST_MEMORY_BYTES);
 const _: () = assert!(READ_LIMIT <= DELETES_PER_ENTRY);
 const _: () = assert!(IDEMPOTENCY_KEYS_FORGOTTEN_PER_ENTRY > 1);
 /// Longest name of an enforcement point, in bytes.

@@ -19,6 +19,7 @@ use tower::Service;
 use super::keys::{Admission, Keys, with_binding};
 use super::permissions::Permissions;
 use super::protocol::{Protocol, is_grpc};
+use super::request_memory::within_memory;
 
 /// The service of checks.
 type Checks = PermissionsServiceServer<Permissions>;
@@ -84,7 +85,14 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         match self.0.direct(&request) {
             Some((mut checks, Admission { binding, answer: guard, .. })) => {
-                with_binding(binding, checks.call(request)).map_ok(|answer| bounded(guard.attach(answer))).boxed()
+                with_binding(binding, within_memory(request, |request| checks.call(request)))
+                    .map_ok(|answer| bounded(guard.attach(answer)))
+                    .boxed()
+            }
+            None if is_grpc(request.headers()) => {
+                let call =
+                    |request: Request<Body>| self.0.router.clone().call(request).map_ok(|answer| answer.map(Body::new));
+                within_memory(request, call).map_ok(bounded).boxed()
             }
             None => self.0.router.clone().call(request).map_ok(|answer| bounded(answer.map(Body::new))).boxed(),
         }

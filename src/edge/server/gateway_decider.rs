@@ -10,7 +10,6 @@ use quorate_core::model::{Decision, EnforcementMode, Language, ObjectRef, Relati
 use quorate_core::schema::Member;
 use quorate_gate::{
     Answer, Answers, Cause, Decide, DecisionError, FoundObjects, GateDecision, OriginalRequest, Page, QueryContext,
-    limit_context,
 };
 
 use super::forwarded_search::{relay_page, resource_page, search, subject_page};
@@ -71,10 +70,6 @@ impl Decide for GatewayDecider {
         // While the edge loads, every query must get as far as the error that says so. SpiceDB's rules escape ids, and
         // so refuse none.
         self.0.state.load().as_deref().map_or(Language::Spicedb, State::language)
-    }
-
-    fn fits(&self, context: &CaveatContext) -> Result<(), DecisionError> {
-        Ok(limit_context(context)?)
     }
 
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
@@ -180,6 +175,7 @@ fn relayed(refusal: DecisionError) -> DecisionError {
 mod tests {
     use quorate_convert::to_status;
     use quorate_core::model::{Error, ErrorCode, limits};
+    use quorate_gate::limit_context;
 
     use super::*;
     use crate::testing::{Node, check_item};

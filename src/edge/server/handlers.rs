@@ -1,6 +1,8 @@
 //! The request handlers of an edge: one function for each kind of query, whichever protocol (*front*) it came by. Each
 //! checks the API key, answers from memory if the edge can, and otherwise forwards the query to a node.
 
+mod forwarded_bulk;
+
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -10,18 +12,19 @@ use quorate_convert::{
 };
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, FoundResource, FoundSubject, ResourceQuery, SubjectQuery};
-use quorate_core::model::{Decision, Error, ErrorCode, KeyBinding, TypeName, limits};
-use quorate_gate::{Freshness as GatewayFreshness, Page, bulk_check_request, bulk_decision, check_request};
+use quorate_core::model::{Decision, Error, KeyBinding, TypeName, limits};
+use quorate_gate::{Freshness as GatewayFreshness, Page, bulk_decision, check_request};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::{
-    CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsResponse,
-    CheckBulkPermissionsResponseItem, CheckPermissionRequest, CheckPermissionResponse, ZedToken,
+    CheckBulkPermissionsPair, CheckBulkPermissionsResponse, CheckBulkPermissionsResponseItem, CheckPermissionRequest,
+    CheckPermissionResponse, ZedToken,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use self::forwarded_bulk::ForwardedBulk;
 use super::forwarded_search::is_of_node;
 use super::keys;
 use crate::answer::{Answer, NoAnswer};
@@ -133,14 +136,13 @@ async fn forward_check(
     Ok(response)
 }
 
-/// The response has one pair for each item, in order. The pairs need not repeat the items.
+/// The response has one pair for each item, in order. The pairs do not repeat the items, whose contexts the front has limited.
 pub(super) async fn check_bulk(
     shared: &Arc<Shared>,
     items: Vec<CheckItem>,
     front: Front<'_>,
 ) -> Result<CheckBulkPermissionsResponse, ForwardError> {
     let binding = keys::require(keys::CHECKS, items.iter().map(|item| &item.resource.object_type))?;
-    items.iter().try_for_each(|item| front.limit_context(&item.context))?;
     let items = Arc::new(items);
     let why = match shared.ask_all(Arc::clone(&items), &front.freshness()).await {
         Ok((decisions, zookie)) => {
@@ -168,23 +170,23 @@ fn pair(result: Result<Decision, Error>) -> CheckBulkPermissionsPair {
 async fn forward_bulk(
     shared: &Shared,
     why: NoAnswer,
-    items: &[CheckItem],
+    items: &Arc<Vec<CheckItem>>,
     front: Front<'_>,
     binding: &KeyBinding,
 ) -> Result<CheckBulkPermissionsResponse, ForwardError> {
     let required = front.required()?;
-    let mut request = bulk_check_request(items, forwarded_consistency(required.consistency.clone()));
-    request.with_tracing = front.trace().is_some();
+    let request = ForwardedBulk {
+        items: Arc::clone(items),
+        consistency: forwarded_consistency(required.consistency.clone()),
+        with_tracing: front.trace().is_some(),
+        shares_contexts: matches!(front, Front::Gateway(_)),
+    };
     let recipient = ProofRecipient { binding, form: front.trace().unwrap_or(ProofForm::Trace) };
     let upstream_form = recipient.upstream_form();
     let call = shared.forward(why, required, Pace::Edge, request, move |channel, request| {
-        let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
-        async move { node(channel).check_bulk_permissions(request).await }.boxed()
+        forwarded_bulk::send(channel, upstream_form.request::<ForwardedBulk>(request)).boxed()
     });
     let mut response = call.await?;
-    if response.pairs.len() != items.len() {
-        return Err(Error::new(ErrorCode::Unavailable, "a node answered other checks than those in the request").into());
-    }
     let decisions: Vec<Option<Decision>> = response.pairs.iter().map(|pair| bulk_decision(pair).ok()).collect();
     note_forwarded(items.iter().zip(decisions.iter().map(Option::as_ref)), token_text(response.checked_at.as_ref()));
     for pair in &mut response.pairs {

@@ -14,6 +14,7 @@ mod pagination;
 mod permissions;
 mod protocol;
 mod recorder;
+mod request_memory;
 mod routes;
 mod rule_warnings;
 

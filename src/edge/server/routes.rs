@@ -35,6 +35,7 @@ use super::keys::{Keys, admit};
 use super::permissions::Permissions;
 use super::protocol::{Protocol, is_grpc};
 use super::recorder::Recorder;
+use super::request_memory::Claims;
 use super::rule_warnings::{self, WatchedRules};
 use super::{EdgeListener, metadata};
 use crate::answer::NoAnswer;
@@ -131,7 +132,7 @@ fn services(
     let mut http = Router::new().route("/metrics", get(metrics)).with_state(watched.clone());
     if let (Some(gate), Some(rules)) = (gate, &enabled.rules) {
         grpc = grpc.add_service(ExtAuthz::new(Arc::clone(&gate)));
-        let queries = authzen::router(Arc::new(decider), Arc::clone(rules));
+        let queries = authzen::router(Arc::new(decider), Arc::clone(rules), Claims::default);
         let queries = queries.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_answerable));
         let of_store = Router::new().nest("/stores/{store}", queries.clone());
         let of_store = of_store.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_followed));

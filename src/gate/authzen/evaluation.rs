@@ -1,13 +1,18 @@
 //! AuthZEN's evaluation endpoints: one check, or a batch of checks that are answered from one snapshot.
 
-use quorate_core::model::{Decision, limits};
+use quorate_core::model::Decision;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::body_size::limit_evaluations;
+use super::query::{EvaluationError, Terms};
 use super::reply::{Refusal, Reply, code};
-use super::request::{Actions, EvaluationError, Fields, query};
-use crate::check_messages::{context_bytes, limit_contexts};
+use super::request::{Actions, Fields};
+use crate::check_messages::limit_contexts;
 use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QueryContext};
+
+/// The evaluations of a batch that are converted without a pause.
+const EVALUATIONS_IN_A_TURN: usize = 128;
 
 /// A decision in the format of the protocol. The context is for people; a client may reject an allow whose context it
 /// does not understand, so an allow has none.
@@ -36,11 +41,12 @@ enum Until {
 pub(super) async fn one<D: Decide>(
     decide: &D,
     actions: &Actions,
-    fields: &Fields,
+    fields: Fields<'_>,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let answer = match query(decide.language(), actions, fields) {
-        Ok(query) => decide.check(query, asking).await,
+    let query = Terms::new(decide.language(), actions, fields).query(Fields::default());
+    let answer = match query {
+        Ok((query, _)) => decide.check(query, asking).await,
         Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
         Err(EvaluationError::Invalid(refusal)) => return Err(refusal),
     };
@@ -58,37 +64,35 @@ pub(super) async fn one<D: Decide>(
 pub(super) async fn several<D: Decide>(
     decide: &D,
     actions: &Actions,
-    fields: &Fields,
+    fields: Fields<'_>,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let items = fields.list("evaluations")?;
     if items.is_empty() {
         return one(decide, actions, fields, asking).await;
     }
-    // Checked before the queries are made: each takes more memory than its text.
-    if items.len() > limits::CHECKS_PER_BULK {
-        let found = items.len();
-        let max_checks = limits::CHECKS_PER_BULK;
-        return Err(Refusal::malformed(format!(
-            "the request has {found} evaluations, but the limit is {max_checks}; split it"
-        )));
-    }
+    limit_evaluations(items.len())?;
     let until = until(fields)?;
     // Invalid defaults make the whole request invalid; missing defaults may be given in the items.
     for name in ["subject", "action", "resource", "context"] {
         fields.object(name)?;
     }
     let mut queries = Vec::with_capacity(items.len());
-    let language = decide.language();
-    let ask = |item: Fields| query(language, actions, &item.or(fields));
+    let shared = Terms::new(decide.language(), actions, fields);
     let mut slots = Vec::with_capacity(items.len());
-    let mut bytes = 0;
-    for item in items {
-        slots.push(match item.map_err(EvaluationError::Invalid).and_then(ask) {
-            Ok(query) => {
-                bytes += context_bytes(&query.context);
-                limit_contexts(bytes)?;
-                decide.fits(&query.context).map(|()| queries.push(query))
+    let mut all_bytes = 0;
+    for (at, item) in items.iter().enumerate() {
+        // Lets other requests run, and this one end if its deadline has passed or its client has left.
+        if (at + 1).is_multiple_of(EVALUATIONS_IN_A_TURN) {
+            tokio::task::yield_now().await;
+        }
+        let no_object = || EvaluationError::Invalid(Refusal::malformed(format!("evaluations[{at}] must be an object")));
+        slots.push(match item.as_object().ok_or_else(no_object).and_then(|own| shared.query(Fields::of(own))) {
+            Ok((query, bytes)) => {
+                all_bytes += bytes;
+                limit_contexts(all_bytes)?;
+                queries.push(query);
+                Ok(())
             }
             Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
             Err(EvaluationError::Invalid(refusal)) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
@@ -119,8 +123,8 @@ pub(super) async fn several<D: Decide>(
 }
 
 /// Parses `options.evaluations_semantic`.
-fn until(fields: &Fields) -> Result<Until, Refusal> {
-    match fields.object("options")?.text("options", "evaluations_semantic")?.as_deref() {
+fn until(fields: Fields<'_>) -> Result<Until, Refusal> {
+    match fields.object("options")?.text("options", "evaluations_semantic")? {
         None | Some("execute_all") => Ok(Until::TheEnd),
         Some("deny_on_first_deny") => Ok(Until::FirstDeny),
         Some("permit_on_first_permit") => Ok(Until::FirstPermit),

@@ -4,12 +4,15 @@
 //! A denial, and a query about something that does not exist, both get HTTP 200 with `false`. An error status concerns
 //! the request itself.
 
+mod body_size;
 mod evaluation;
+mod query;
 mod reply;
 mod request;
 mod router;
 mod search;
 
+pub use body_size::{RESERVED_NAME, copy_bytes, memory_claim};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use http::{HeaderValue, Response};
 pub use quorate_io::PublicAddress;
@@ -61,7 +64,7 @@ impl Endpoint {
     }
 }
 
-/// Answers a POST to `endpoint` with these `headers` and this `body`.
+/// Answers a POST to `endpoint` with these `headers` and this `body`, for which the caller has made the [`memory_claim`].
 pub async fn answer<D: Decide>(
     decide: &D,
     actions: &Actions,
@@ -102,14 +105,15 @@ async fn respond<D: Decide>(
     if !is_json {
         return Err(Refusal::malformed("the Content-Type must be application/json"));
     }
-    let fields = Fields::read(body)?;
+    let body = request::parse(body)?;
+    let fields = Fields::of(&body);
     let asking = QueryContext { freshness: freshness(headers)?, headers };
     match endpoint {
-        Endpoint::Evaluation => evaluation::one(decide, actions, &fields, &asking).await,
-        Endpoint::Evaluations => evaluation::several(decide, actions, &fields, &asking).await,
-        Endpoint::SearchSubject => search::subjects(decide, actions, &fields, &asking).await,
-        Endpoint::SearchResource => search::resources(decide, actions, &fields, &asking).await,
-        Endpoint::SearchAction => search::actions(decide, actions, &fields, &asking).await,
+        Endpoint::Evaluation => evaluation::one(decide, actions, fields, &asking).await,
+        Endpoint::Evaluations => evaluation::several(decide, actions, fields, &asking).await,
+        Endpoint::SearchSubject => search::subjects(decide, actions, fields, &asking).await,
+        Endpoint::SearchResource => search::resources(decide, actions, fields, &asking).await,
+        Endpoint::SearchAction => search::actions(decide, actions, fields, &asking).await,
     }
 }
 

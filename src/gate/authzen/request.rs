@@ -1,35 +1,30 @@
-//! Parses the bodies of AuthZEN requests: JSON objects whose fields are read on demand. Unknown fields are ignored, as
-//! the protocol requires. Also converts their terms to queries: actions to permissions, properties to the context of
-//! caveats.
+//! Parses the bodies of AuthZEN requests: JSON objects whose fields are read on demand, without a copy. Unknown fields are
+//! ignored, as the protocol requires. Also maps actions to permissions.
 
 use std::collections::BTreeMap;
 
-use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::CheckItem;
-use quorate_core::model::{IdEscaping, Language, NameError, ObjectRef, RelationName, SubjectRef, TypeName};
+use quorate_core::model::{IdEscaping, Language, RelationName};
 use serde_json::{Map, Value};
 
 use super::reply::Refusal;
-use crate::decide::{Cause, DecisionError};
 use crate::id_encoding::IdEncoding;
 
-#[derive(Debug, Clone)]
-pub(super) struct Fields {
-    fields: Map<String, Value>,
-}
+/// An object in a request. The default is an empty one.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Fields<'a>(Option<&'a Map<String, Value>>);
 
-#[derive(Debug, Clone)]
-pub(super) struct Entity {
-    pub(super) kind: String,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Entity<'a> {
+    pub(super) kind: &'a str,
     /// Empty if the entity is searched for.
-    pub(super) id: String,
-    pub(super) properties: Map<String, Value>,
+    pub(super) id: &'a str,
+    pub(super) properties: Fields<'a>,
 }
 
-#[derive(Debug, Clone)]
-pub(super) struct Action {
-    pub(super) name: String,
-    pub(super) properties: Map<String, Value>,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Action<'a> {
+    pub(super) name: &'a str,
+    pub(super) properties: Fields<'a>,
 }
 
 /// The requested part of the results.
@@ -39,94 +34,92 @@ pub(super) struct Paging {
     pub(super) token: Option<String>,
 }
 
-impl Fields {
-    /// Parses a JSON object.
-    pub(super) fn read(text: &[u8]) -> Result<Self, Refusal> {
-        if text.trim_ascii().is_empty() {
-            return Err(Refusal::malformed("the body is empty; send a JSON object"));
-        }
-        match serde_json::from_slice(text) {
-            Ok(Value::Object(fields)) => Ok(Self { fields }),
-            Ok(_) => Err(Refusal::malformed("the body must be a JSON object")),
-            Err(error) => Err(Refusal::malformed(format!("the body is not JSON: {error}"))),
-        }
+/// Parses a body, which must be a JSON object.
+pub(super) fn parse(text: &[u8]) -> Result<Map<String, Value>, Refusal> {
+    if text.trim_ascii().is_empty() {
+        return Err(Refusal::malformed("the body is empty; send a JSON object"));
+    }
+    match serde_json::from_slice(text) {
+        Ok(Value::Object(fields)) => Ok(fields),
+        Ok(_) => Err(Refusal::malformed("the body must be a JSON object")),
+        Err(error) => Err(Refusal::malformed(format!("the body is not JSON: {error}"))),
+    }
+}
+
+impl<'a> Fields<'a> {
+    pub(super) fn of(object: &'a Map<String, Value>) -> Self {
+        Self(Some(object))
+    }
+
+    pub(super) fn members(self) -> impl Iterator<Item = (&'a String, &'a Value)> {
+        self.0.into_iter().flatten()
+    }
+
+    pub(super) fn to_map(self) -> Map<String, Value> {
+        self.0.cloned().unwrap_or_default()
     }
 
     /// The value of an optional field; `null` counts as missing.
-    pub(super) fn get(&self, name: &str) -> Option<&Value> {
-        self.fields.get(name).filter(|value| !value.is_null())
+    pub(super) fn get(self, name: &str) -> Option<&'a Value> {
+        self.0?.get(name).filter(|value| !value.is_null())
     }
 
-    /// Adds the fields of `weaker` that are missing here. A field is never merged, only taken as a whole.
-    pub(super) fn or(mut self, weaker: &Self) -> Self {
-        for name in ["subject", "action", "resource", "context"] {
-            if let (None, Some(value)) = (self.get(name), weaker.get(name)) {
-                self.fields.insert(name.to_owned(), value.clone());
-            }
-        }
-        self
-    }
-
-    pub(super) fn list(&self, name: &str) -> Result<Vec<Result<Self, Refusal>>, Refusal> {
-        let item = |(at, item): (usize, &Value)| match item {
-            Value::Object(fields) => Ok(Self { fields: fields.clone() }),
-            _ => Err(Refusal::malformed(format!("{name}[{at}] must be an object"))),
-        };
+    /// An optional list; empty if it is missing.
+    pub(super) fn list(self, name: &str) -> Result<&'a [Value], Refusal> {
         match self.get(name) {
-            None => Ok(Vec::new()),
-            Some(Value::Array(items)) => Ok(items.iter().enumerate().map(item).collect()),
+            None => Ok(&[]),
+            Some(Value::Array(items)) => Ok(items),
             Some(_) => Err(Refusal::malformed(format!("{name} must be a list"))),
         }
     }
 
     /// An optional object; empty if it is missing.
-    pub(super) fn object(&self, name: &str) -> Result<Self, Refusal> {
+    pub(super) fn object(self, name: &str) -> Result<Self, Refusal> {
         match self.get(name) {
-            None => Ok(Self { fields: Map::new() }),
-            Some(Value::Object(fields)) => Ok(Self { fields: fields.clone() }),
+            None => Ok(Self::default()),
+            Some(Value::Object(fields)) => Ok(Self::of(fields)),
             Some(_) => Err(Refusal::malformed(format!("{name} must be an object"))),
         }
     }
 
     /// The properties of a subject, a resource or an action, which is at `path`.
-    fn properties(&self, path: &str) -> Result<Map<String, Value>, Refusal> {
-        let wrong = |_| Refusal::malformed(format!("{path}.properties must be an object"));
-        self.object("properties").map(|properties| properties.fields).map_err(wrong)
+    fn properties(self, path: &str) -> Result<Self, Refusal> {
+        self.object("properties").map_err(|_| Refusal::malformed(format!("{path}.properties must be an object")))
     }
 
-    pub(super) fn text(&self, path: &str, name: &str) -> Result<Option<String>, Refusal> {
+    pub(super) fn text(self, path: &str, name: &str) -> Result<Option<&'a str>, Refusal> {
         match self.get(name) {
             None => Ok(None),
-            Some(Value::String(text)) => Ok(Some(text.clone())),
+            Some(Value::String(text)) => Ok(Some(text.as_str())),
             Some(_) => Err(Refusal::malformed(format!("{path}.{name} must be a string"))),
         }
     }
 
     /// The subject or the resource of a request.
-    pub(super) fn entity(&self, name: &str) -> Result<Entity, Refusal> {
+    pub(super) fn entity(self, name: &str) -> Result<Entity<'a>, Refusal> {
         let entity = self.kind(name)?;
         let id = self.object(name)?.text(name, "id")?;
         Ok(Entity { id: id.ok_or_else(|| missing(&format!("{name}.id")))?, ..entity })
     }
 
     /// The type of an entity that is searched for. Its id is ignored.
-    pub(super) fn kind(&self, name: &str) -> Result<Entity, Refusal> {
+    pub(super) fn kind(self, name: &str) -> Result<Entity<'a>, Refusal> {
         let entity = self.needed(name)?;
         let kind = entity.text(name, "type")?.ok_or_else(|| missing(&format!("{name}.type")))?;
-        Ok(Entity { kind, id: String::new(), properties: entity.properties(name)? })
+        Ok(Entity { kind, id: "", properties: entity.properties(name)? })
     }
 
-    pub(super) fn action(&self) -> Result<Action, Refusal> {
+    pub(super) fn action(self) -> Result<Action<'a>, Refusal> {
         let action = self.needed("action")?;
         let name = action.text("action", "name")?.ok_or_else(|| missing("action.name"))?;
         Ok(Action { name, properties: action.properties("action")? })
     }
 
-    pub(super) fn context(&self) -> Result<Map<String, Value>, Refusal> {
-        Ok(self.object("context")?.fields)
+    pub(super) fn context(self) -> Result<Self, Refusal> {
+        self.object("context")
     }
 
-    pub(super) fn paging(&self) -> Result<Paging, Refusal> {
+    pub(super) fn paging(self) -> Result<Paging, Refusal> {
         let page = self.object("page")?;
         let limit = match page.get("limit") {
             None => None,
@@ -139,11 +132,11 @@ impl Fields {
             }
         };
         // An empty token marks both the end of the results and the beginning.
-        let token = page.text("page", "token")?.filter(|token| !token.is_empty());
+        let token = page.text("page", "token")?.filter(|token| !token.is_empty()).map(str::to_owned);
         Ok(Paging { limit: limit.filter(|limit| *limit > 0), token })
     }
 
-    fn needed(&self, name: &str) -> Result<Self, Refusal> {
+    fn needed(self, name: &str) -> Result<Self, Refusal> {
         if self.get(name).is_none() { Err(missing(name)) } else { self.object(name) }
     }
 }
@@ -166,7 +159,7 @@ pub struct Actions {
 impl Actions {
     /// The given names, each with its permission.
     pub fn new(named: BTreeMap<String, RelationName>) -> Self {
-        Self { named, id_escaping: IdEscaping::Minimal }
+        Self { named, id_escaping: IdEscaping::default() }
     }
 
     /// The same, with this variant for ids.
@@ -190,80 +183,6 @@ impl Actions {
         let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
         RelationName::new(action).or_else(|_| RelationName::new(&action.chars().map(plain).collect::<String>())).ok()
     }
-}
-
-// Converts the terms of the protocol to a query, and to the values for conditions.
-
-/// Why the fields of an evaluation do not make a check.
-#[derive(Debug)]
-pub(super) enum EvaluationError {
-    /// A field is missing or has the wrong form.
-    Invalid(Refusal),
-    /// The fields are valid, but name something that the store cannot have.
-    Unanswerable(DecisionError),
-}
-
-/// The check in `fields`, for a store of this language.
-pub(super) fn query(language: Language, actions: &Actions, fields: &Fields) -> Result<CheckItem, EvaluationError> {
-    let subject = fields.entity("subject").map_err(EvaluationError::Invalid)?;
-    let action = fields.action().map_err(EvaluationError::Invalid)?;
-    let resource = fields.entity("resource").map_err(EvaluationError::Invalid)?;
-    let context = fields.context().map_err(EvaluationError::Invalid)?;
-    let item = || {
-        Ok::<_, DecisionError>(CheckItem {
-            resource: object(actions.ids(language), &resource)?,
-            permission: permission(language, actions, &action)?,
-            subject: SubjectRef::direct(object(actions.ids(language), &subject)?),
-            context: check_context(language, [&subject.properties, &resource.properties, &action.properties], context)?,
-        })
-    };
-    item().map_err(EvaluationError::Unanswerable)
-}
-
-pub(super) fn object(ids: IdEncoding, entity: &Entity) -> Result<ObjectRef, DecisionError> {
-    let malformed = |error: NameError| DecisionError::new(Cause::Malformed, error.to_string());
-    let object_id = ids.to_id(&entity.id).map_err(malformed)?;
-    Ok(ObjectRef { object_type: object_type(ids.language, &entity.kind)?, object_id })
-}
-
-pub(super) fn object_type(language: Language, kind: &str) -> Result<TypeName, DecisionError> {
-    TypeName::of(language, kind).map_err(|error| DecisionError::new(Cause::Unknown, error.to_string()))
-}
-
-pub(super) fn permission(
-    language: Language,
-    actions: &Actions,
-    action: &Action,
-) -> Result<RelationName, DecisionError> {
-    actions.permission(language, &action.name).ok_or_else(|| {
-        let name: String = action.name.chars().take(80).collect();
-        DecisionError::new(Cause::Unknown, format!("{name:?} cannot be the name of a permission"))
-    })
-}
-
-/// The values for conditions: the properties of subject, resource and action, and the context, as maps with these four
-/// names that always exist. The values of the context are also available by their own names, unless a name is one of
-/// these four.
-///
-/// For OpenFGA, a property of the subject is also available as `subject_department`, for example, unless the context
-/// has that name.
-pub(super) fn check_context(
-    language: Language,
-    [subject, resource, action]: [&Map<String, Value>; 3],
-    context: Map<String, Value>,
-) -> Result<CaveatContext, DecisionError> {
-    let mut values = context.clone();
-    if language == Language::Openfga {
-        for (of, properties) in [("subject", subject), ("resource", resource), ("action", action)] {
-            for (name, value) in properties {
-                values.entry(format!("{of}_{name}")).or_insert_with(|| value.clone());
-            }
-        }
-    }
-    for (name, value) in [("subject", subject), ("resource", resource), ("action", action), ("context", &context)] {
-        values.insert(name.to_owned(), Value::Object(value.clone()));
-    }
-    CaveatContext::from_map(values).map_err(|error| DecisionError::new(Cause::Malformed, error.to_string()))
 }
 
 #[cfg(test)]

@@ -2,21 +2,26 @@
 //! listener must check the client's API key itself. The other serves `/.well-known/authzen-configuration`, which lists
 //! the endpoints under the listener's public address.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, HttpBody as _};
 use axum::extract::Path;
 use axum::routing::{get, post};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
 use quorate_core::model::{StoreRef, limits};
 use quorate_io::PublicAddress;
+use quorate_wire::request_messages::{RequestMemory, too_long};
 use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
 
 use super::reply::Refusal;
-use super::{Endpoint, REQUEST_ID, answer};
-use crate::decide::Decide;
+use super::{Endpoint, REQUEST_ID, answer, memory_claim};
+use crate::decide::{Cause, Decide, DecisionError};
 use crate::reloadable_rules::ReloadableRules;
 
 /// Serves the description of the endpoints, which needs no key: of those at `address`, and of those behind
@@ -37,22 +42,26 @@ pub fn description(address: Result<PublicAddress, &'static str>) -> Router {
         .route(CONFIGURATION, get(async move || configuration(&address, "").map(Body::from)))
 }
 
-/// Serves AuthZEN with the answers of `decide`; `rules` maps actions to permissions.
-pub fn router<D: Decide + 'static>(decide: Arc<D>, rules: Arc<ReloadableRules>) -> Router {
+/// Serves AuthZEN with the answers of `decide`; `rules` maps actions to permissions, and `new_memory` gives each request its
+/// part of the memory.
+pub fn router<D: Decide + 'static, M: RequestMemory + Sync>(
+    decide: Arc<D>,
+    rules: Arc<ReloadableRules>,
+    new_memory: fn() -> M,
+) -> Router {
     Endpoint::ALL.into_iter().fold(Router::new(), |router, endpoint| {
         let decide = Arc::clone(&decide);
         let rules = Arc::clone(&rules);
         let handle = async move |request: Request<Body>| {
             let (parts, body) = request.into_parts();
-            let response = match to_bytes(body, limits::MESSAGE_BYTES).await {
+            let memory = new_memory();
+            let response = match read_within(body, &memory).await {
                 Ok(text) => {
                     let rules = Arc::clone(&rules.current().rules);
                     answer(&decide, rules.actions(), endpoint, &parts.headers, &text).await
                 }
-                Err(_) => {
-                    let max_mib = limits::MESSAGE_BYTES >> 20;
-                    let message = format!("the body is incomplete, or longer than the limit of {max_mib} MiB");
-                    let mut response = Refusal::malformed(message).into_response();
+                Err(why) => {
+                    let mut response = Refusal::from(why).into_response();
                     response.headers_mut().extend(parts.headers.get(REQUEST_ID).map(|id| (REQUEST_ID, id.clone())));
                     response
                 }
@@ -61,6 +70,29 @@ pub fn router<D: Decide + 'static>(decide: Arc<D>, rules: Arc<ReloadableRules>) 
         };
         router.route(endpoint.path(), post(handle))
     })
+}
+
+/// The text of a body, once `memory` has room to parse it.
+async fn read_within<M: RequestMemory>(mut body: Body, memory: &M) -> Result<Vec<u8>, DecisionError> {
+    let refused = |status: Status| DecisionError::from_status(&status);
+    let deadline = Instant::now() + limits::MESSAGE_TIMEOUT;
+    let mut text = Vec::new();
+    loop {
+        let frame = timeout_at(deadline, poll_fn(|context| Pin::new(&mut body).poll_frame(context))).await;
+        let frame = frame.map_err(|_| DecisionError::unavailable("the rest of the request did not arrive in time"))?;
+        let Some(frame) = frame else { break };
+        let frame = frame.map_err(|_| DecisionError::new(Cause::Malformed, "the body is incomplete"))?;
+        let Ok(data) = frame.into_data() else { continue };
+        if text.len() + data.len() > limits::MESSAGE_BYTES {
+            return Err(refused(too_long(limits::MESSAGE_BYTES)));
+        }
+        memory.hold(text.len() + data.len()).map_err(refused)?;
+        text.extend_from_slice(&data);
+    }
+    if let Some(bytes) = memory_claim(&text, memory.limit())? {
+        memory.reserve(bytes).await.map_err(refused)?;
+    }
+    Ok(text)
 }
 
 /// The path of the description of a host's endpoints. For endpoints under a path, that path is appended.

@@ -4,11 +4,12 @@
 use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, ObjectId, RelationName, SubjectRef};
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
+use super::query::{Values, check_context, object, object_type, permission};
 use super::reply::{Refusal, Reply};
-use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
-use crate::check_messages::{context_bytes, limit_contexts};
+use super::request::{Actions, Fields, Paging};
+use crate::check_messages::limit_contexts;
 use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QueryContext};
 use crate::id_encoding::IdEncoding;
 
@@ -43,7 +44,7 @@ struct FoundAction {
 pub(super) async fn subjects<D: Decide>(
     decide: &D,
     actions: &Actions,
-    fields: &Fields,
+    fields: Fields<'_>,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.kind("subject")?;
@@ -56,24 +57,24 @@ pub(super) async fn subjects<D: Decide>(
         let query = SubjectQuery {
             resource: object(actions.ids(language), &resource)?,
             permission: permission(language, actions, &action)?,
-            subject_type: object_type(language, &subject.kind)?,
+            subject_type: object_type(language, subject.kind)?,
             subject_relation: None,
         };
-        let of = [&subject.properties, &resource.properties, &action.properties];
-        Ok::<_, DecisionError>((query, check_context(language, of, context)?))
+        let of = [subject.properties, resource.properties, action.properties];
+        Ok::<_, DecisionError>((query, check_context(language, of, context)?.context))
     };
     let found = match query() {
         Ok((query, context)) => decide.subjects(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
-    entities(actions.ids(language), &subject.kind, found)
+    entities(actions.ids(language), subject.kind, found)
 }
 
 /// `/access/v1/search/resource`.
 pub(super) async fn resources<D: Decide>(
     decide: &D,
     actions: &Actions,
-    fields: &Fields,
+    fields: Fields<'_>,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.entity("subject")?;
@@ -84,25 +85,25 @@ pub(super) async fn resources<D: Decide>(
     let page = page(fields.paging()?);
     let query = || {
         let query = ResourceQuery {
-            resource_type: object_type(language, &resource.kind)?,
+            resource_type: object_type(language, resource.kind)?,
             permission: permission(language, actions, &action)?,
             subject: SubjectRef::direct(object(actions.ids(language), &subject)?),
         };
-        let of = [&subject.properties, &resource.properties, &action.properties];
-        Ok::<_, DecisionError>((query, check_context(language, of, context)?))
+        let of = [subject.properties, resource.properties, action.properties];
+        Ok::<_, DecisionError>((query, check_context(language, of, context)?.context))
     };
     let found = match query() {
         Ok((query, context)) => decide.resources(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
-    entities(actions.ids(language), &resource.kind, found)
+    entities(actions.ids(language), resource.kind, found)
 }
 
 /// `/access/v1/search/action`: checks each permission of the resource's type, all in one state.
 pub(super) async fn actions<D: Decide>(
     decide: &D,
     actions: &Actions,
-    fields: &Fields,
+    fields: Fields<'_>,
     asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.entity("subject")?;
@@ -113,12 +114,13 @@ pub(super) async fn actions<D: Decide>(
     let found = async {
         let subject_ref = SubjectRef::direct(object(actions.ids(language), &subject)?);
         let resource_ref = object(actions.ids(language), &resource)?;
-        let context = check_context(language, [&subject.properties, &resource.properties, &Map::new()], context)?;
+        let of = [subject.properties, resource.properties, Fields::default()];
+        let Values { context, bytes } = check_context(language, of, context)?;
         let mut permissions = decide.permissions(&resource_ref.object_type, asking).await?;
         // Nodes and edges know them in different orders.
         permissions.sort_unstable();
         permissions.dedup();
-        limit_contexts(context_bytes(&context).saturating_mul(permissions.len()))?;
+        limit_contexts(bytes.saturating_mul(permissions.len()))?;
         let query = |permission: &RelationName| CheckItem {
             resource: resource_ref.clone(),
             permission: permission.clone(),

@@ -1,7 +1,7 @@
 //! Tests the AuthZEN endpoints as clients use them, with a stub of `Decide` that has fixed answers.
 
 use http::StatusCode;
-use quorate_core::model::limits;
+use quorate_core::model::{Language, limits};
 use serde_json::{Value, json};
 
 use super::*;
@@ -77,9 +77,9 @@ async fn names_and_ids_are_not_encoded_for_openfga_stores() {
     let mut body = alice_views("1");
     body["subject"]["properties"] = json!({ "team": "red", "floor": 2 });
     body["context"] = json!({ "subject_floor": 3 });
-    let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
+    let (fields, actions) = (Fields::of(body.as_object().expect("an object")), Actions::default());
     let language = quorate_core::model::Language::Openfga;
-    let item = request::query(language, &Actions::default(), &fields).expect("valid");
+    let (item, _) = query::Terms::new(language, &actions, fields).query(Fields::default()).expect("valid");
     let context: Value = serde_json::from_str(&item.context.to_json_text()).expect("JSON");
     assert_eq!((&context["subject_team"], &context["subject_floor"]), (&json!("red"), &json!(3)));
 }
@@ -209,10 +209,9 @@ async fn batch_evaluations_inherit_top_level_fields_and_stop_as_requested() {
 
 #[tokio::test]
 async fn a_context_that_is_too_large_denies_one_query_only() {
-    let decide =
-        FixedDecider { context_bytes: 100, ..FixedDecider::allowing(&["record:1#view@user:alice=40example=2Ecom"]) };
+    let decide = FixedDecider::allowing(&["record:1#view@user:alice=40example=2Ecom"]);
     let mut body = alice_views("1");
-    body["evaluations"] = json!([{}, { "context": { "note": "x".repeat(100) } }, {}]);
+    body["evaluations"] = json!([{}, { "context": { "note": "x".repeat(limits::REQUEST_CONTEXT_BYTES / 2) } }, {}]);
     let answer = answered(&decide, Endpoint::Evaluations, &body).await;
     let decisions = [0_usize, 1, 2].map(|at| answer["evaluations"][at]["decision"].clone());
     assert_eq!(decisions, [json!(true), json!(false), json!(true)], "{answer}");
@@ -262,15 +261,46 @@ async fn conditions_find_the_properties_and_the_context_by_its_own_names_too() {
     let mut body = alice_views("1");
     body["resource"]["properties"] = json!({ "status": "open" });
     body["context"] = json!({ "hour": 7, "subject": "not this" });
-    let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
-    let item = request::query(quorate_core::model::Language::Spicedb, &Actions::default(), &fields)
-        .expect("it names what may exist");
+    let actions = Actions::default();
+    let terms = query::Terms::new(Language::Spicedb, &actions, Fields::of(body.as_object().expect("an object")));
+    let (item, _) = terms.query(Fields::default()).expect("it names what may exist");
     let expected = json!({
         "subject": {}, "action": {}, "resource": { "status": "open" },
         "context": { "hour": 7, "subject": "not this" }, "hour": 7,
     });
     let context: Value = serde_json::from_str(&item.context.to_json_text()).expect("JSON");
     assert_eq!(context, expected);
+}
+
+#[test]
+fn evaluations_share_the_values_of_the_request_and_keep_their_own() {
+    let mut body = alice_views("1");
+    body["subject"]["properties"] = json!({ "groups": ["a", "b"], "team": "x" });
+    body["context"] = json!({ "subject_team": "y" });
+    let actions = Actions::default();
+    let terms = query::Terms::new(Language::Openfga, &actions, Fields::of(body.as_object().expect("an object")));
+    let [open, closed] = ["open", "closed"].map(|status| {
+        let own = json!({ "resource": { "type": "record", "id": "2", "properties": { "status": status } } });
+        let (item, _) = terms.query(Fields::of(own.as_object().expect("an object"))).expect("valid");
+        assert_eq!(item.context.get("resource_status"), Some(&json!(status)));
+        assert_eq!(item.context.get("subject_team"), Some(&json!("y")), "the context wins");
+        item.context
+    });
+    for name in ["subject", "subject_groups", "context"] {
+        assert!(std::ptr::eq(open.get(name).expect(name), closed.get(name).expect(name)), "{name} is copied");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_can_be_ended_before_all_its_evaluations_are_converted() {
+    let decide = FixedDecider::default();
+    let mut body = alice_views("1");
+    body["evaluations"] = json!(vec![json!({}); limits::CHECKS_PER_BULK]);
+    tokio::select! {
+        biased;
+        _ = answered(&decide, Endpoint::Evaluations, &body) => panic!("the batch kept its thread to the end"),
+        () = std::future::ready(()) => assert!(decide.asked.lock().is_empty()),
+    }
 }
 
 #[tokio::test]

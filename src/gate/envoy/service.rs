@@ -87,7 +87,7 @@ impl<D: Decide + 'static> UnaryService<CheckRequest> for ExtAuthz<D> {
         Box::pin(async move {
             let http = request.into_inner().attributes.and_then(|attributes| attributes.request?.http);
             let http = http.ok_or_else(|| Status::invalid_argument("the request is not an HTTP request"))?;
-            let headers = headers(&http);
+            let headers = headers(&http)?;
             let host = Some(http.host.as_str()).filter(|host| !host.is_empty());
             let original = OriginalRequest { method: &http.method, target: &http.path, host, headers: &headers };
             let decision = gate.decide(&original).await;
@@ -97,7 +97,7 @@ impl<D: Decide + 'static> UnaryService<CheckRequest> for ExtAuthz<D> {
 }
 
 /// The headers of the request. Skips HTTP/2's pseudo-headers, which begin with a colon.
-fn headers(http: &HttpRequest) -> HeaderMap {
+fn headers(http: &HttpRequest) -> Result<HeaderMap, Status> {
     let plain = http.headers.iter().map(|(name, value)| (name, value.as_bytes()));
     let raw = http.header_map.iter().flat_map(|map| &map.headers);
     let raw = raw.map(|header| {
@@ -107,10 +107,11 @@ fn headers(http: &HttpRequest) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in plain.chain(raw) {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value)) {
-            headers.append(name, value);
+            let full = |_| Status::invalid_argument("the request has too many different headers");
+            headers.try_append(name, value).map_err(full)?;
         }
     }
-    headers
+    Ok(headers)
 }
 
 // The response to Envoy.

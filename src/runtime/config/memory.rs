@@ -1,12 +1,12 @@
 //! The sections `[cache]` and `[store]` of a node's configuration: the memory for caches and for RocksDB, and the
 //! settings for the database's disk.
 
-use std::path::Path;
+use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, fs};
 
+pub use quorate_io::process_memory::buffer_size;
+use quorate_io::process_memory::{self, AMPLE_MIB, machine_memory, shrunk, usable, usable_at_start, usable_with};
 use serde::{Deserialize, Serialize};
 
 use super::section::section;
@@ -38,8 +38,6 @@ const MAX_PERCENT: u8 = 80;
 
 /// What a small node needs under load, without any copies of data.
 const WORKING_BYTES: u64 = 192 << 20;
-/// From this much memory on, nothing is made smaller.
-const AMPLE_MIB: u64 = 1_024;
 /// Each CPU brings five or six threads, and each busy thread keeps a heap of its own.
 const MIB_PER_CPU: u64 = 32;
 
@@ -99,15 +97,9 @@ impl From<MemorySize> for String {
     }
 }
 
-/// The assumed memory if the system does not report it.
-const UNKNOWN: u64 = 1 << 30;
-
-/// The value of `limits.memory_mib`. Like the limit of a control group, it is a property of the whole process.
-static STATED_MIB: AtomicU64 = AtomicU64::new(0);
-
 /// Makes the budgets of this process follow `limits.memory_mib`. Must be called before any budget is computed.
 pub fn limit_memory(mib: u64) {
-    STATED_MIB.store(mib, Ordering::Relaxed);
+    process_memory::state(mib);
     let memory_mib = usable() >> 20;
     if mib == 0 && Some(usable()) == machine_memory() && variable("KUBERNETES_SERVICE_HOST").is_some() {
         log_warn!(
@@ -120,86 +112,22 @@ pub fn limit_memory(mib: u64) {
     }
 }
 
-fn usable() -> u64 {
-    usable_with(STATED_MIB.load(Ordering::Relaxed))
-}
-
-/// The least of the machine's memory, the limit of the process's control groups, and `stated_mib` unless that is 0.
-fn usable_with(stated_mib: u64) -> u64 {
-    let stated = (stated_mib > 0).then(|| stated_mib.saturating_mul(1 << 20));
-    let limit = group_limit(&read(Path::new("/proc/self/cgroup")), Path::new("/sys/fs/cgroup"));
-    [stated, limit, machine_memory()].into_iter().flatten().min().unwrap_or(UNKNOWN)
-}
-
-fn machine_memory() -> Option<u64> {
-    read(Path::new("/proc/meminfo")).lines().find_map(|line| {
-        let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
-        kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
-    })
-}
-
-/// The memory of the process in MiB, as far as that is known before flags and files are read.
-fn usable_mib_at_start() -> u64 {
-    let stated = std::env::var("QUORATE_MEMORY_MIB").ok().and_then(|mib| mib.parse().ok());
-    usable_with(stated.unwrap_or(0)) >> 20
-}
-
 /// Whether the process has less than 1 GiB of memory, as far as that is known before flags and files are read.
 pub(crate) fn is_memory_scarce() -> bool {
-    usable_mib_at_start() < AMPLE_MIB
+    usable_at_start() >> 20 < AMPLE_MIB
 }
 
 /// The number of CPUs that sizes threads and queues: those of the process, but no more than its memory can feed. For example,
 /// a container of 256 MiB on a machine with 64 CPUs counts 8.
 pub fn usable_cpus() -> usize {
     static CPUS: LazyLock<usize> = LazyLock::new(|| {
-        cpus_within(std::thread::available_parallelism().map_or(1, usize::from), usable_mib_at_start())
+        cpus_within(std::thread::available_parallelism().map_or(1, usize::from), usable_at_start() >> 20)
     });
     *CPUS
 }
 
 fn cpus_within(cpus: usize, memory_mib: u64) -> usize {
     usize::try_from(memory_mib / MIB_PER_CPU).map_or(cpus, |fed| cpus.min(fed)).max(1)
-}
-
-/// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
-/// in proportion, down to a sixteenth.
-pub fn buffer_size(full: usize) -> usize {
-    shrunk(full, usable())
-}
-
-fn shrunk(full: usize, usable_bytes: u64) -> usize {
-    let mib = (usable_bytes >> 20).clamp(AMPLE_MIB / 16, AMPLE_MIB);
-    usize::try_from(full as u64 * mib / AMPLE_MIB).unwrap_or(full)
-}
-
-fn read(path: &Path) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-/// The lowest memory limit of control groups below `root`: `0::/name` in version 2, `4:memory:/name` in version 1.
-fn group_limit(groups: &str, root: &Path) -> Option<u64> {
-    let limits = groups.lines().filter_map(|line| {
-        let (controller, name) = line.split_once(':')?.1.split_once(":/")?;
-        let (directory, files) = match controller {
-            "" => (root.join(name), [("memory.max", ""), ("memory.high", "")]),
-            // The second has the limit of parents that a container cannot see.
-            "memory" => (
-                root.join("memory").join(name),
-                [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit")],
-            ),
-            _ => return None,
-        };
-        let number = |path: &Path, label: &str| {
-            read(path).lines().find_map(|line| line.strip_prefix(label)?.trim().parse::<u64>().ok())
-        };
-        directory
-            .ancestors()
-            .flat_map(|directory| files.map(|(file, label)| number(&directory.join(file), label)))
-            .flatten()
-            .min()
-    });
-    limits.min()
 }
 
 section! {
@@ -311,28 +239,6 @@ mod tests {
             [1, 1, 8, 32, 63, 64, 64]
         );
         assert_eq!([1, 2, 8].map(|cpus| cpus_within(cpus, 256)), [1, 2, 8]);
-    }
-
-    #[test]
-    fn both_versions_of_control_groups_limit_the_memory() {
-        let root = tempfile::tempdir().unwrap();
-        let write = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
-        write("outer/memory.max", "4096\n");
-        write("outer/inner/memory.max", "max\n");
-        // In a container, only the root of its own group may be visible.
-        write("memory/memory.limit_in_bytes", "8192\n");
-        let limit = |groups: &str| group_limit(groups, root.path());
-        assert_eq!(limit("0::/outer/inner\n"), Some(4096));
-        assert_eq!(limit("5:cpu,cpuacct:/docker/a\n4:memory:/docker/a\n0::/none\n"), Some(8192));
-        assert_eq!(limit("0::/none\n"), None);
-        assert_eq!(limit(""), None);
-        write("outer/memory.high", "2048\n");
-        write("memory/memory.stat", "cache 1\nhierarchical_memory_limit 1024\n");
-        assert_eq!([limit("0::/outer/inner\n"), limit("4:memory:/docker/a\n")], [Some(2048), Some(1024)]);
     }
 
     #[test]

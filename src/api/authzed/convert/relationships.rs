@@ -101,7 +101,8 @@ pub(in crate::authzed) fn to_import(
         Ok(message) => message.relationships.into_iter().map(|tuple| to_tuple(language, Some(tuple))).collect(),
         Err(status) => {
             let code = match status.code() {
-                Code::OutOfRange | Code::ResourceExhausted | Code::InvalidArgument => ErrorCode::InvalidArgument,
+                Code::OutOfRange | Code::InvalidArgument => ErrorCode::InvalidArgument,
+                Code::ResourceExhausted => ErrorCode::ResourceExhausted,
                 // The client has probably disconnected.
                 _ => ErrorCode::Unavailable,
             };

@@ -8,7 +8,7 @@ use quorate_core::model::{Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
 use quorate_gate::{
     Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QueryContext,
-    bulk_check_request, check_request, limit_context,
+    bulk_check_request, check_request,
 };
 use quorate_runtime::sharing::Client;
 use quorate_service::{CheckItem, ResourceQuery, SubjectQuery};
@@ -21,8 +21,10 @@ use tonic::{Request, Status};
 use super::model::NamedModel;
 use crate::audit::PeerAddress;
 use crate::auth::{Admission, RequireKey};
+use crate::deadline::{Arrival, arrival};
 use crate::gateway::dispatch::{Services, metadata};
 use crate::methods::Method;
+use crate::shared_checks::SharedChecks;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 
 /// The calls that answer queries.
@@ -128,6 +130,7 @@ impl GrpcBackend {
         required.add_to(request.metadata_mut());
         request.extensions_mut().insert(called);
         request.extensions_mut().insert(permit);
+        request.extensions_mut().insert(Arrival(arrival(&self.extensions)));
         // The services cannot see the client's connection.
         if let Some(peer) = self.extensions.get::<PeerAddress>() {
             request.extensions_mut().insert(*peer);
@@ -139,10 +142,6 @@ impl GrpcBackend {
 impl Decide for GrpcBackend {
     fn language(&self) -> Language {
         self.language
-    }
-
-    fn fits(&self, given: &CaveatContext) -> Result<(), DecisionError> {
-        Ok(limit_context(given)?)
     }
 
     async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {
@@ -162,8 +161,9 @@ impl Decide for GrpcBackend {
         if let Some(model) = &self.model {
             return model.check_all(self, queries, asking).await;
         }
-        let message = bulk_check_request(&queries, self.consistency(&asking.freshness));
-        let request = self.request(CHECKS, message)?;
+        let message = bulk_check_request(&[], self.consistency(&asking.freshness));
+        let mut request = self.request(CHECKS, message)?;
+        request.extensions_mut().insert(SharedChecks(queries.into()));
         let answer = self
             .permissions()
             .check_bulk_permissions(request)

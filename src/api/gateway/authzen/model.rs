@@ -2,7 +2,6 @@
 //! These queries go to the gRPC service of OpenFGA's protocol, the only one whose requests can name a model.
 
 use http::HeaderMap;
-use quorate_convert::from_context;
 use quorate_core::model::{Decision, RelationName, StoreUlid, TypeName};
 use quorate_gate::{Answers, Cause, DecisionError, QueryContext};
 use quorate_service::CheckItem;
@@ -17,6 +16,7 @@ use quorate_wire::openfga::v1::{
 
 use super::backend::GrpcBackend;
 use crate::openfga::MODEL;
+use crate::shared_checks::SharedChecks;
 
 /// The calls that answer such queries.
 pub(super) const CHECKS: &str = "/openfga.v1.OpenFGAService/BatchCheck";
@@ -56,14 +56,14 @@ impl NamedModel {
         asking: &QueryContext<'_>,
     ) -> Result<Answers, DecisionError> {
         let count = queries.len();
-        let check = |(at, query): (usize, CheckItem)| BatchCheckItem {
+        let check = |(at, query): (usize, &CheckItem)| BatchCheckItem {
             tuple_key: Some(CheckRequestTupleKey {
                 user: query.subject.to_string(),
                 relation: query.permission.to_string(),
                 object: query.resource.to_string(),
             }),
             contextual_tuples: None,
-            context: (!query.context.is_empty()).then(|| from_context(&query.context)),
+            context: None,
             correlation_id: at.to_string(),
         };
         // A zookie is passed on as a header.
@@ -76,11 +76,12 @@ impl NamedModel {
         };
         let message = BatchCheckRequest {
             store_id: self.store.to_string(),
-            checks: queries.into_iter().enumerate().map(check).collect(),
+            checks: queries.iter().enumerate().map(check).collect(),
             authorization_model_id: self.id.clone(),
             consistency: consistency.into(),
         };
-        let request = backend.request(CHECKS, message)?;
+        let mut request = backend.request(CHECKS, message)?;
+        request.extensions_mut().insert(SharedChecks(queries.into()));
         let answer =
             backend.openfga().batch_check(request).await.map_err(|status| DecisionError::from_status(&status))?;
         let zookie = answer

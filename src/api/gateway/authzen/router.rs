@@ -1,6 +1,8 @@
 //! The HTTP routes of AuthZEN. The protocol's own paths use the store that the API key or `quorate-store` names. The
 //! same paths exist under `/stores/{store}`, for clients that can only be given a URL.
 
+use std::time::Instant;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
@@ -8,9 +10,9 @@ use axum::routing::post;
 use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
-use quorate_core::model::IdEscaping;
+use quorate_core::model::{IdEscaping, limits};
 use quorate_gate::DecisionError;
-use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
+use quorate_gate::authzen::{Actions, Endpoint, answer, memory_claim, refuse};
 use quorate_runtime::security::ConnectionHandle;
 use quorate_wire::metadata;
 use tonic::Status;
@@ -19,10 +21,11 @@ use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS};
 use super::model;
 use crate::audit::PeerAddress;
 use crate::auth::RequireKey;
+use crate::deadline::{Arrival, deadline};
 use crate::gateway::body::whole;
 use crate::gateway::dispatch::{Services, metadata};
 use crate::headers::refuse_past;
-use crate::quotas::MemoryBudget;
+use crate::quotas::{DecodedBudget, MemoryBudget};
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 use crate::store_selector::LanguageLookup;
 
@@ -33,6 +36,8 @@ struct AuthZen {
     key: RequireKey,
     languages: LanguageLookup,
     memory: MemoryBudget,
+    /// Not the budget of gRPC: a request holds its claim while its calls wait for theirs.
+    parsed: DecodedBudget,
     actions: Actions,
 }
 
@@ -46,8 +51,14 @@ pub(in crate::gateway) fn add(
     id_escaping: IdEscaping,
 ) -> Router {
     let actions = Actions::default().with_id_escaping(id_escaping);
-    let authzen =
-        AuthZen { services: services.clone(), key: key.clone(), languages, memory: MemoryBudget::default(), actions };
+    let authzen = AuthZen {
+        services: services.clone(),
+        key: key.clone(),
+        languages,
+        memory: MemoryBudget::default(),
+        parsed: DecodedBudget::new(),
+        actions,
+    };
     Endpoint::ALL.into_iter().fold(router, |router, endpoint| {
         let here = authzen.clone();
         let there = authzen.clone();
@@ -64,6 +75,7 @@ pub(in crate::gateway) fn add(
 impl AuthZen {
     async fn answer(self, endpoint: Endpoint, store: Option<String>, request: Request<Body>) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(Arrival(Instant::now()));
         let id = choose_id(&parts.headers);
         // A client that sent an id gets the same one back, even if the log has another id for the request.
         parts.headers.entry(REQUEST_ID).or_insert_with(|| id.clone());
@@ -73,11 +85,8 @@ impl AuthZen {
         self.key.await_issuer(&parts.headers).await;
         let mut refused = match self.begin(endpoint, store, &parts, id) {
             Ok(asker) => match whole(body, &self.memory.of(&asker.client)).await {
-                Ok((text, _share)) => match asker.in_language(&self.languages).await {
-                    Ok(asker) => {
-                        let answer = answer(&asker, &self.actions, endpoint, &parts.headers, &text).await;
-                        return answer.map(Body::from);
-                    }
+                Ok((text, _share)) => match self.answer_body(asker, endpoint, &parts, &text).await {
+                    Ok(answer) => return answer.map(Body::from),
                     Err(why) => refuse(why).map(Body::from),
                 },
                 Err(status) => refusal(&status),
@@ -86,6 +95,30 @@ impl AuthZen {
         };
         refused.headers_mut().extend(parts.headers.remove(REQUEST_ID).map(|id| (REQUEST_ID, id)));
         refused
+    }
+
+    /// Answers once there is memory to parse the body.
+    async fn answer_body(
+        &self,
+        asker: GrpcBackend,
+        endpoint: Endpoint,
+        parts: &Parts,
+        text: &[u8],
+    ) -> Result<Response<String>, DecisionError> {
+        let _claim = match memory_claim(text, self.parsed.limit())? {
+            Some(bytes) => {
+                let deadline = deadline(&parts.headers, &parts.extensions, limits::REQUEST_MEMORY_WAIT);
+                let claim = self.parsed.reserve(
+                    asker.client.clone(),
+                    bytes,
+                    deadline.saturating_duration_since(Instant::now()),
+                );
+                Some(claim.await.map_err(|status| DecisionError::from_status(&status))?)
+            }
+            None => None,
+        };
+        let asker = asker.in_language(&self.languages).await?;
+        Ok(answer(&asker, &self.actions, endpoint, &parts.headers, text).await)
     }
 
     /// Begins a request, if its key may make the first call needed for the answer.
