@@ -234,9 +234,12 @@ async fn a_store_moves_with_its_ids_and_is_followed() {
         let tuples = read["tuples"].as_array().expect("a list").iter();
         tuples.map(|tuple| (tuple["key"]["user"].clone(), tuple["timestamp"].clone())).collect::<Vec<_>>()
     };
+    let state = tempfile::TempDir::new().unwrap();
     let moved = async || {
         let sides = ["--from", &old.address, "--from-key", KEY, "--endpoint", &new.address, "--key", KEY, "--json"];
-        let ran = run(&[&["migrate", "from-openfga"], &sides[..]].concat(), SOON).await;
+        let ran =
+            run(&[&["migrate", "from-openfga", "--state", state.path().to_str().unwrap()], &sides[..]].concat(), SOON)
+                .await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
         ran.json()["stores"][0].clone()
     };

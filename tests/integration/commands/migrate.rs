@@ -278,10 +278,11 @@ async fn a_read_only_target_refuses_the_writes_of_openfga_too() {
     };
     let store = done(run_at(&source, 0, &["store", "create", "acme", "--language", "openfga"]).await).trim().to_owned();
     done(run_at(&source, 0, &["schema", "write", path(&model), "--store", &store]).await);
-    done(migrate(&source, &here, &["from-openfga"]).await);
+    let from_openfga = ["from-openfga", "--state", path(home.path())];
+    done(migrate(&source, &here, &from_openfga).await);
     done(run_at(&here, 0, &["store", "read-only", &store]).await);
     done(run_at(&source, 0, &["relationship", "touch", "doc:1#viewer@user:tom", "--store", &store]).await);
-    done(migrate(&source, &here, &["from-openfga"]).await);
+    done(migrate(&source, &here, &from_openfga).await);
 
     let post = |call: &str, body: &Value| {
         http(&here.nodes[0].gateway_address(), KEY, &format!("/stores/{store}/{call}"), body)

@@ -392,7 +392,8 @@ async fn a_store_of_openfga_moves_with_its_suspensions() {
     ] {
         source.done(&format!("{line} --store {id}")).await;
     }
-    let copy = format!("migrate from-openfga --only {id} --from {} --from-key {KEY}", source.address());
+    let state = target.path("state");
+    let copy = format!("migrate from-openfga --state {state} --only {id} --from {} --from-key {KEY}", source.address());
     let tom = format!("doc:1 viewer user:tom --store {id}");
     target.done(&copy).await;
     assert!(!target.allows(&tom).await && target.allows(&format!("doc:1 viewer user:ada --store {id}")).await);
@@ -469,7 +470,8 @@ async fn a_migration_follows_new_models_and_names_the_copy_of_a_deleted_store() 
     let write = |name: &str| format!("schema write {} --store {id}", source.path(name));
     source.done(&write("now.fga")).await;
     source.done(&format!("relationship touch doc:1#viewer@user:tom doc:1#banned@user:tom --store {id}")).await;
-    let copy = format!("migrate from-openfga --from {} --from-key {KEY}", source.address());
+    let state = target.path("state");
+    let copy = format!("migrate from-openfga --state {state} --from {} --from-key {KEY}", source.address());
     let left_behind = "not copied: the history\n\
                        not copied: idempotency keys: a write that is retried at the copy runs again\n\
                        not copied: relationship counters, if the store has any\n";

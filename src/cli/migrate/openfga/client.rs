@@ -6,19 +6,22 @@ use prost_types::Timestamp;
 use quorate_cli_common::call_error::{CallError, CallKind};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, OpenfgaClient, with_grpc_code};
 use quorate_cli_common::failure::Failure;
-use quorate_core::model::limits;
+use quorate_convert::Zookie;
+use quorate_core::model::{Lineage, limits};
 use quorate_wire::metadata;
 use quorate_wire::openfga::v1::{
     Assertion, AuthorizationModel, ConsistencyPreference, CreateStoreRequest, ListStoresRequest, ReadAssertionsRequest,
     ReadAuthorizationModelsRequest, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadResponse, Store,
     WriteAssertionsRequest, WriteAuthorizationModelRequest, WriteRequest,
 };
+use quorate_wire::quorate::v1::GetStoreRequest;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request, Response, Status};
 
 use crate::openfga::TargetArgs;
-use crate::retry_budget::RetryBudget;
+use crate::retry_budget::{RetryBudget, retry};
 use crate::source::SourceArgs;
+use crate::store_state::latest_zookie;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum page size of the protocol.
@@ -64,6 +67,23 @@ impl OpenfgaEndpoint {
     /// The connection, for the calls about one store that only Quorate has.
     pub(super) fn in_store(&self, store: &str) -> Connection {
         self.calls.in_store(store)
+    }
+
+    /// For a cluster: its lineage, and whether only a migration can change `store`.
+    pub(super) async fn lineage_and_is_read_only(&self, store: &str) -> Result<(Lineage, bool), Failure> {
+        let calls = self.in_store(store);
+        let zookie = Zookie::decode(&latest_zookie(&calls).await?);
+        let zookie = zookie.map_err(|_| Failure::new("the destination is not a node of Quorate"))?;
+        let found = retry(&calls, self.retry_timeout, async |node| node.stores().get_store(GetStoreRequest {}).await);
+        Ok((zookie.lineage, found.await?.store.is_some_and(|store| store.only_writer.is_some())))
+    }
+
+    /// Whether a store has tuples, or had some as far back as its changes are known.
+    pub(super) async fn is_in_use(&self, store: &str) -> Result<bool, Failure> {
+        if !self.read(store, String::new()).await?.tuples.is_empty() {
+            return Ok(true);
+        }
+        Ok(!self.changes(store, String::new(), None).await?.changes.is_empty())
     }
 
     /// Makes the first call. If nobody answers it, the address is more likely wrong than the server away, so this does not
@@ -255,12 +275,12 @@ impl OpenfgaEndpoint {
         &self,
         store: &str,
         token: String,
-        start: Timestamp,
+        start: Option<Timestamp>,
     ) -> Result<ReadChangesResponse, Failure> {
         let request = &ReadChangesRequest {
             store_id: store.to_owned(),
             page_size: Some(PAGE),
-            start_time: token.is_empty().then_some(start),
+            start_time: start.filter(|_| token.is_empty()),
             continuation_token: token,
             r#type: String::new(),
         };

@@ -1,15 +1,16 @@
 //! `quorate migrate from-openfga` and `to-openfga`: copies stores with their models and tuples, then the changes since,
 //! until both sides are equal.
 //!
-//! Both sides are accessed through `openfga.v1`. Existing copies are found again, and data that the source no longer
-//! has is deleted, so an interrupted run can simply be repeated. `id_map` maps the ids of the source to those of the
-//! copies.
+//! Both sides are accessed through `openfga.v1`, and `id_map` maps the ids of the source to those of the copies. Applications
+//! may write to the copies in a cluster, so `from-openfga` continues from its saved `progress`, and only reports differences.
+//! The other copies have no writer but this command, and are repaired by each run.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use client::OpenfgaEndpoint;
 use id_map::IdMap;
+use progress::ProgressArgs;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, parse_endpoint};
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
@@ -26,6 +27,7 @@ use super::source::SourceArgs;
 
 mod client;
 mod id_map;
+mod progress;
 mod store_copy;
 pub(super) mod store_move;
 
@@ -36,7 +38,9 @@ Examples:
 
 Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read, at its gRPC address. Stores and models \
 keep their ids, so clients need only the new address and a key. Without --follow, the command ends once both sides \
-are equal. After any interruption, repeat the command. docs/start/from-openfga.md describes a whole migration.";
+are equal. After any interruption, repeat the command with the same --state: it applies only the source's later changes, and \
+fails if somebody else has changed a copy. Without that progress, it refuses a store that is in use, unless the store is read-only. \
+docs/start/from-openfga.md describes a whole migration.";
 
 /// The time between two requests to a source without new changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,6 +54,8 @@ pub(super) struct FromOpenfgaArgs {
     source: SourceArgs,
     #[command(flatten)]
     moved: CopyArgs,
+    #[command(flatten)]
+    progress: ProgressArgs,
 }
 
 /// What is moved, and for how long; the same in both directions.
@@ -71,7 +77,7 @@ pub(super) struct CopyArgs {
 pub(super) async fn run(connection: &ConnectionArgs, args: FromOpenfgaArgs) -> Result<Exit, Failure> {
     let source = OpenfgaEndpoint::source(&args.source, args.moved.patience)?;
     let destination = OpenfgaEndpoint::cluster(connection, args.moved.patience)?;
-    move_stores(&source, &destination, IdMap::Same, &args.moved, connection.json).await
+    move_stores(&source, &destination, IdMap::Same, &args.moved, Some(&args.progress), connection.json).await
 }
 
 async fn move_stores(
@@ -79,10 +85,11 @@ async fn move_stores(
     destination: &OpenfgaEndpoint,
     mut ids: IdMap,
     args: &CopyArgs,
+    saved: Option<&ProgressArgs>,
     as_json: bool,
 ) -> Result<Exit, Failure> {
     let mut interrupt = Interrupt::listen()?;
-    let migrated = interrupt.unless_interrupted(migrate(source, destination, &mut ids, args)).await;
+    let migrated = interrupt.unless_interrupted(migrate(source, destination, &mut ids, args, saved)).await;
     let stopped = || {
         let left = "repeat the command to continue: what was copied is found again";
         Failure::with_exit(interrupt.exit(), "stopped before both sides were equal").hint(left)
@@ -119,6 +126,7 @@ async fn migrate(
     destination: &OpenfgaEndpoint,
     ids: &mut IdMap,
     args: &CopyArgs,
+    saved: Option<&ProgressArgs>,
 ) -> Result<(Vec<StoreCopy>, Vec<Store>), Failure> {
     source.probe().await?;
     destination.probe().await?;
@@ -138,7 +146,7 @@ async fn migrate(
     stores.retain(|store| args.only.is_empty() || args.only.contains(&store.id));
     let mut moving = Vec::new();
     for store in stores {
-        let mut one = StoreCopy::begin(source, destination, ids, store, args).await?;
+        let mut one = StoreCopy::begin(source, destination, ids, store, args, saved).await?;
         let wanted = one.restrictions.tighten().await?;
         one.settle(source, destination, ids, args.follow, args.patience).await?;
         if let Some(wanted) = wanted {
@@ -286,5 +294,5 @@ pub(crate) async fn to_openfga(connection: &ConnectionArgs, args: ToOpenfgaArgs)
     let source = OpenfgaEndpoint::cluster(connection, args.moved.patience)?;
     let destination = OpenfgaEndpoint::target(&args.target, args.moved.patience)?;
     let ids = IdMap::open(&args.ids, &args.target.to)?;
-    move_stores(&source, &destination, ids, &args.moved, connection.json).await
+    move_stores(&source, &destination, ids, &args.moved, None, connection.json).await
 }

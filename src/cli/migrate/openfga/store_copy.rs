@@ -1,9 +1,12 @@
 //! Copies one store: its models, its tuples, and the changes since.
 //! Also compares the contents of two stores, by a hash for each tuple.
+//!
+//! Invariant: in a store that others can write to, each tuple and each change of the source is applied once, apart from those of
+//! an interrupted batch. Applied again, a grant would undo a later revocation in the copy.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::{TryStreamExt as _, stream};
 use prost_types::Timestamp;
@@ -13,18 +16,16 @@ use quorate_cli_common::output::{note, progress};
 use quorate_convert::to_json_text;
 use quorate_core::model::Language;
 use quorate_wire::openfga::v1::{
-    Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest, WriteRequestDeletes,
-    WriteRequestWrites,
+    Assertion, Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest,
+    WriteRequestDeletes, WriteRequestWrites,
 };
 
 use super::CopyArgs;
 use super::client::OpenfgaEndpoint;
 use super::id_map::{CopiedStore, IdMap};
+use super::progress::{ProgressArgs, ProgressFile, StoreProgress};
 use crate::restrictions::RestrictionCopy;
 
-/// Also read changes from this long before the copy began: clocks differ, and a source may report a write late.
-/// Repeating changes has no effect as long as they are in order.
-const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(600);
 /// The maximum number of tuples in one write.
 const PER_WRITE: usize = 100;
 /// The maximum number of changes that are processed together.
@@ -33,6 +34,10 @@ const MAX_CHANGES: usize = 1_000_000;
 const IN_FLIGHT: usize = 8;
 /// The time between two comparisons of sides that differ.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The shortest time between two saves while the tuples are copied.
+const SAVE_EVERY: Duration = Duration::from_millis(200);
+/// The number of differing tuples that a failure names for each side.
+const SHOWN: usize = 10;
 const IGNORE: &str = "ignore";
 
 /// A tuple, and when it was written at the source.
@@ -62,9 +67,11 @@ pub(super) struct StoreCopy {
     /// The position in `models` of the earlier model that last accepted tuples which the latest one refused; 0 if none
     /// did.
     earlier: AtomicUsize,
-    start: Timestamp,
-    /// The position after the last change that was applied.
-    token: String,
+    progress: StoreProgress,
+    /// Where the progress is saved; `None` if each run repairs the copy.
+    file: Option<ProgressFile>,
+    /// Whether the progress is that of an earlier run, after which others may have changed the copy.
+    is_resumed: bool,
     /// The tuples that change while both sides are compared.
     touched: Option<ChangedTuples>,
 }
@@ -86,33 +93,85 @@ impl StoreCopy {
             latest: String::new(),
             models: Vec::new(),
             earlier: AtomicUsize::new(0),
-            start: Timestamp::from(SystemTime::now() - CLOCK_SKEW_MARGIN),
-            token: String::new(),
+            progress: StoreProgress::begin(),
+            file: None,
+            is_resumed: false,
             touched: None,
         }
     }
 
-    /// Copies the data of the source, and deletes data that only the destination has.
+    /// Copies the data of the source that the `saved` progress does not include. Without such progress, also deletes data that
+    /// only the destination has.
     pub(super) async fn begin(
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
         store: Store,
         args: &CopyArgs,
+        saved: Option<&ProgressArgs>,
     ) -> Result<Self, Failure> {
         let there = destination.stores().await?;
-        let copied = match ids.copy_of(&store.id).filter(|copied| there.iter().any(|known| known.id == copied.id)) {
+        let found = ids.copy_of(&store.id).filter(|copied| there.iter().any(|known| known.id == copied.id));
+        let is_new = found.is_none();
+        let copied = match found {
             Some(copied) => copied,
             None => CopiedStore { id: destination.create_store(&store).await?, ..CopiedStore::default() },
         };
         ids.keep(&store.id, &copied)?;
         let mut moving = Self::new(source, destination, store, copied, args);
+        if let Some(saved) = saved {
+            moving.load_progress(destination, saved, is_new).await?;
+        }
         // First, so that no tuple ever counts there without them.
         moving.restrictions.tighten().await.map_err(|failure| failure.at(format_args!("store {}", moving.moved.id)))?;
         moving.copy_models(source, destination, ids).await?;
         let there = moving.copy_tuples(source, destination).await?;
-        moving.delete_others(destination, &there).await?;
+        if !moving.is_resumed {
+            moving.delete_others(destination, &there).await?;
+        }
+        moving.progress.next_page = None;
+        moving.save()?;
         Ok(moving)
+    }
+
+    /// Continues an earlier run, or begins one where that undoes nobody's writes.
+    async fn load_progress(
+        &mut self,
+        destination: &OpenfgaEndpoint,
+        args: &ProgressArgs,
+        is_new: bool,
+    ) -> Result<(), Failure> {
+        let StoreCopyResult { id, name, .. } = &self.moved;
+        let (cluster, is_read_only) = destination.lineage_and_is_read_only(&self.copied.id).await?;
+        let file = ProgressFile::new(&args.state, cluster, &self.copied.id)?;
+        if !is_new && !is_read_only {
+            // A leftover --replace has no effect on a store that was copied completely.
+            match file.read()?.filter(|saved| saved.next_page.is_none() || !args.replace) {
+                Some(saved) => (self.progress, self.is_resumed) = (saved, true),
+                None if !args.replace && destination.is_in_use(&self.copied.id).await? => {
+                    let state = args.state.display();
+                    let message = format!("the store {id} ({name}) is in use here, and {state} has no progress for it");
+                    return Err(Failure::new(message).hint(
+                        "the store was not changed; continue a migration with its --state, choose other stores with --only, \
+                         or add --replace to discard all changes that were made here",
+                    ));
+                }
+                None => {}
+            }
+        }
+        self.file = Some(file);
+        self.save()
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        self.file.as_ref().map_or(Ok(()), |file| file.save(&self.progress))
+    }
+
+    /// Completes the failure of a read at the source, whose saved token may have expired.
+    fn explain_read(&self, failure: Failure) -> Failure {
+        let Some(file) = self.file.as_ref().filter(|_| self.is_resumed) else { return failure };
+        let advice = failure.advice().map(|advice| format!("{advice}; ")).unwrap_or_default();
+        failure.hint(format!("{advice}if the source refuses the saved token: {}", file.how_to_begin_again()))
     }
 
     /// Copies missing models with their assertions. Begins with the oldest, so that the latest model is the same on
@@ -137,7 +196,9 @@ impl StoreCopy {
             }
             let there = if is_there { destination.assertions(&to, &copy).await? } else { Vec::new() };
             let assertions = source.assertions(from, &model.id).await?;
-            if assertions != there {
+            let hash = hash_of_assertions(&assertions);
+            let is_changed = self.progress.assertions.insert(model.id.clone(), hash.clone()) != Some(hash);
+            if assertions != there && (is_changed || !self.is_resumed) {
                 destination.write_assertions(&to, &copy, assertions).await?;
             }
             self.models.insert(0, copy);
@@ -153,34 +214,36 @@ impl StoreCopy {
         }
         self.moved.models = wanted.len();
         self.latest = wanted.into_iter().next().map(|model| model.id).unwrap_or_default();
-        Ok(())
+        self.save()
     }
 
+    /// Copies the pages of tuples that are still missing, and returns their tuples.
     async fn copy_tuples(
-        &mut self,
+        &self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
     ) -> Result<TupleHashes, Failure> {
-        let store = self.moved.id.clone();
         let mut all = TupleHashes::default();
         let bar = progress(None);
-        let pages = stream::try_unfold(Some(String::new()), |token| {
-            let store = store.as_str();
-            async move {
-                let Some(token) = token else { return Ok::<_, Failure>(None) };
-                let page = source.read(store, token).await?;
-                let next = Some(page.continuation_token).filter(|token| !token.is_empty());
-                let dated = |tuple: Tuple| Some((tuple.key?, tuple.timestamp));
-                let tuples: Vec<Dated> = page.tuples.into_iter().filter_map(dated).collect();
-                Ok(Some((tuples, next)))
-            }
+        let pages = stream::try_unfold(self.progress.next_page.clone(), |token| async move {
+            let Some(token) = token else { return Ok::<_, Failure>(None) };
+            let page = source.read(&self.moved.id, token).await.map_err(|failure| self.explain_read(failure))?;
+            let next = Some(page.continuation_token).filter(|token| !token.is_empty());
+            let dated = |tuple: Tuple| Some((tuple.key?, tuple.timestamp));
+            let tuples: Vec<Dated> = page.tuples.into_iter().filter_map(dated).collect();
+            Ok(Some(((tuples, next.clone()), next)))
         });
-        let writes = pages.map_ok(|tuples| async {
+        let writes = pages.map_ok(|(tuples, next_page)| async move {
             self.put(destination, tuples.clone()).await?;
-            Ok(tuples)
+            Ok((tuples, next_page))
         });
         let mut written = std::pin::pin!(writes.try_buffered(IN_FLIGHT));
-        while let Some(tuples) = written.try_next().await? {
+        let mut saved_at = Instant::now();
+        while let Some((tuples, next_page)) = written.try_next().await? {
+            if let Some(file) = self.file.as_ref().filter(|_| next_page.is_some() && saved_at.elapsed() >= SAVE_EVERY) {
+                file.save(&StoreProgress { next_page, ..self.progress.clone() })?;
+                saved_at = Instant::now();
+            }
             tuples.iter().for_each(|(tuple, _)| all.add(tuple));
             bar.set_message(format!(
                 "{}: {} tuples copied",
@@ -220,9 +283,10 @@ impl StoreCopy {
         ids: &mut IdMap,
     ) -> Result<usize, Failure> {
         let mut changes = Vec::new();
-        let mut token = self.token.clone();
+        let mut token = self.progress.changes_token.clone();
         loop {
-            let page = source.changes(&self.moved.id, token.clone(), self.start).await?;
+            let page = source.changes(&self.moved.id, token.clone(), Some(self.progress.start.into())).await;
+            let page = page.map_err(|failure| self.explain_read(failure))?;
             let is_last = page.changes.is_empty();
             changes.extend(page.changes);
             if !page.continuation_token.is_empty() {
@@ -250,7 +314,10 @@ impl StoreCopy {
         for part in writes.chunks(PER_WRITE) {
             self.put(destination, part.to_vec()).await?;
         }
-        self.token = token;
+        if token != self.progress.changes_token {
+            self.progress.changes_token = token;
+            self.save()?;
+        }
         self.moved.changes += count;
         Ok(count)
     }
@@ -266,8 +333,11 @@ impl StoreCopy {
         retry_timeout: Duration,
     ) -> Result<(), Failure> {
         let begin = Instant::now();
+        // The number of applied changes before the last comparison that found differences.
+        let mut differed_at = None;
         loop {
             self.catch_up(source, destination, ids).await?;
+            let changes = self.moved.changes;
             self.touched = goes_on.then(ChangedTuples::default);
             let there = TupleHashes::read(source, &self.moved.id).await?;
             let here = TupleHashes::read(destination, &self.copied.id).await?;
@@ -280,17 +350,48 @@ impl StoreCopy {
             if differences == 0 {
                 return Ok(());
             }
+            // The source has changed nothing that could explain them.
+            let is_lasting = differed_at.replace(changes) == Some(self.moved.changes);
+            if self.is_resumed && (is_lasting || begin.elapsed() > retry_timeout) {
+                return Err(self.report(source, destination, &there, &here, differences).await?);
+            }
             if begin.elapsed() > retry_timeout {
                 let store = &self.moved.id;
                 return Err(Failure::new(format!("{differences} tuples of store {store} still differ"))
                     .hint("repeat the command while less is written to the source"));
             }
-            note(format_args!(
-                "{}: {differences} tuples differ, since the source is in use; following",
-                self.moved.name
-            ));
+            if !self.is_resumed {
+                let name = &self.moved.name;
+                note(format_args!("{name}: {differences} tuples differ, since the source is in use; following"));
+            }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// The failure that names the differences of a resumed copy, which are not repaired.
+    async fn report(
+        &self,
+        source: &OpenfgaEndpoint,
+        destination: &OpenfgaEndpoint,
+        there: &TupleHashes,
+        here: &TupleHashes,
+        differences: usize,
+    ) -> Result<Failure, Failure> {
+        let StoreCopyResult { id, name, .. } = &self.moved;
+        let only_there = here.first_missing(source, id).await?;
+        let only_here = there.first_missing(destination, &self.copied.id).await?;
+        let mut failure =
+            Failure::new(format!("{differences} tuples of store {id} ({name}) differ, and were not repaired"));
+        for (side, tuples) in [("only at the source", &only_there), ("only here", &only_here)] {
+            if !tuples.is_empty() {
+                failure = failure.and(format_args!("{side}, for example: {}", tuples.join(", ")));
+            }
+        }
+        let again = self.file.as_ref().map(ProgressFile::how_to_begin_again).unwrap_or_default();
+        Ok(failure.with("only_at_source", only_there).with("only_at_target", only_here).hint(format!(
+            "if applications write to this store here, its migration is over: choose other stores with --only; if the source \
+             reports changes late, repeat the command; {again}"
+        )))
     }
 
     /// Writes tuples that may already exist, also with another condition. Tuples that the latest model refuses were
@@ -413,6 +514,22 @@ impl TupleHashes {
         }
     }
 
+    /// The first tuples of `store` at `side` that are not among these, as text.
+    async fn first_missing(&self, side: &OpenfgaEndpoint, store: &str) -> Result<Vec<String>, Failure> {
+        let mut missing = Vec::new();
+        let mut token = String::new();
+        loop {
+            let page = side.read(store, token).await?;
+            let keys = page.tuples.into_iter().filter_map(|tuple| tuple.key).filter(|key| !self.has(key));
+            missing.extend(keys.map(|key| format!("{}#{}@{}", key.object, key.relation, key.user)));
+            token = page.continuation_token;
+            if token.is_empty() || missing.len() >= SHOWN {
+                missing.truncate(SHOWN);
+                return Ok(missing);
+            }
+        }
+    }
+
     pub(super) fn add(&mut self, tuple: &TupleKey) {
         self.0.insert(about(tuple), whole(tuple));
     }
@@ -442,6 +559,11 @@ fn whole(TupleKey { user, relation, object, condition }: &TupleKey) -> u128 {
     let Some(condition) = condition else { return hash(&[user, relation, object]) };
     let context = condition.context.as_ref().filter(|context| !context.fields.is_empty());
     hash(&[user, relation, object, &condition.name, &to_json_text(context).unwrap_or_default()])
+}
+
+fn hash_of_assertions(assertions: &[Assertion]) -> String {
+    let encoded: Vec<u8> = assertions.iter().flat_map(prost::Message::encode_length_delimited_to_vec).collect();
+    blake3::hash(&encoded).to_hex().to_string()
 }
 
 fn hash(parts: &[&str]) -> u128 {

@@ -16,7 +16,7 @@ pub(crate) async fn copy(
     let (source, target) = (OpenfgaEndpoint::cluster(source, PATIENCE)?, OpenfgaEndpoint::cluster(target, PATIENCE)?);
     let args = CopyArgs { only: Vec::new(), follow: true, patience: PATIENCE, restrictions: Default::default() };
     let store = Store { id: store.id.clone(), name: store.name.clone(), ..Store::default() };
-    let mut copy = StoreCopy::begin(&source, &target, &mut IdMap::Same, store, &args).await?;
+    let mut copy = StoreCopy::begin(&source, &target, &mut IdMap::Same, store, &args, None).await?;
     copy.settle(&source, &target, &mut IdMap::Same, true, PATIENCE).await?;
     Ok(async move {
         while copy.catch_up(&source, &target, &mut IdMap::Same).await? > 0 {}
