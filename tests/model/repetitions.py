@@ -33,7 +33,8 @@ class KeyedCalls:
 
     def repeat(self, age: int, model: Model) -> None:
         """The call that has `age` others after it must change nothing, and get its first answer. After a move, that answer
-        has a zookie of the new cluster, and an undo is refused."""
+        has a zookie of the new cluster, and an undo is refused. The suspensions that a call has shortened are history, which
+        stays behind."""
         if not self.sent:
             return
         call = self.sent[-1 - age % len(self.sent)]
@@ -45,5 +46,6 @@ class KeyedCalls:
         ignored = CURRENT_FIELDS | ({"zookie"} if has_moved else set())
         [answer] = self.cluster.call(call.path, call.body, call.headers)
         compare_state(self.cluster, model)
-        if any(answer.get(name) != call.answer.get(name) for name in (answer | call.answer).keys() - ignored):
+        expected = call.answer | ({"shortened": []} if has_moved and "shortened" in call.answer else {})
+        if any(answer.get(name) != expected.get(name) for name in (answer | expected).keys() - ignored):
             raise Violation("the answer to a repetition", f"{call}: {answer}")
