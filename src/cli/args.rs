@@ -432,7 +432,7 @@ mod tests {
             "quorate permission check document:1 view user:a --past",
             "quorate permission review",
             "quorate relationship undo",
-            "quorate relationship undo z --operation 7",
+            "quorate relationship undo z --since z",
             "quorate watch --zookie=",
             "quorate relationship read --all --resource-type document",
             "quorate permission check document:1 view user:a --zookie=",

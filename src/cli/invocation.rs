@@ -8,11 +8,12 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions::denied_user;
 use quorate_cli_common::interrupt::report_on_interrupt;
 use quorate_cli_common::output::{note, note_failure, print_file_warnings_with, without_secrets};
+use quorate_core::model::StoreRef;
 use quorate_runtime::config::{variable, without_empty_variables};
 use tokio::runtime::Runtime;
 
@@ -29,6 +30,8 @@ pub struct Invocation {
     cli: Cli,
     /// Whether a program reads the errors.
     json: bool,
+    /// The store that the user has named, for suggested commands.
+    store: Option<StoreRef>,
 }
 
 impl Invocation {
@@ -52,9 +55,9 @@ impl Invocation {
                 json,
             ));
         }
-        let parsed = command.try_get_matches_from_mut(&words).and_then(|matches| Cli::from_arg_matches(&matches));
-        match parsed {
-            Ok(cli) => Ok(Self { cli, json }),
+        let parsed = command.try_get_matches_from_mut(&words);
+        match parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, named_store(&matches)))) {
+            Ok((cli, store)) => Ok(Self { cli, json, store }),
             Err(error) => Err(print_clap_error(&with_suggestion(error.format(&mut command), &command, &words), json)),
         }
     }
@@ -77,12 +80,18 @@ impl Invocation {
             Err(failure) => {
                 // A failure with a reason is the server's, which has a user of its own.
                 let user = denied_user(failure.message()).filter(|_| failure.reason().is_none());
-                let failure = user.into_iter().fold(failure, Failure::and);
+                let failure = user.into_iter().fold(failure, Failure::and).in_store(self.store.as_ref());
                 report(&failure, self.json);
                 failure.exit().into()
             }
         }
     }
+}
+
+/// The value of `--store`, if the command has that flag.
+fn named_store(matches: &ArgMatches) -> Option<StoreRef> {
+    let own = || matches.try_get_one::<StoreRef>("store").ok().flatten().cloned();
+    matches.subcommand().and_then(|(_, inner)| named_store(inner)).or_else(own)
 }
 
 /// Looks for the flag among the words: a mistake must be reported before the command is known.
@@ -117,7 +126,8 @@ fn with_suggestion(mut error: clap::Error, command: &Command, words: &[OsString]
     if error.kind() == ErrorKind::ValueValidation
         && let Some(arguments) = in_order(command, words)
     {
-        let tip = format!("did you mean `{} {arguments}`?", at.get_bin_name().unwrap_or_default());
+        // Not a whole command, which would lack the options: they name the store, and may hold a key.
+        let tip = format!("did you mean the arguments `{arguments}`?");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     // Clap proposes names that are spelt alike, but `check` is `permission check`, and `schema validate` is `validate`.
@@ -275,7 +285,7 @@ mod tests {
             ("quorate relationship import --endpoint a:1", "Usage: quorate relationship import [OPTIONS] <FILE>"),
             ("quorate import a.txt", "'relationship import'"),
             ("quorate shema read", "'schema'"),
-            ("quorate permission check view doc:1 user:a", "`quorate permission check doc:1 view user:a`"),
+            ("quorate permission check view doc:1 user:a", "the arguments `doc:1 view user:a`"),
         ] {
             let mut command = Cli::command();
             let words = words(line);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use clap::Command;
+use quorate_core::text_encoding::shell_word;
 
 /// The message for an option whose `--` a word processor or a web page has made a dash, as in `—explain`.
 pub(super) fn pasted_option(command: &Command, words: &[OsString]) -> Option<String> {
@@ -59,7 +60,7 @@ pub(super) fn in_order(command: &Command, words: &[OsString]) -> Option<String> 
         let joined = format!("{a}#{b}@{c}");
         let orders = [vec![c, b, a], vec![b, a, c], vec![a, c, b], vec![joined.as_str()]];
         let fits = |order: &Vec<&str>| command.try_get_matches_from_mut([&words[..at], order, rest].concat()).is_ok();
-        orders.into_iter().find(fits).map(|order| order.join(" "))
+        orders.into_iter().find(fits).map(|order| order.into_iter().map(shell_word).collect::<Vec<_>>().join(" "))
     })
 }
 
@@ -107,6 +108,7 @@ mod tests {
             ("quorate permission check --key k team:a#member view doc:1", Some("doc:1 view team:a#member")),
             ("quorate permission lookup-resources user:a view doc", Some("doc view user:a")),
             ("quorate relationship add doc:1 viewer user:a", Some("doc:1#viewer@user:a")),
+            ("quorate relationship touch doc:1 viewer user:a|1", Some("'doc:1#viewer@user:a|1'")),
             ("quorate permission check doc view user", None),
             ("quorate permission", None),
         ] {

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, FilterIndex, IdempotencyKey, Language, ModelUlid, Revision, SchemaVersionId, TimestampMs,
-    TupleKey, limits,
+    Error, ErrorCode, FilterIndex, IdempotencyKey, Language, ModelUlid, Revision, SchemaVersionId, StoreName,
+    TimestampMs, TupleKey, limits,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_state_machine::{ProposalResult, SchemaRefusal};
 pub use reflection::{ComputableQuery, ReflectionAnswer};
 
@@ -181,9 +182,10 @@ impl SchemaService {
         let new = Arc::clone(new);
         let views = Arc::clone(self.backend.views()?);
         let changes = self.backend.changes()?;
+        let store = self.backend.suggested_name(call.store);
         let validate = move || {
             if let Some((rollout, _)) = read_context.rollout() {
-                return Ok(Precheck::Refused(under_way(rollout.version)));
+                return Ok(Precheck::Refused(under_way(rollout.version, store)));
             }
             let view = &read_context.view;
             // Apply refuses the change unless this view's schema is still in force, so what holds here holds there.
@@ -291,10 +293,11 @@ pub(crate) struct ValidSchemaChange {
 }
 
 /// The error while another version is being rolled out.
-pub(crate) fn under_way(version: SchemaVersionId) -> Error {
+pub(crate) fn under_way(version: SchemaVersionId, store: Option<StoreName>) -> Error {
+    let [finish, back] =
+        ["schema rollout finish", "schema rollout back"].map(|words| ShellCommand::new(words).store(store.as_ref()));
     let message = format!(
-        "the schema was not changed: version {version} is being rolled out; finish that with `quorate schema rollout \
-         finish`, or cancel it with `quorate schema rollout back`"
+        "the schema was not changed: version {version} is being rolled out; finish that with `{finish}`, or cancel it with `{back}`"
     );
     Error::new(ErrorCode::WrongState, message).with("schema_version", version)
 }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, Language, Revision, Rollout, RolloutBy, RolloutShare, SchemaVersionId, limits,
+    Error, ErrorCode, Language, Revision, Rollout, RolloutBy, RolloutShare, SchemaVersionId, StoreName, limits,
 };
+use quorate_core::text_encoding::ShellCommand;
 use quorate_state_machine::{ChangeReleases, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout};
 
 use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
@@ -71,7 +72,8 @@ impl ReleaseService {
                 None => ReleaseChange::Keep { text },
             };
             let kept = self.change_releases(call, change).await?;
-            let version = kept.outcome.map_err(|refusal| refused(&refusal, None))?;
+            let version =
+                kept.outcome.map_err(|refusal| refused(&refusal, None, self.backend.suggested_name(call.store)))?;
             let version = version.ok_or_else(|| Error::new(ErrorCode::Internal, "a schema was kept without a name"))?;
             self.released(call, version, kept.revision, kept.repeated)
         })
@@ -123,9 +125,11 @@ impl ReleaseService {
             for attempt in 0..ATTEMPTS {
                 let latest = self.latest(call).await?;
                 if let Some((rollout, _)) = latest.rollout() {
-                    return Err(under_way(rollout.version));
+                    return Err(under_way(rollout.version, self.backend.suggested_name(call.store)));
                 }
-                let Some(version) = latest.kept(id) else { return Err(not_kept(id)) };
+                let Some(version) = latest.kept(id) else {
+                    return Err(not_kept(id, self.backend.suggested_name(call.store)));
+                };
                 if latest.view.metadata().schema_revision()?.is_none() {
                     return Err(Error::new(ErrorCode::SchemaNotFound, NOTHING));
                 }
@@ -157,7 +161,7 @@ impl ReleaseService {
                             || Error::new(ErrorCode::Internal, format!("there is no guard at position {position}"));
                         return Err(guard.map_or_else(missing, |guard| would_orphan(guard, &example)));
                     }
-                    Err(refusal) => return Err(refused(&refusal, Some(id))),
+                    Err(refusal) => return Err(refused(&refusal, Some(id), self.backend.suggested_name(call.store))),
                 }
             }
             const MESSAGE: &str = "the rollout was not started: the schema, or relationships that conflict with it, kept changing; try again";
@@ -205,7 +209,7 @@ impl ReleaseService {
         change: ReleaseChange,
     ) -> Result<ReleasedSchema, Error> {
         let ProposalResult { revision, repeated, outcome } = self.change_releases(call, change).await?;
-        outcome.map_err(|refusal| refused(&refusal, Some(id)))?;
+        outcome.map_err(|refusal| refused(&refusal, Some(id), self.backend.suggested_name(call.store)))?;
         self.released(call, id, revision, repeated)
     }
 
@@ -243,18 +247,19 @@ fn no_rollout() -> Error {
     Error::new(ErrorCode::WrongState, MESSAGE)
 }
 
-fn not_kept(id: SchemaVersionId) -> Error {
+fn not_kept(id: SchemaVersionId, store: Option<StoreName>) -> Error {
+    let versions = ShellCommand::new("schema versions").store(store);
     let message = format!(
-        "version {id} of the schema is neither a candidate nor released: `quorate schema versions` lists the \
-         versions, and `quorate schema write --candidate` adds one"
+        "version {id} of the schema is neither a candidate nor released: `{versions}` lists the versions, and \
+         `schema write --candidate` adds one"
     );
     Error::new(ErrorCode::UnknownSchemaVersion, message).with("schema_version", id)
 }
 
 /// Why a change of a version was refused.
-fn refused(refusal: &ReleaseRefusal, id: Option<SchemaVersionId>) -> Error {
+fn refused(refusal: &ReleaseRefusal, id: Option<SchemaVersionId>, store: Option<StoreName>) -> Error {
     match (refusal, id) {
-        (ReleaseRefusal::UnknownVersion, Some(id)) => not_kept(id),
+        (ReleaseRefusal::UnknownVersion, Some(id)) => not_kept(id, store),
         (ReleaseRefusal::TooMany { limit }, _) => {
             let message = format!(
                 "the limit of {limit} candidates and released versions is reached; retire one with `quorate schema \
@@ -262,7 +267,7 @@ fn refused(refusal: &ReleaseRefusal, id: Option<SchemaVersionId>) -> Error {
             );
             Error::new(ErrorCode::ResourceExhausted, message)
         }
-        (ReleaseRefusal::RolloutUnderWay { version }, _) => under_way(*version),
+        (ReleaseRefusal::RolloutUnderWay { version }, _) => under_way(*version, store),
         (ReleaseRefusal::NoRollout, _) => no_rollout(),
         (ReleaseRefusal::UnknownVersion | ReleaseRefusal::Outdated | ReleaseRefusal::WouldOrphan { .. }, _) => {
             Error::new(ErrorCode::Internal, format!("a change of a version came to {refusal:?}"))

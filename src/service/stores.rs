@@ -40,6 +40,14 @@ fn unknown(called: &StoreRef) -> Error {
     Error::new(ErrorCode::UnknownStore, format!("there is no store {called}")).with("store", called)
 }
 
+impl Backend {
+    /// The name with which a suggested command goes to `store`; `None` for the default store, which needs none.
+    pub(crate) fn suggested_name(&self, store: StoreId) -> Option<StoreName> {
+        let record = self.views().ok()?.directory().store(store).ok()??;
+        (store != StoreId::DEFAULT).then_some(record.name)
+    }
+}
+
 /// Lists, finds, creates and deletes stores.
 #[derive(Clone)]
 pub struct StoreService {
@@ -49,6 +57,11 @@ pub struct StoreService {
 impl StoreService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
         Self { backend: Arc::clone(backend) }
+    }
+
+    /// The name with which a suggested command goes to `store`.
+    pub fn suggested_name(&self, store: StoreId) -> Option<StoreName> {
+        self.backend.suggested_name(store)
     }
 
     /// Finds a store by its name or id. If this node knows none, it may lack the entry that created it: then it first

@@ -149,8 +149,8 @@ fn changes(tuples: &[Undone]) -> AnswerSummary {
 
 fn to_undo(request: wire::UndoRelationshipsRequest, key: Option<IdempotencyKey>) -> Result<Undo, Error> {
     let wire::UndoRelationshipsRequest { zookie, operation, since, dry_run, cursor, allow_new_access } = request;
-    if operation.is_empty() != since.is_empty() {
-        return Err(Error::new(ErrorCode::InvalidArgument, "`operation` and `since` go together; give both, or none"));
+    if operation.is_empty() && !since.is_empty() {
+        return Err(Error::new(ErrorCode::InvalidArgument, "`since` needs `operation`; give both, or omit `since`"));
     }
     let operation = if operation.is_empty() { None } else { Some((parse_operation(&operation)?, since)) };
     let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());

@@ -6,7 +6,8 @@
 
 use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Error, ErrorCode, PointName, Tuple};
+use quorate_core::model::{Error, ErrorCode, PointName, StoreName, Tuple};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_service::{Call, Services};
 use quorate_wire::metadata;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -137,7 +138,7 @@ impl AwaitEnforcement {
         }
         // OpenFGA's errors have no details, so the error keeps all metadata of the answer.
         add_zookie(metadata, zookie);
-        let mut status = to_status(not_enforced(zookie, nodes, points));
+        let mut status = to_status(not_enforced(zookie, services.stores.suggested_name(zookie.store), nodes, points));
         let headers: &mut HeaderMap = status.metadata_mut().as_mut();
         headers.extend(std::mem::take(metadata).into_headers());
         Err(status)
@@ -145,8 +146,9 @@ impl AwaitEnforcement {
 }
 
 /// The error of a write that is stored, while these `nodes` and `points` may still answer without it.
-fn not_enforced(zookie: Zookie, nodes: Option<String>, points: Option<String>) -> Error {
+fn not_enforced(zookie: Zookie, store: Option<StoreName>, nodes: Option<String>, points: Option<String>) -> Error {
     let zookie = zookie.encode();
+    let wait = ShellCommand::new("edge wait").arg(&zookie).store(store);
     let who = match (&nodes, &points) {
         (Some(nodes), Some(points)) => format!("missing nodes: {nodes}; missing edges: {points}"),
         (Some(nodes), None) => format!("missing nodes: {nodes}"),
@@ -155,7 +157,7 @@ fn not_enforced(zookie: Zookie, nodes: Option<String>, points: Option<String>) -
     };
     let message = format!(
         "the write is stored, but the deadline came before it was enforced everywhere ({who}); keep waiting with \
-         WaitEnforced or `quorate edge wait {zookie}`, in the store of the write"
+         WaitEnforced or `{wait}`"
     );
     let mut error = Error::new(ErrorCode::NotEnforced, message).with("zookie", zookie);
     error.details.extend(nodes.map(|nodes| ("missing_nodes", nodes)));
@@ -257,7 +259,7 @@ mod tests {
         let (lineage, revision) = (quorate_core::model::Lineage(7), quorate_core::model::Revision::new(1 << 40));
         let zookie = Zookie { lineage, shard: 0, revision, store: quorate_core::model::StoreId::new(9) };
         let mut headers = HeaderMap::new();
-        let error = to_status(not_enforced(zookie, Some("1,2,3,4,5,6,7".to_owned()), Some(list.clone())));
+        let error = to_status(not_enforced(zookie, None, Some("1,2,3,4,5,6,7".to_owned()), Some(list.clone())));
         error.add_header(&mut headers).expect("valid");
         let of_error: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         assert!(of_error + 2 * list.len() + ROOM_FOR_OTHER_HEADERS <= 4096, "{of_error}");

@@ -6,6 +6,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use quorate_core::model::{Author, Error, ErrorCode, UtcTime, limits};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_runtime::security::Scope;
 use quorate_service::Past;
 use quorate_wire::metadata;
@@ -92,8 +93,8 @@ pub(crate) fn with_undo(mut error: Error, headers: &HeaderMap) -> Error {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let before = error.details.iter().find(|(name, _)| *name == "zookie_before").map(|(_, before)| before);
     let (Some(before), Some(operation)) = (before, text(OPERATION.as_str())) else { return error };
-    let store = text(metadata::STORE).map(|store| format!(" --store {store}")).unwrap_or_default();
-    let undo = format!("quorate relationship undo --operation {operation} --since {before}{store}");
+    let undo = ShellCommand::new("relationship undo --operation").arg(operation).arg("--since").arg(before);
+    let undo = undo.store(text(metadata::STORE));
     error.message = format!("{}; to undo the import, run `{undo}`", error.message);
     error.with("operation", operation)
 }

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::{WaitEnforcedRequest, WaitEnforcedResponse};
 use serde_json::{Value, json};
@@ -209,7 +210,7 @@ impl AwaitArgs {
 
 /// The hint of a command that ends before its write is enforced.
 pub fn keep_waiting(connection: &ConnectionArgs, zookie: &str) -> String {
-    format!("continue to wait: quorate edge wait {zookie}{}", connection.store_flag())
+    format!("continue to wait: {}", ShellCommand::new("edge wait").arg(zookie).store(connection.store()))
 }
 
 /// Reads the result of waiting from the answer to a write; `None` if the server did not wait.

@@ -2,9 +2,11 @@
 
 pub use quorate_client::internal::{CallError, CallKind};
 use quorate_client::internal::{Fault, SetupError};
+use quorate_core::text_encoding::ShellCommand;
 use tonic::Code;
 
 use crate::failure::{Exit, Failure, UnknownName};
+use crate::store_schema::hint_at_schema;
 
 impl From<SetupError> for Failure {
     fn from(error: SetupError) -> Self {
@@ -58,7 +60,7 @@ impl From<CallError> for Failure {
             Fault::Refusal if error.detail("unknown_after").is_some() => failure,
             Fault::Refusal => match hint(error.code(), reason.as_deref()) {
                 Some(hint) => failure.hint(hint),
-                None => failure.hint_at_look_alike(),
+                None => with_command(failure, error.code(), reason.as_deref()),
             },
         };
         if matches!(reason.as_deref(), Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION")) {
@@ -71,8 +73,6 @@ impl From<CallError> for Failure {
         failure.because(reason.unwrap_or_else(fallback))
     }
 }
-
-pub(crate) const SCHEMA_HINT: &str = "`quorate schema read` shows what the schema allows";
 
 const TLS_HINT: &str = "--ca names the CAs to trust; --certificate and --certificate-key are for \
                         nodes that require a client certificate; for a node without TLS, use http://HOST:PORT";
@@ -87,6 +87,26 @@ const CLOSED_HINT: &str = "if the node uses TLS, write https://HOST:PORT; if it 
 pub const UNKNOWN_HINT: &str = "the write may still take effect: read with --consistency full to see; repeating a touch or a \
                             delete is safe";
 
+/// Adds the hint whose command is about the store of the call.
+fn with_command(failure: Failure, code: Code, reason: Option<&str>) -> Failure {
+    let (before, words, after) = match (code, reason) {
+        (_, Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION" | "INVALID_SUBJECT_TYPE")) => {
+            return hint_at_schema(failure, "");
+        }
+        (_, Some("BELOW_FLOOR")) => {
+            ("with a key of the scope audit, --at and --past ask about the past; ", "floor list", "shows the floors")
+        }
+        (_, Some("UNKNOWN_SOURCE")) => ("", "connect sources register MAPPING", "creates a source"),
+        (_, Some("UNKNOWN_SCHEMA_VERSION")) => ("", "schema versions", "shows the existing versions"),
+        // The message about an unknown node says what to do.
+        (Code::NotFound, _) if reason != Some("UNKNOWN_NODE") => {
+            ("is there a schema? ", "schema write FILE", "writes one")
+        }
+        _ => return failure.hint_at_look_alike(),
+    };
+    failure.suggest(ShellCommand::new(words), |command| format!("{before}`{command}` {after}"))
+}
+
 fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
     match (code, reason) {
         (Code::Unauthenticated, _) => Some("pass the cluster's key with --key or QUORATE_KEY, or a current token"),
@@ -99,21 +119,11 @@ fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
         (Code::PermissionDenied, _) => {
             Some("the node does not know this key: see [client] keys and key_file in its configuration")
         }
-        (_, Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION" | "INVALID_SUBJECT_TYPE")) => {
-            Some(SCHEMA_HINT)
-        }
         (_, Some("ATTEMPT_TO_RECREATE_RELATIONSHIP")) => {
             Some("`quorate relationship touch` writes a relationship whether or not it exists")
         }
-        (_, Some("BELOW_FLOOR")) => Some(
-            "with a key of the scope audit, --at and --past ask about the past; `quorate floor list` shows the floors",
-        ),
+        (_, Some("BELOW_FLOOR")) => None,
         (_, Some("UNKNOWN_STORE")) => Some("`quorate store list` shows the existing stores"),
-        (_, Some("UNKNOWN_SOURCE")) => Some("`quorate connect sources register MAPPING` creates a source"),
-        (_, Some("UNKNOWN_SCHEMA_VERSION")) => Some("`quorate schema versions` shows the existing versions"),
-        // The message itself says what to do.
-        (_, Some("UNKNOWN_NODE")) => None,
-        (Code::NotFound, _) => Some("is there a schema? `quorate schema write FILE` writes one"),
         (Code::Unavailable, _) => {
             Some("`quorate cluster status` shows whether there is a leader; try again, or another --endpoint")
         }

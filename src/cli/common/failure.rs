@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use quorate_core::text_encoding::{look_alike, printable, printable_lines};
+use quorate_core::model::StoreRef;
+use quorate_core::text_encoding::{ShellCommand, look_alike, printable, printable_lines};
 use serde_json::{Value, json};
 
 /// The exit codes, as the help documents them.
@@ -67,6 +68,8 @@ pub struct Failure {
     exit: Exit,
     message: String,
     hint: Option<Box<str>>,
+    /// The command in the hint that is about the user's store, until [`Self::in_store`] has named that store.
+    suggested: Option<Box<ShellCommand>>,
     /// The code for programs: the server's reason, if there is one.
     reason: Option<Box<str>>,
     fields: Vec<(&'static str, Value)>,
@@ -89,6 +92,7 @@ impl Failure {
             exit: Exit::Failed,
             message: message.into(),
             hint: None,
+            suggested: None,
             reason: None,
             fields: Vec::new(),
             unknown_name: None,
@@ -108,8 +112,22 @@ impl Failure {
     /// Adds a hint about what to do.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());
+        self.suggested = None;
         self.unknown_name = None;
         self
+    }
+
+    /// Adds a hint with a `command` for the store that the user has named.
+    pub fn suggest(self, command: ShellCommand, hint: impl FnOnce(&ShellCommand) -> String) -> Self {
+        let failure = self.hint(hint(&command));
+        Self { suggested: Some(Box::new(command)), ..failure }
+    }
+
+    /// Lets the suggested command name `store`.
+    pub fn in_store(mut self, store: Option<&StoreRef>) -> Self {
+        let (Some(command), Some(hint)) = (self.suggested.take(), &self.hint) else { return self };
+        let hint = hint.replacen(&command.to_string(), &command.store(store).to_string(), 1);
+        Self { hint: Some(hint.into_boxed_str()), ..self }
     }
 
     /// Replaces the hint `general`, and keeps any other.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-use quorate_core::text_encoding::TextReader;
+use quorate_core::text_encoding::{ShellCommand, TextReader};
 use quorate_validation::text_format::file_kind::FileKind;
 
 use crate::failure::Failure;
@@ -35,21 +35,22 @@ pub fn open_bytes(path: &Path) -> Result<(Box<dyn Read + Send>, Option<u64>), Fa
 /// Reports that `path` is a file of `kind` instead of `wanted`, with the commands that accept it.
 pub fn misplaced(kind: FileKind, path: &Path, wanted: &str) -> Failure {
     let file = path.display();
-    let (is, hint) = match kind {
+    let failure = |is: &str| Failure::usage(format!("{file} is {is}, not {wanted}"));
+    let [write, import, validate] =
+        ["schema write", "relationship import", "validate"].map(|words| ShellCommand::new(words).path(path));
+    match kind {
         FileKind::Schema => {
-            ("a schema", format!("`quorate schema write {file}` writes it, and `quorate validate {file}` checks it"))
+            failure("a schema").suggest(write, |write| format!("`{write}` writes it, and `{validate}` checks it"))
         }
-        FileKind::Validation => (
-            "a validation file",
+        FileKind::Validation => failure("a validation file").suggest(import, |import| {
             format!(
-                "`quorate validate {file}` checks it, and `quorate relationship import {file}` loads its \
-                 relationships; to write its schema, copy the text under `schema:` to a file of its own"
-            ),
-        ),
+                "`{validate}` checks it, and `{import}` loads its relationships; to write its schema, copy the text under \
+                 `schema:` to a file of its own"
+            )
+        }),
         FileKind::Relationships => {
-            ("a list of relationships", format!("`quorate relationship import {file}` loads it"))
+            failure("a list of relationships").suggest(import, |import| format!("`{import}` loads it"))
         }
-        FileKind::Json => ("JSON", format!("`quorate relationship import {file}` loads relationships as JSON")),
-    };
-    Failure::usage(format!("{file} is {is}, not {wanted}")).hint(hint)
+        FileKind::Json => failure("JSON").suggest(import, |import| format!("`{import}` loads relationships as JSON")),
+    }
 }

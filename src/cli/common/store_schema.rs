@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_core::model::Language;
 use quorate_core::schema::{self, Schema, SchemaError};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::authzed::v1::ReadSchemaRequest;
 
-use crate::call_error::SCHEMA_HINT;
 use crate::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use crate::failure::Failure;
 
@@ -29,9 +29,14 @@ pub async fn with_suggestion(connection: &ConnectionArgs, mut failure: Failure) 
     let Ok(node) = node else { return failure };
     let Ok((_, schema)) = read_from(&node).await else { return failure };
     match schema.similar_name(&name.definition, name.member.as_deref()) {
-        Some(similar) => failure.hint(format!("did you mean `{similar}`? {SCHEMA_HINT}")),
+        Some(similar) => hint_at_schema(failure, &format!("did you mean `{similar}`? ")),
         None => failure,
     }
+}
+
+/// Adds the hint at the command that shows the schema, after the words `before`.
+pub fn hint_at_schema(failure: Failure, before: &str) -> Failure {
+    failure.suggest(ShellCommand::new("schema read"), |read| format!("{before}`{read}` shows what the schema allows"))
 }
 
 async fn read_from(cluster: &Connection) -> Result<(Language, Schema), Failure> {

@@ -15,7 +15,9 @@ use quorate_connect::kafka::{self, Verification};
 use quorate_connect::postgres::ServerLog;
 use quorate_connect::scim;
 use quorate_connect::source_registration::register;
+use quorate_core::model::StoreRef;
 use quorate_core::model::millis;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::{
     ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest,
     SetMaxSilenceRequest, Source, SourceCounts, SourceFindings, SourceProgress,
@@ -159,7 +161,7 @@ pub(super) async fn run(connection: &ConnectionArgs, command: SourcesCommand) ->
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     match command {
         SourcesCommand::Register(args) => register_mapping(connection, &args.mapping).await,
-        SourcesCommand::List(args) => list(&cluster, connection.json, &args.address).await,
+        SourcesCommand::List(args) => list(connection, &cluster, &args.address).await,
         SourcesCommand::Rows(args) => rows::run(&cluster, connection.json, args).await,
         SourcesCommand::Confirm(args) => confirm(&cluster, connection.json, args).await,
         SourcesCommand::Limit(args) => limit(&cluster, connection.json, args).await,
@@ -179,7 +181,8 @@ async fn register_mapping(connection: &ConnectionArgs, file: &Path) -> Result<Ex
     )
 }
 
-async fn list(cluster: &Connection, json: bool, address: &AddressArgs) -> Result<Exit, Failure> {
+async fn list(connection: &ConnectionArgs, cluster: &Connection, address: &AddressArgs) -> Result<Exit, Failure> {
+    let json = connection.json;
     let listed = cluster.read(async |node| node.connectors().list_sources(ListSourcesRequest::default()).await);
     let mut sources = listed.await?.sources;
     let log = server_log(address, &sources).await;
@@ -209,7 +212,7 @@ async fn list(cluster: &Connection, json: bool, address: &AddressArgs) -> Result
         for source in &sources {
             output.line(format_args!("source {} owns {}", source.name, relations(source).join(", ")))?;
         }
-        for finding in sources.iter().flat_map(findings) {
+        for finding in sources.iter().flat_map(|source| findings(source, connection.store())) {
             output.line(finding)?;
         }
     }
@@ -240,8 +243,9 @@ async fn server_log(address: &AddressArgs, sources: &[Source]) -> Option<ServerL
 }
 
 /// What the connector of a source found out about it.
-fn findings(source: &Source) -> Vec<String> {
+fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
     let name = &source.name;
+    let command = |words| ShellCommand::new(words).arg(name).store(store);
     let found = source.findings.unwrap_or_default();
     let mut lines = scim::describe(source);
     if let Some(at) = &found.compared_at {
@@ -267,7 +271,8 @@ fn findings(source: &Source) -> Vec<String> {
         lines.push(if source.unavailable {
             format!(
                 "source {name} exceeded its maximum silence of {limit:?} at {at}, so queries that depend on it fail; to lift the \
-                 limit: quorate connect sources limit {name} --off"
+                 limit: {}",
+ command("connect sources limit").arg("--off")
             )
         } else {
             format!("source {name} has a maximum silence of {limit:?}")
@@ -276,9 +281,9 @@ fn findings(source: &Source) -> Vec<String> {
     if found.unconfirmed > 0 {
         let effect = if kafka::is_kafka(source) { "grant or restrict" } else { "grant" };
         lines.push(format!(
-            "source {name} has {} rows no longer, which still {effect} access; to remove them: quorate connect sources confirm \
-             {name}",
-            found.unconfirmed
+            "source {name} has {} rows no longer, which still {effect} access; to remove them: {}",
+            found.unconfirmed,
+            command("connect sources confirm")
         ));
     }
     lines

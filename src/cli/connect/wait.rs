@@ -10,6 +10,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{counted, note, print_answer};
 use quorate_connect::postgres::{Lsn, end_of_record, parse_lsn};
 use quorate_core::model::UtcTime;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::{ListSourcesRequest, ReadSourceRowsRequest, RowState, WaitForSourceRequest};
 use serde_json::json;
 
@@ -68,15 +69,16 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
     } else {
         if !connection.json {
             note(format_args!(
-                "waiting: no answer for source {} yet; `quorate connect sources list` shows its state",
-                args.name
+                "waiting: no answer for source {} yet; `{}` shows its state",
+                args.name,
+                ShellCommand::new("connect sources list").store(connection.store())
             ));
         }
         answer.await
     };
     let zookie = zookie?.zookie;
     let mut answer = json!({ "zookie": zookie });
-    let failed = failed_rows(&cluster, &args.name).await;
+    let failed = failed_rows(connection, &cluster, &args.name).await;
     if !failed.is_empty() {
         answer["failed_rows"] = json!(failed);
     }
@@ -84,8 +86,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<E
 }
 
 /// Warns of the rows whose relationships the zookie lacks because they are unusable, and returns the first of them.
-async fn failed_rows(cluster: &Connection, source: &str) -> Vec<serde_json::Value> {
-    let hint = format!("see `quorate connect sources rows {source}`");
+async fn failed_rows(connection: &ConnectionArgs, cluster: &Connection, source: &str) -> Vec<serde_json::Value> {
+    let hint = format!("see `{}`", ShellCommand::new("connect sources rows").arg(source).store(connection.store()));
     let list = ListSourcesRequest { source: source.to_owned() };
     let listed = cluster.read(async |node| node.connectors().list_sources(list.clone()).await).await;
     let counts = listed.ok().and_then(|listed| listed.sources.first()?.counts).unwrap_or_default();

@@ -14,6 +14,7 @@ use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, table};
 use quorate_core::model::TypeName;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_validation::text_format::relationship_syntax::parse_type;
 use quorate_wire::authzed::v1::ReflectSchemaRequest;
 use quorate_wire::quorate::v1::floor::Least;
@@ -203,7 +204,7 @@ async fn change(
         return Ok((floors == before).then_some(zookie));
     }
     Err(Failure::new("the floors were not changed: others changed them at the same time")
-        .hint("`quorate floor list` shows them; try again"))
+        .suggest(ShellCommand::new("floor list"), |list| format!("`{list}` shows them; try again")))
 }
 
 /// Warns of floors that allow older data than the cluster's maximum staleness, if the node has named that.

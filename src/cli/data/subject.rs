@@ -2,7 +2,7 @@
 //! everything, whatever its relationships say. Its origin is an operator, or a named system such as an identity
 //! provider.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse
 use quorate_validation::text_format::subject_list::{ALL_STORES, ListedSubject, NO_ORIGIN};
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1::{
-    ListSuspensionsRequest, ResumeRequest, ResumeResponse, SuspendRequest, SuspendResponse, Suspension,
+    GetStoreRequest, ListSuspensionsRequest, ResumeRequest, ResumeResponse, Store, SuspendRequest, SuspendResponse,
+    Suspension,
 };
 use serde_json::{Value, json};
 
@@ -219,11 +220,13 @@ pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
 /// The subjects to suspend. A flag counts before the file, since a list may be copied to another store. Only lines like those of
 /// `subject list --json` choose their own target. In an export of staff, `store` may mean something else, so a row that names another
 /// store needs a flag.
-fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
+async fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
     const OTHER_STORE: &str = "the row names another store than the command; name the store with --store or --all-stores, and \
                                keep only its rows, or rename the column `store`";
     let flags = args.target(connection);
     let (mut overruled, mut elsewhere) = (None, None);
+    // The stores that rows name in other words than the command, each with its first line.
+    let mut others = HashMap::new();
     let groups = args.groups(&flags, |listed| {
         let is_of_list = !listed.is_row && listed.store.is_some() && listed.origin.is_some();
         let obeyed = ListedSubject {
@@ -233,10 +236,13 @@ fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<V
         };
         let target = flags.as_listed(&obeyed)?;
         let named = flags.as_listed(&ListedSubject { origin: None, ..listed.clone() });
-        if !is_of_list && named.is_ok_and(|named| !target.stores.include(&named.stores)) {
-            return Err(OTHER_STORE.to_owned());
+        let other = named.ok().map(|named| named.stores).filter(|named| *named != target.stores);
+        let mut listed = listed.clone();
+        if let Some(other) = other.filter(|_| !is_of_list && !target.is_in_all_stores()) {
+            others.entry(other).or_insert(listed.line);
+            listed.store = None;
         }
-        if !flags.as_listed(listed).is_ok_and(|named| named == target) {
+        if !flags.as_listed(&listed).is_ok_and(|named| named == target) {
             overruled.get_or_insert(listed.line);
         }
         if target != flags {
@@ -244,6 +250,17 @@ fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<V
         }
         Ok(target)
     })?;
+    if let Some(path) = args.file.as_ref().filter(|_| !others.is_empty()) {
+        let own = own_store(connection).await;
+        let is_own = |stores: &Stores| match (stores, &own) {
+            (Stores::One(Some(named)), Some(own)) => [&own.id, &own.name].contains(&&named.to_string()),
+            (Stores::One(Some(named)), None) => connection.store().is_none() && named.is_default(),
+            (Stores::One(None) | Stores::All, _) => false,
+        };
+        if let Some(line) = others.iter().filter(|(stores, _)| !is_own(stores)).map(|(_, line)| line).min() {
+            return Err(subject_file::refusal(path, format!("line {line}: {OTHER_STORE}")));
+        }
+    }
     if let Some(line) = elsewhere {
         note(format_args!(
             "note: line {line} names its own store or origin, and is suspended there; --store overrules it"
@@ -255,6 +272,12 @@ fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<V
     Ok(groups)
 }
 
+/// The store that the calls go to; `None` if the key may not ask.
+async fn own_store(connection: &ConnectionArgs) -> Option<Store> {
+    let cluster = connection.open(DEFAULT_TIMEOUT).ok()?;
+    cluster.read(async |node| node.stores().get_store(GetStoreRequest {}).await).await.ok()?.store
+}
+
 async fn suspend(
     connection: &ConnectionArgs,
     args: &TargetArgs,
@@ -262,7 +285,7 @@ async fn suspend(
     until: Option<UtcTime>,
     key_use: KeyUse,
 ) -> Result<Exit, Failure> {
-    let groups = groups_to_suspend(connection, args)?;
+    let groups = groups_to_suspend(connection, args).await?;
     let end = until.map(|until| quorate_convert::from_timestamp(until.millis().unwrap_or_default()));
     let explain = |error: CallError| {
         if error.outcome_unknown() {

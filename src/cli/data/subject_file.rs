@@ -21,16 +21,6 @@ pub(crate) enum Stores {
     All,
 }
 
-impl Stores {
-    pub(crate) fn include(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::All, _) => true,
-            (Self::One(None), Self::One(Some(store))) if store.is_default() => true,
-            _ => self == other,
-        }
-    }
-}
-
 /// Which of a subject's suspensions is meant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Target {
@@ -97,13 +87,17 @@ pub(crate) fn group(subjects: impl IntoIterator<Item = (Target, ObjectRef)>) -> 
     groups
 }
 
+pub(crate) fn refusal(path: &Path, problem: String) -> Failure {
+    Failure::usage(format!("{}: {problem}; nothing was changed", path.display()))
+}
+
 /// Reads the subjects of a file, each with the target that `target_of` finds for its line.
 pub(crate) fn read(
     path: &Path,
     escapes_ids: bool,
     mut target_of: impl FnMut(&ListedSubject) -> Result<Target, String>,
 ) -> Result<Vec<(Target, ObjectRef)>, Failure> {
-    let refuse = |problem: String| Failure::usage(format!("{}: {problem}; nothing was changed", path.display()));
+    let refuse = |problem: String| refusal(path, problem);
     let text = text_file::read(path, FILE_BYTES).map_err(|error| refuse(error.to_string()))?;
     let found = subject_list::read(&text, FieldRules { dates: None, escapes_ids });
     let found = found.map_err(|error| refuse(error.to_string()))?;

@@ -9,6 +9,7 @@ use quorate_cli_common::output::{Output, note, print_line};
 use quorate_convert::from_planned;
 use quorate_core::model::SchemaVersionId;
 use quorate_core::schema::diff;
+use quorate_core::text_encoding::ShellCommand;
 use serde_json::json;
 
 use super::change_line::ChangeLine;
@@ -109,10 +110,9 @@ fn are_files(from: &Path, to: &Path) -> Result<bool, Failure> {
     let Some(file) = [from, to].into_iter().find(|path| is_file(path)) else { return Ok(false) };
     if is_version(from) || is_version(to) {
         let message = format!("{} is a file: compare two files, or two stored versions", file.display());
-        return Err(Failure::usage(message).hint(format!(
-            "`quorate schema diff {}` compares it with the active schema, and `quorate schema show VERSION` prints a version",
-            file.display()
-        )));
+        return Err(Failure::usage(message).suggest(ShellCommand::new("schema diff").path(file), |diff| {
+            format!("`{diff}` compares it with the active schema, and `schema show` prints a version")
+        }));
     }
     Ok(true)
 }

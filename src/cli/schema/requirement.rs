@@ -3,6 +3,7 @@
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_validation::{ClaimVerdict, ComparedMember};
 
 use crate::comparison::Comparison;
@@ -49,9 +50,13 @@ impl RequirementArgs {
                  of the checks",
                 self.claim()
             );
-            let hint = "finish the rollout with `quorate schema rollout finish`, or cancel it with `quorate schema rollout \
-                        back`; to compare with one version, print it with `quorate schema show VERSION` and compare two files";
-            return Err(Failure::new(message).hint(hint).because("NOT_PROVED"));
+            let failure = Failure::new(message).because("NOT_PROVED");
+            return Err(failure.suggest(ShellCommand::new("schema rollout finish"), |finish| {
+                format!(
+                    "finish the rollout with `{finish}`, or cancel it with `back` instead of `finish`; to compare with one \
+                     version, print it with `schema show`, and compare two files"
+                )
+            }));
         }
         let unproved = |allows_usersets: bool| -> Vec<String> {
             let members = comparison.members.iter().filter(|member| !self.is_met(member, allows_usersets));

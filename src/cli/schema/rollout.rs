@@ -13,6 +13,7 @@ use quorate_wire::quorate::v1::{
 use serde_json::{Value, json};
 
 use super::version_state::print_version_state;
+use super::write::lifted_bans::BanArgs;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RolloutArgs {
@@ -42,8 +43,8 @@ Examples:
   quorate schema rollout start 58-03be77d0 --by subject --share 10%
   quorate schema rollout start 58-03be77d0 --by resource --share 0.5%
 
-The version must be a candidate or released. As for `schema write`, no stored relationship may conflict with it. Until \
-the end of the rollout, new relationships must be valid in both versions.";
+The version must be a candidate or released. As for `schema write`, no stored relationship may conflict with it, and an \
+OpenFGA model must not lift a stored ban. Until the end of the rollout, new relationships must be valid in both versions.";
 
 /// How checks are divided.
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -66,6 +67,8 @@ struct StartArgs {
     /// Share of checks that use the new version, for example 10% or 0.5%
     #[arg(long, value_name = "PERCENT")]
     share: RolloutShare,
+    #[command(flatten)]
+    bans: BanArgs,
     #[command(flatten)]
     awaits: AwaitArgs,
 }
@@ -109,6 +112,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RolloutArgs) -> Resul
         RolloutCommand::Finish(awaits) | RolloutCommand::Back(awaits) => *awaits,
         RolloutCommand::Status => AwaitArgs::NO_WAIT,
     };
+    if let RolloutCommand::Start(start) = &args.command {
+        start.bans.check_rollout(connection, start.id).await?;
+    }
     let connection = &awaits.ask(connection);
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     match args.command {

@@ -16,11 +16,14 @@ use quorate_wire::quorate::v1::{KeepSchemaRequest, ReplaceSchemaRequest};
 use serde_json::{Value, json};
 use tonic::Response;
 
+use self::lifted_bans::BanArgs;
 use super::comparison::Comparison;
 use super::requirement::RequirementArgs;
 use super::version_state::print_version_state;
 use super::{diff, large_stack, write_plan};
 use crate::schema_file::{self, LoadedSchema};
+
+pub(crate) mod lifted_bans;
 
 /// The header of the answer with the id of the written model.
 const MODEL: &str = "openfga-authorization-model-id";
@@ -44,7 +47,7 @@ With --no-gains or --same, the write also fails if the active schema changes bet
 the scope read too.
 
 A store for OpenFGA models takes models instead: text (*.fga), JSON, or fga.mod. Each gets an id and is the latest from then on. \
-Relationships that it does not accept stay, without effect.";
+Relationships that it does not accept stay, without effect. If one of them can deny, the model is refused without --lift-bans.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = WRITE_EXAMPLES)]
@@ -60,6 +63,8 @@ pub(super) struct WriteArgs {
     candidate: bool,
     #[command(flatten)]
     requirement: RequirementArgs,
+    #[command(flatten)]
+    bans: BanArgs,
     #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
@@ -92,10 +97,14 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
         let limit = (!args.requirement.is_given()).then_some(UNASKED_PROOFS);
         let compared = Comparison::with_active(connection, source, limit).await;
         plan.print(connection.json, compared.as_ref())?;
+        args.bans.check_write(connection, source).await?;
         return refusal.map_or_else(|| diff::conclude(&args.requirement, compared, connection.json), Err);
     }
     if args.requirement.is_given() {
         return write_if_proved(connection, args, source).await;
+    }
+    if !args.candidate {
+        args.bans.check_write(connection, source).await?;
     }
     let connection = &args.awaits.ask(&args.reason.add_to(connection));
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
@@ -128,6 +137,7 @@ async fn write_if_proved(connection: &ConnectionArgs, args: WriteArgs, source: &
         write_plan::ask(connection, source).await?.print(connection.json, Ok(&compared))?;
         return Err(failure.at("the schema was not changed"));
     }
+    args.bans.check_write(connection, source).await?;
     let connection = &args.awaits.ask(&args.reason.add_to(connection));
     let key = args.key.key();
     let request =

@@ -314,7 +314,7 @@ impl Topics {
         let reason = if is_for_joins { "other rows join them" } else { "their removal can give access" };
         Some(format!(
             "{cause}: {} rows that were not seen are kept, because {reason}{pending}. Have Debezium \
-             take a snapshot; to remove the rows that are still missing then: quorate connect sources confirm {}",
+             take a snapshot; to remove the rows that are still missing then, confirm the source {}",
             held.restrictions.len() + held.mixed.len(),
             self.name()
         ))

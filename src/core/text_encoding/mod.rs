@@ -1,42 +1,26 @@
 //! Decodes text files as editors save them: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends
 //! of any system. Converts them to UTF-8, and says where and why an input is not text. Also explains characters that
-//! are invisible or look like others.
+//! are invisible or look like others, and quotes text for a shell.
 //!
 //! This module depends on no other: it returns UTF-8 with `\n` at the end of lines, or the line and column where it
 //! cannot, and does not interpret the text.
 
-use std::fs::File;
 use std::io::{BufRead, Read};
-use std::path::Path;
 use std::{fmt, io};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 mod excerpt;
+mod file;
 mod printable;
+mod shell;
 #[cfg(test)]
 mod tests;
 
 pub use excerpt::{abridge, ellipsize, excerpt, line_and_column};
+pub use file::{bytes_from_file, from_file};
 pub use printable::{escape_name, is_unprintable, printable, printable_lines, unescape_name};
-
-/// Reads the text of the file at `path`. If it is not text, the error has an [`EncodingError`].
-pub fn from_file(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    TextReader::new(File::open(path)?).read_to_string(&mut text)?;
-    Ok(text)
-}
-
-/// The same as bytes if the file is text; otherwise the file unchanged. For formats that mark their own content, such
-/// as PEM, which may be surrounded by anything.
-pub fn bytes_from_file(path: &Path) -> io::Result<Vec<u8>> {
-    let bytes = std::fs::read(path)?;
-    let mut text = Vec::new();
-    match TextReader::new(bytes.as_slice()).read_to_end(&mut text) {
-        Ok(_) => Ok(text),
-        Err(_) => Ok(bytes),
-    }
-}
+pub use shell::{ShellCommand, shell_word};
 
 // Where and why an input is not text.
 

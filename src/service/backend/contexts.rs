@@ -14,8 +14,9 @@
 use std::sync::Arc;
 
 use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, require_complete};
-use quorate_core::model::{Error, ErrorCode, Revision, SchemaReleases, SchemaVersionId, TimeBounds};
+use quorate_core::model::{Error, ErrorCode, Revision, SchemaReleases, SchemaVersionId, StoreName, TimeBounds};
 use quorate_core::mutant::Mutant;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_runtime::request_attributes::{note_consistency, note_view};
 use quorate_storage::store::ReadView;
 
@@ -166,7 +167,10 @@ impl Backend {
         let zookie = self.zookie(call.store, view.revision())?;
         let time_bounds = call.past.at.map_or(self.views()?.time_bounds(), TimeBounds::from);
         let releases = view.metadata().releases()?;
-        let pinned = call.version.map(|id| released(id, releases.as_deref(), view.revision())).transpose()?;
+        let pinned = call
+            .version
+            .map(|id| released(id, releases.as_deref(), view.revision(), || self.suggested_name(call.store)))
+            .transpose()?;
         let suspended = self.views()?.suspensions().subjects(call.store, view.revision(), false);
         let silent = self.silent_sources(call, view.revision())?;
         Ok(ReadContext {
@@ -218,12 +222,17 @@ impl Backend {
 }
 
 /// The version that a client names. It must be released.
-fn released(id: SchemaVersionId, releases: Option<&SchemaReleases>, at: Revision) -> Result<SchemaChoice, Error> {
+fn released(
+    id: SchemaVersionId,
+    releases: Option<&SchemaReleases>,
+    at: Revision,
+    store: impl FnOnce() -> Option<StoreName>,
+) -> Result<SchemaChoice, Error> {
     let message = match releases.and_then(|releases| releases.kept(id)) {
         Some(kept) if kept.released => return Ok(SchemaChoice::Kept(kept.kept_at)),
         Some(_) => format!(
-            "version {id} of the schema is not released, so no request can name it; release it with `quorate schema release \
-             {id}`"
+            "version {id} of the schema is not released, so no request can name it; release it with `{}`",
+            ShellCommand::new("schema release").arg(id).store(store())
         ),
         None => match releases.and_then(|releases| releases.retired(id)) {
             Some(retired) => format!(
@@ -232,7 +241,8 @@ fn released(id: SchemaVersionId, releases: Option<&SchemaReleases>, at: Revision
                 retired.retired_at
             ),
             None => format!(
-                "no version {id} of the schema is released at index {at}; `quorate schema versions` lists those that are"
+                "no version {id} of the schema is released at index {at}; `{}` lists those that are",
+                ShellCommand::new("schema versions").store(store())
             ),
         },
     };

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorate_core::model::{Author, Revision, StoreId, TupleKey};
+use quorate_core::model::{Author, Revision, StoreId, TimestampMs, TupleKey};
 use quorate_core::mutant::Mutant;
 use quorate_state_machine::{IntentSearch, TrailAction, TrailRecord};
 use quorate_storage::store::intents::IntentKind;
@@ -106,6 +106,21 @@ impl<'a> LaterWrites<'a> {
         for other in around.map(Revision::new).filter(|other| *other != at && self.undo_of(*other).is_none()) {
             if self.operation_of(other)? == Some(operation) {
                 return Ok(Some(other.min(at)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The last write of the range's operation that precedes the range, is no older than `not_before`, and is not taken back.
+    pub(super) fn omitted_write(&self, not_before: TimestampMs) -> Result<Option<Revision>, StoreError> {
+        let since = self.range.since.index();
+        for at in (since.saturating_sub(OPERATION_SPAN)..=since).rev().map(Revision::new) {
+            let Some(record) = self.metadata.write_record(at)? else { continue };
+            if record.time < not_before {
+                break;
+            }
+            if Some(record.author.operation) == self.range.operation && self.undo_of(at).is_none() {
+                return Ok(Some(at));
             }
         }
         Ok(None)

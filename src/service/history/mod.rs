@@ -11,6 +11,7 @@ mod later_writes;
 mod lifted_suspensions;
 mod log;
 mod new_access;
+mod operation_start;
 mod reversal;
 mod states;
 #[cfg(test)]

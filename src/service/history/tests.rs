@@ -402,6 +402,36 @@ async fn the_writes_of_an_operation_are_taken_back_as_one_and_no_others() {
 }
 
 #[tokio::test]
+async fn the_undo_of_an_operation_finds_its_beginning_or_fails() {
+    let world = World::new().await;
+    let import =
+        async |updates| world.write_as(Author { operation: 7, ..Author::default() }, updates).await.expect("valid");
+    world.write([touch("ada")]).await;
+    let first = import(vec![touch("bob"), touch("cy"), touch("dan"), touch("eve")]).await;
+    world.write([touch("fay")]).await;
+    let last = import(vec![touch("gus")]).await;
+    let undo = |operation, since: &str| Undo { operation: Some((operation, since.to_owned())), ..undo_of(last) };
+    assert!(world.undo(undo(7, &first.encode())).await.is_err(), "the beginning is too late");
+    assert!(world.undo(undo(8, "")).await.is_err(), "there is no such operation");
+    assert_eq!(world.approvers(call()).await.len(), 7);
+    assert_eq!(world.undo(undo(7, "")).await.expect("valid").len(), 5);
+    assert_eq!(world.approvers(call()).await, ["ada", "fay"]);
+}
+
+#[tokio::test]
+async fn a_later_run_with_the_same_operation_can_be_undone_alone() {
+    let world = World::new().await;
+    let import = async |name| {
+        world.write_as(Author { operation: 7, ..Author::default() }, vec![touch(name)]).await.expect("valid")
+    };
+    let since = import("ada").await.encode();
+    world.set_clock(3_600_000);
+    let last = import("bob").await;
+    world.undo(Undo { operation: Some((7, since)), ..undo_of(last) }).await.expect("valid");
+    assert_eq!(world.approvers(call()).await, ["ada"]);
+}
+
+#[tokio::test]
 async fn a_query_by_time_sees_the_suspensions_at_that_time() {
     let world = World::new().await;
     let check = async |millis| world.check(world.call_at(millis, true), &Consistency::default(), "ada").await;

@@ -56,7 +56,6 @@ impl UndoCursor {
 
     /// `AFTER.UPDATES`, and `.PASS.FLAGS` unless both are 0: nodes that know no passes read only the short form.
     pub(super) fn decode(range: UndoRange, text: Option<&str>) -> Result<Self, Error> {
-        const MESSAGE: &str = "the cursor is not one of this undo; send it with the request that returned it";
         let Some(text) = text else { return Ok(Self::start(range)) };
         let decode = || {
             let numbers: Vec<u64> = text.splitn(5, '.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
@@ -75,7 +74,12 @@ impl UndoCursor {
             })
         };
         let cursor = decode().filter(|cursor| (range.since..range.through).contains(&cursor.after));
-        cursor.ok_or_else(|| Error::new(ErrorCode::InvalidCursor, MESSAGE))
+        cursor.ok_or_else(Self::invalid)
+    }
+
+    pub(super) fn invalid() -> Error {
+        const MESSAGE: &str = "the cursor is not one of this undo; send it with the request that returned it";
+        Error::new(ErrorCode::InvalidCursor, MESSAGE)
     }
 
     /// The text for the next part; `None` after the last.

@@ -8,7 +8,8 @@ use quorate_core::model::{IdempotencyKey, Revision, SourceName, Tuple, TupleKey,
 pub struct Undo {
     /// The zookie of the write; with an operation, that of its last write or a later one.
     pub zookie: String,
-    /// The operation whose writes are all taken back, and a zookie from before the first.
+    /// The operation whose writes are all taken back, and a zookie from before the first. If that zookie is empty, the undo
+    /// finds the first write.
     pub operation: Option<(u64, String)>,
     pub dry_run: bool,
     /// Whether later grants and schemas are taken as they stand, although they may let in more people together with the undo.

@@ -29,6 +29,7 @@ impl SchemaService {
         Box::pin(async move {
             let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
+            let store = self.backend.suggested_name(call.store);
             let plan = move || {
                 let new = read_written(call.language, &text)?;
                 if call.language == Language::Openfga {
@@ -36,7 +37,7 @@ impl SchemaService {
                     to_stored(text)?;
                 }
                 let current = read_context.active_schema()?;
-                let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
+                let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version, store).message);
                 let ReadContext { view, zookie, now, .. } = read_context;
                 let old = current.schema();
                 let changes = diff(old, &new)?.into_iter().map(|change| from_planned(change, call.language)).collect();

@@ -8,6 +8,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SourceName};
+use quorate_core::text_encoding::ShellCommand;
 
 use super::{Phase, ReconcileReason, SourceService, SourceState};
 use crate::Call;
@@ -29,11 +30,14 @@ impl SourceService {
         Box::pin(async move {
             let WaitForSource { source, version, position_only } = wait;
             let changes = self.backend.changes()?;
+            let confirm = ShellCommand::new("connect sources confirm")
+                .arg(&source)
+                .store(self.backend.suggested_name(call.store));
             let mut requirement = Requirement::MinimizeLatency;
             loop {
                 let applied = self.backend.read_context(call, requirement).await?.zookie.revision;
                 let lacks = match self.find_source(call, requirement, &source).await {
-                    Ok(state) => match lacks(&state, version, position_only) {
+                    Ok(state) => match lacks(&state, version, position_only, &confirm) {
                         None => return self.has_all(call, &state).await,
                         Some(lacks) => lacks,
                     },
@@ -70,15 +74,14 @@ impl SourceService {
 }
 
 /// What has to happen before the source has all changes up to `version`.
-fn lacks(state: &SourceState, version: u64, position_only: bool) -> Option<String> {
+fn lacks(state: &SourceState, version: u64, position_only: bool, confirm: &ShellCommand) -> Option<String> {
     let unconfirmed = state.findings().unconfirmed;
     // A connector that keeps rows reports trouble. A kept row counts as sent once a row that it joins has changed.
     let keeps_rows = unconfirmed > 0 && !state.progress.trouble.is_empty();
     let is_removing = (state.counts.unsent > 0 || keeps_rows) && !position_only;
     match state.phase {
         Phase::Sending if is_removing && unconfirmed > 0 => Some(format!(
-            "{unconfirmed} rows that it has no longer keep their relationships until somebody runs `quorate connect sources \
-             confirm`"
+            "{unconfirmed} rows that it has no longer keep their relationships until somebody runs `{confirm}`"
         )),
         Phase::Sweeping if is_removing => Some("rows that it has no longer are being removed".to_owned()),
         Phase::Sending if is_removing => Some("all its rows are being read again".to_owned()),

@@ -6,6 +6,7 @@ mod files;
 mod gateway;
 mod import;
 mod migrate;
+mod refusals;
 mod restrictions;
 mod startup;
 mod terminal_output;

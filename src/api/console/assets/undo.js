@@ -1,9 +1,8 @@
 // The commands that undo the writes on the page of changes. The writes of an import or a large deletion form an operation, whose
-// undo needs the state before its first write.
+// undo finds its first write by itself.
 
 import { inStore } from "./api.js";
 import { command, count, counted, fillWith, h } from "./dom.js";
-import { zookieBefore } from "./zookie.js";
 
 /** The operation of all writes that a migration has copied, which do not belong together. */
 const MIGRATED = "ffffffffffffffff";
@@ -21,10 +20,10 @@ export class Operations {
   known = new Map();
 
   /** Adds a write, in any order. */
-  add({ operation, index, token, record }) {
+  add({ operation, index, record }) {
     const { first, writes = 0 } = this.known.get(operation) ?? {};
     this.known.delete(operation);
-    this.known.set(operation, { first: first?.index < index ? first : { index, token, time: Date.parse(record.time) }, writes: writes + 1 });
+    this.known.set(operation, { first: first?.index < index ? first : { index, time: Date.parse(record.time) }, writes: writes + 1 });
     if (this.known.size > MAX_OPERATIONS) this.known.delete(this.known.keys().next().value);
   }
 
@@ -51,7 +50,7 @@ export function undoOf(writes, whole) {
   const [{ token, operation, counts }] = writes;
   if (operation && !whole) return line("This operation may have earlier writes. A preview names the command that undoes all of them", `${token} --dry-run`);
   // Without the zookie of a last write, the command also covers what a running operation still writes.
-  if (whole?.writes > 1) return line(`To undo the whole operation, ${counted(whole.writes, "write")} from index ${whole.first.index}`, `--operation ${operation} --since ${zookieBefore(whole.first.token)}`);
+  if (whole?.writes > 1) return line(`To undo the whole operation, ${counted(whole.writes, "write")} from index ${whole.first.index}`, `--operation ${operation}`);
   if (writes.length > 1) return commandsFor(writes);
   return line(counts.found < counts.all ? `To undo all ${count(counts.all)} updates of this write` : "To undo", token);
 }

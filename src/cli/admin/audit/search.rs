@@ -17,6 +17,7 @@ use quorate_audit::{
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, table};
 use quorate_core::model::TupleKey;
+use quorate_core::text_encoding::shell_word;
 use quorate_validation::text_format::relationship_syntax::parse_tuple;
 use serde_json::Value;
 
@@ -292,8 +293,12 @@ fn refuse_relationship(path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     let TupleKey { resource, relation, subject } = tuple.key;
-    Err(Failure::usage(format!("there is no file {}", path.display()))
-        .hint(format!("to find this relationship: --resource {resource} --permission {relation} --subject {subject}")))
+    Err(Failure::usage(format!("there is no file {}", path.display())).hint(format!(
+        "to find this relationship: --resource {} --permission {} --subject {}",
+        shell_word(&resource.to_string()),
+        shell_word(&relation.to_string()),
+        shell_word(&subject.to_string())
+    )))
 }
 
 pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {

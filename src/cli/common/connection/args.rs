@@ -209,11 +209,6 @@ impl ConnectionArgs {
         self.store.as_ref()
     }
 
-    /// The flag that names the same store in a suggested command, with a space before it; empty if the user named none.
-    pub fn store_flag(&self) -> String {
-        self.store.as_ref().map(|store| format!(" --store {store}")).unwrap_or_default()
-    }
-
     /// Returns the same flags without the store.
     pub fn without_store(&self) -> Self {
         Self { store: None, ..self.clone() }

@@ -11,6 +11,7 @@ use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{counted, print_line};
 use quorate_cli_common::tls::TlsArgs;
 use quorate_cli_common::wait_notes::WaitNotes;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
 use quorate_wire::quorate::v1::{InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse};
@@ -163,9 +164,9 @@ async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, directory: &Pa
 }
 
 fn start_over(problem: &str, directory: &Path) -> Failure {
-    let directory = directory.display();
-    Failure::new(format!("{problem}; their logs are in {directory}"))
-        .hint(format!("if the data is not needed: quorate dev --fresh --dir {directory}"))
+    let fresh = ShellCommand::new("dev --fresh --dir").path(directory);
+    Failure::new(format!("{problem}; their logs are in {}", directory.display()))
+        .hint(format!("if the data is not needed: {fresh}"))
 }
 
 /// Asks repeatedly until there is an answer; `None` if the time limit passes first.

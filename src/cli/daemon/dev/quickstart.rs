@@ -7,10 +7,11 @@ use std::{fs, io};
 
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
-use quorate_cli_common::output::{print_line, shell_word};
+use quorate_cli_common::output::print_line;
 use quorate_cli_common::tls::TlsArgs;
 use quorate_cli_data::relationship::write_request;
 use quorate_core::model::{Tuple, TupleKey};
+use quorate_core::text_encoding::shell_word;
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_relationship, subject_to_wire};
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::consistency::Requirement;

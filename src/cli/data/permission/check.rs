@@ -7,6 +7,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::print_line;
 use quorate_convert::{ProofForm, to_decision};
 use quorate_core::model::{Decision, ObjectRef, RelationName, SubjectRef};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_validation::text_format::relationship_syntax::{
     object_to_wire, parse_object, parse_relation, parse_relationship, parse_subject, subject_to_wire,
 };
@@ -129,8 +130,10 @@ async fn with_order_hint(cluster: &Connection, args: &CheckArgs, error: CallErro
         ..ComputablePermissionsRequest::default()
     };
     match cluster.read(async |node| node.schema().computable_permissions(request.clone()).await).await {
-        Ok(_) => Failure::from(error)
-            .hint(format!("the resource comes first: quorate permission check {subject} {permission} {resource}")),
+        Ok(_) => {
+            let swapped = ShellCommand::new("permission check").arg(subject).arg(permission).arg(resource);
+            Failure::from(error).suggest(swapped, |swapped| format!("the resource comes first: {swapped}"))
+        }
         Err(_) => error.into(),
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_cli_common::output::shell_word;
 use quorate_core::engine::{ColumnStorage, ColumnType};
 use quorate_core::model::RelationName;
+use quorate_core::text_encoding::shell_word;
 use quorate_validation::text_format::relationship_syntax::parse_relation;
 use quorate_wire::quorate::v1::FilterColumn;
 use quorate_wire::quorate::v1::filter_column::Type;

@@ -13,11 +13,13 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::note;
 use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
+use quorate_core::text_encoding::shell_word;
 use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_tuple};
 use quorate_wire::authzed::v1::RelationshipFilter;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use serde_json::json;
 
+use self::impossible::refuse_impossible;
 use super::deletion::{
     DeleteResult, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, interrupted_wait, matching,
     step_of,
@@ -28,6 +30,8 @@ use super::written_range::WrittenRange;
 use super::{owned, write};
 use crate::value_speller::ValueSpeller;
 
+mod impossible;
+
 const EXAMPLES: &str = "\
 Examples:
   quorate relationship delete document:readme#viewer@user:emil
@@ -37,7 +41,7 @@ Examples:
   quorate relationship delete --subject-type user --subject-id emil --skip-owned
 
 For a single relationship, the output says whether it existed. Several relationships are deleted together, and missing \
-ones are ignored.
+ones are ignored. A relationship that a schema in SpiceDB's language cannot hold is an error.
 
 With a filter, the command shows how many relationships match and asks before it deletes them; --yes deletes without \
 asking. Up to 100,000 are deleted in one write, which can hold up other requests for seconds. More, or any number \
@@ -106,17 +110,20 @@ async fn note_own_relationships(connection: &ConnectionArgs, own: RelationshipFi
     let RelationshipFilter { resource_type, optional_resource_id: id, .. } = own;
     note(format_args!(
         "note: the attributes and other relationships of {resource_type}:{id} itself stay, and may give access, such as {}; \
-         --resource-type {resource_type} --resource-id {id} deletes them",
-        RelationshipText::from_wire(example)
+         --resource-type {} --resource-id {} deletes them",
+        RelationshipText::from_wire(example),
+        shell_word(&resource_type),
+        shell_word(&id)
     ));
 }
 
-async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
+async fn delete_matches(flags: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
     let key = args.key.key();
     let written = WrittenRange::new(&key);
-    let connection = &written.tag(&args.reason.add_to(connection));
+    let connection = &written.tag(&args.reason.add_to(flags));
     let named = disambiguate(connection, ValueSpeller::new(connection).spell(args.relationships).await?).await?;
     if args.skip_owned {
+        refuse_impossible(flags, &named).await?;
         let filters = named.iter().map(|tuple| only(&tuple.key)).chain(args.filter.to_wire_of_full_parts()?).collect();
         return owned::delete_others(connection, filters, args.yes || !named.is_empty(), &written, args.awaits).await;
     }
@@ -159,6 +166,10 @@ async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result
         Some(_) | None => failure,
     });
     let DeleteResult { count, zookie, cut_short } = deleted.map_err(|failure| written.explain(connection, failure))?;
+    // Only now, so that a revocation needs no further call.
+    if count == 0 {
+        refuse_impossible(flags, &named).await?;
+    }
     let mut document = json!({ "zookie": zookie, "deleted": count, "complete": cut_short.is_none() });
     written.add_undo_command(connection, &mut document);
     let why = if is_named && count == 0 { ": it did not exist" } else { "" };

@@ -12,6 +12,7 @@ use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey, explain_new
 use quorate_cli_common::output::{Output, confirm, counted, note, print_answer, print_line};
 use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
 use quorate_core::model::Author;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::ReflectSchemaRequest;
 use quorate_wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
@@ -23,7 +24,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate relationship undo $ZOOKIE --dry-run
   quorate relationship undo $ZOOKIE --reason mistake --yes
-  quorate relationship undo $ZOOKIE --operation 5f0c2a9e41d7b386 --since $BEFORE    as an import printed it
+  quorate relationship undo --operation 5f0c2a9e41d7b386    all writes of an import
 
 Pass the zookie that the write returned, not the previous zookie. An undo never gives access to someone who has none now and \
 had none before the write. It also never restores a relationship that was revoked again after the write. An undo removes the \
@@ -47,9 +48,9 @@ pub(super) struct UndoArgs {
     #[arg(value_parser = parse_zookie, required_unless_present = "operation")]
     zookie: Option<String>,
     /// Revert all writes of this import or deletion
-    #[arg(long, value_name = "ID", requires = "since")]
+    #[arg(long, value_name = "ID")]
     operation: Option<String>,
-    /// Zookie from before the operation
+    /// Zookie from before the operation, which spares the search for its first write
     #[arg(long, value_name = "ZOOKIE", value_parser = parse_zookie, requires = "operation")]
     since: Option<String>,
     /// Only show what would be done
@@ -175,7 +176,7 @@ async fn undo(
             tally.warning = Some(if is_copy { COPIED } else { UNTRACED });
         }
         if let Some(write) = part.write.as_ref().filter(|_| !part.operation_since.is_empty()) {
-            tally.rest = Some(format!("--operation {} --since {}", write.operation, part.operation_since));
+            tally.rest = Some(ShellCommand::new("relationship undo --operation").arg(&write.operation));
         }
         if part.index > tally.last.0 {
             tally.writes += 1;
@@ -208,7 +209,8 @@ fn explain(error: CallError, done: u64) -> Failure {
         failure = failure.hint("repeat the command to revert the rest");
     }
     if is_expired {
-        failure.hint("`quorate relationship read --backup LOCATION --zookie BEFORE` lists them")
+        let read = ShellCommand::new("relationship read --backup LOCATION --zookie BEFORE");
+        failure.suggest(read, |read| format!("`{read}` lists them"))
     } else {
         failure
     }
@@ -230,8 +232,8 @@ struct Tally {
     /// The number of relationships that still give access which the write gave, and the first of them.
     remaining: u64,
     first_remaining: Vec<String>,
-    /// The arguments that take back the write's whole operation, if that has other writes.
-    rest: Option<String>,
+    /// The command that takes back the write's whole operation, if that has other writes.
+    rest: Option<ShellCommand>,
     /// Why later writes that changed nothing may be unknown.
     warning: Option<&'static str>,
     zookie: String,
@@ -243,8 +245,7 @@ impl Tally {
     }
 
     fn command_for_rest(&self, connection: &ConnectionArgs) -> Option<String> {
-        let store = connection.store_flag();
-        self.rest.as_ref().map(|rest| format!("quorate relationship undo {rest}{store}"))
+        self.rest.clone().map(|rest| rest.store(connection.store()).to_string())
     }
 
     fn warn(&self) {

@@ -8,6 +8,7 @@ use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, NOTHING_WRITTEN_NOW, 
 use quorate_cli_common::output::note;
 use quorate_convert::Zookie;
 use quorate_core::model::Revision;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::metadata;
 use serde_json::{Value, json};
 
@@ -44,14 +45,14 @@ impl WrittenRange {
     fn undo_command(&self, connection: &ConnectionArgs, is_complete: bool) -> Option<(String, String)> {
         let (first, last) = (*self.ends.lock())?;
         let before = Zookie { revision: Revision::new(first.revision.index().checked_sub(1)?), ..first }.encode();
-        let all = format!("--operation {} --since {before}", self.operation);
-        let what = match is_complete {
-            true if first == last => last.encode(),
-            true => format!("{} {all}", last.encode()),
-            false => all,
-        };
-        let store = connection.store_flag();
-        Some((before, format!("quorate relationship undo {what}{store}")))
+        let mut command = ShellCommand::new("relationship undo").store(connection.store());
+        if is_complete {
+            command = command.arg(last.encode());
+        }
+        if !is_complete || first != last {
+            command = command.arg("--operation").arg(&self.operation).arg("--since").arg(&before);
+        }
+        Some((before, command.to_string()))
     }
 
     /// Adds the undo command to the JSON of a command that is done.
