@@ -160,7 +160,7 @@ impl Condition {
             }
         }
         let context = CaveatContext::from_map(context).map_err(|error| error.to_string())?;
-        let outcome = self.caveat.evaluate_within(&context, &CaveatContext::new(), &mut MAX_EVALUATION_STEPS.clone());
+        let outcome = self.caveat.evaluate_row(&context, &mut MAX_EVALUATION_STEPS.clone());
         match outcome.map_err(|error| error.to_string())? {
             CaveatOutcome::True => Ok(true),
             CaveatOutcome::False | CaveatOutcome::Missing(_) => Ok(false),

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::attribute_value::ValueType;
 use super::dialect::Dialect;
-use super::json_values::convert;
+use super::json_values::{Integers, convert};
 use super::parameter_type::ParameterType;
 use super::value::{Value, compare_numbers};
 
@@ -43,20 +43,20 @@ impl ArgumentValue {
 
     /// A value from the context of a request. The error says what was expected.
     pub(crate) fn from_context(of: &ParameterType, json: &Json) -> Result<Self, String> {
-        convert(Dialect::Spicedb, of, json).map(Self)
+        convert(Dialect::Spicedb, Integers::Exact, of, json).map(Self)
     }
 
-    /// A constant of a schema. Unlike a number of a context, a whole number is exact, and refused if it is too large.
+    /// A constant of a schema. Unlike a number of a context, a whole number has all its digits.
     pub(crate) fn from_constant(of: &ParameterType, json: &Json) -> Result<Self, String> {
         match (of, json) {
             (ParameterType::Int | ParameterType::Uint, Json::Number(number)) if !number.is_f64() => {
-                convert(Dialect::Openfga, of, &Json::String(number.to_string())).map(Self)
+                convert(Dialect::Openfga, Integers::Nearest, of, &Json::String(number.to_string())).map(Self)
             }
             (ParameterType::List(inner), Json::Array(elements)) => {
                 let elements = elements.iter().map(|element| Self::from_constant(inner, element).map(|it| it.0));
                 Ok(Self(Value::list(elements.collect::<Result<_, _>>()?)))
             }
-            _ => convert(Dialect::Openfga, of, json).map(Self),
+            _ => convert(Dialect::Openfga, Integers::Nearest, of, json).map(Self),
         }
     }
 

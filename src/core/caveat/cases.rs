@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ast::MAX_DEPTH;
+use super::dialect::Dialect;
 use super::{Caveat, CaveatContext, CaveatOutcome, CompileError, EvaluationError, MAX_EXPRESSION_BYTES, ParameterType};
 use crate::model::CaveatName;
 
@@ -91,6 +92,15 @@ fn some_results_deliberately_differ_from_spicedb() {
         ("a int", "{a: 1}[1] == 1", r#"{"a": 1}"#, "true"),
         // Doubles cannot be keys.
         ("a int", "{1.5: 1}[1.5] == a", r#"{"a": 1}"#, "error"),
+        // An integer is exact, or refused. SpiceDB rounds it, and takes the nearest one of 64 bits with a sign.
+        ("a int", "a > 0", r#"{"a": 1e30}"#, "badtype"),
+        ("a int", "a > 0", r#"{"a": -1e30}"#, "badtype"),
+        ("a int", "a > 0", r#"{"a": "9223372036854775808"}"#, "badtype"),
+        ("a int", "a > 0", r#"{"a": "1e400"}"#, "badtype"),
+        ("a uint", "a > 9223372036854775807", r#"{"a": 1e30}"#, "badtype"),
+        ("a uint", "a > 9223372036854775807", r#"{"a": "1e30"}"#, "badtype"),
+        ("a uint", "a > 9223372036854775807", r#"{"a": "18446744073709551615"}"#, "true"),
+        ("a any", "a == 9007199254740993", r#"{"a": 9007199254740992}"#, "badtype"),
         // Numbers are decimal.
         ("a int", "a > 0", r#"{"a": "1p4"}"#, "badtype"),
         ("a string", "double(a) > 0.0", r#"{"a": "0x10p0"}"#, "error"),
@@ -268,28 +278,67 @@ fn long_chains_are_no_nesting() {
 }
 
 #[test]
-fn long_integers_are_exact_and_other_values_keep_their_answers() {
+fn an_integer_is_compared_exactly_or_the_caveat_fails() {
     const ID: &str = "1790000000000000001";
     const ROUNDED: &str = "1.79e18";
     const STRING: &str = r#""1790000000000000001""#;
-    let context =
-        |name: &str, value: &str| CaveatContext::from_json_text(&format!(r#"{{"{name}": {value}}}"#)).unwrap();
-    for (expression, stored, given, expected) in [
-        ("a == b", ID, ID, CaveatOutcome::True),
-        ("a == b", ID, "1790000000000000002", CaveatOutcome::False),
-        ("a <= b", ID, "20000000000000000", CaveatOutcome::False),
-        ("a == b", ROUNDED, ID, CaveatOutcome::True),
-        ("a == b", ID, ROUNDED, CaveatOutcome::True),
-        ("a == b", STRING, ROUNDED, CaveatOutcome::False),
-        ("a == b", ROUNDED, STRING, CaveatOutcome::False),
+    let compared = |of: &str, stored: &str, given: &str| {
+        let caveat = compile(&format!("a {of}, b {of}"), "a == b").unwrap();
+        answer(&caveat, &format!(r#"{{"a": {stored}}}"#), &format!(r#"{{"b": {given}}}"#))
+    };
+    for (stored, given, expected) in [
+        (ID, ID, "true"),
+        (ID, "1790000000000000002", "false"),
+        ("9007199254740991", "9007199254740991", "true"),
+        ("9007199254740993", r#""9007199254740992.""#, "false"),
+        (r#""9007199254740992.""#, r#""9007199254740992.""#, "true"),
+        ("9007199254740993", "9007199254740992", "badtype"),
+        ("9007199254740992", "9007199254740993", "badtype"),
+        (ROUNDED, ROUNDED, "badtype"),
+        (ROUNDED, ID, "badtype"),
+        (ID, ROUNDED, "badtype"),
+        (STRING, ROUNDED, "badtype"),
+        (ROUNDED, STRING, "badtype"),
+        ("18446744073709551617", "18446744073709551618", "badtype"),
     ] {
-        for parameters in ["a int, b int", "a any, b any"] {
-            let outcome =
-                compile(parameters, expression).unwrap().evaluate(&context("a", stored), &context("b", given));
-            assert_eq!(outcome.unwrap(), expected, "{parameters}: {expression} for {stored} and {given}");
+        for of in ["int", "uint", "any"] {
+            assert_eq!(compared(of, stored, given), expected, "{of}: {stored} and {given}");
+            let nested = |value: &str| format!(r#"{{"ids": [{value}]}}"#);
+            for of in [format!("map<list<{of}>>"), "any".to_owned()] {
+                assert_eq!(compared(&of, &nested(stored), &nested(given)), expected, "{of}: {stored} and {given}");
+            }
         }
     }
-    assert!(compile("a string", "a != ''").unwrap().check_context(&context("a", ID)).is_err());
+    for (of, stored, given, expected) in [
+        ("uint", r#""9300000000000000000""#, r#""17000000000000000000""#, "false"),
+        ("uint", r#""18446744073709551615""#, "18446744073709551615", "true"),
+        ("uint", r#""18446744073709551615""#, r#""18446744073709551616""#, "badtype"),
+        ("int", r#""9223372036854775808""#, r#""9223372036854775807""#, "badtype"),
+        ("int", r#""-9223372036854775808""#, r#""-9223372036854775809""#, "badtype"),
+        ("int", STRING, r#""1.790000000000000001e18""#, "badtype"),
+        ("int", "1000", r#""1e3""#, "true"),
+        ("double", ROUNDED, STRING, "badtype"),
+        ("double", ROUNDED, r#""1790000000000000000""#, "true"),
+        ("double", "1e300", r#""1e300""#, "true"),
+    ] {
+        assert_eq!(compared(of, stored, given), expected, "{of}: {stored} and {given}");
+    }
+    let context = CaveatContext::from_json_text(&format!(r#"{{"a": {ID}}}"#)).unwrap();
+    assert!(compile("a string", "a != ''").unwrap().check_context(&context).is_err());
+}
+
+/// A relationship that does not count would be a lifted ban.
+#[test]
+fn a_stored_integer_that_was_rounded_stays_valid_and_is_not_quoted() {
+    let stored = CaveatContext::from_json_text(r#"{"a": 1.79e18}"#).unwrap();
+    let parameters = BTreeMap::from([("a".to_owned(), ParameterType::Int)]);
+    for dialect in [Dialect::Spicedb, Dialect::Openfga] {
+        let caveat = Caveat::compile_in(dialect, &CaveatName::new("banned").unwrap(), &parameters, "a > 0").unwrap();
+        assert!(caveat.check_context(&stored).is_ok() && !caveat.is_void(&stored));
+        let message = caveat.evaluate(&stored, &CaveatContext::new()).unwrap_err().to_string();
+        assert!(message.contains("write the relationship again") && !message.contains("79"), "{message}");
+        assert_eq!(caveat.evaluate_row(&stored, &mut 1_000), Ok(CaveatOutcome::True));
+    }
 }
 
 #[test]

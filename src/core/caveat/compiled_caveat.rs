@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use serde_json::Value as Json;
 use smallvec::SmallVec;
 
 use super::argument::{ArgumentValue, EqualitySide};
@@ -12,8 +13,7 @@ use super::dialect::Dialect;
 use super::error::{CompileError, ContextError, EvaluationError};
 use super::evaluate::{Evaluator, MAX_STEPS, Stop};
 use super::formatter::canonical;
-use super::json_values::convert;
-use super::long_integers::RoundedNumbers;
+use super::json_values::{Integers, convert};
 use super::parameter_type::ParameterType;
 use super::parser::parse;
 use super::type_checker::{CheckedExpr, check};
@@ -124,7 +124,8 @@ impl Caveat {
     }
 
     /// Checks a context that is to be stored with a relationship: it may only name parameters, with values of their
-    /// types.
+    /// types. An integer that may have been rounded passes, so that stored relationships can be copied and restored; its
+    /// evaluation fails.
     pub fn check_context(&self, context: &CaveatContext) -> Result<(), ContextError> {
         for (name, value) in context.iter() {
             let Some(of) = self.parameters.get(name) else {
@@ -135,7 +136,7 @@ impl Caveat {
                     parameter,
                 });
             };
-            convert(self.dialect, of, value).map_err(|reason| self.wrong_type(name, reason))?;
+            convert(self.dialect, Integers::Nearest, of, value).map_err(|reason| self.wrong_type(name, reason))?;
         }
         Ok(())
     }
@@ -157,17 +158,30 @@ impl Caveat {
         request: &CaveatContext,
         steps: &mut u64,
     ) -> Result<CaveatOutcome, EvaluationError> {
-        const STORED_VALUE: &str = "the value that is stored with the relationship has another type";
+        self.evaluate_with(Integers::Exact, stored, request, steps)
+    }
+
+    /// Like [`Caveat::evaluate_within`], for the columns of a row. They have not passed through a `Struct`, so a large double
+    /// is no rounded integer.
+    pub fn evaluate_row(&self, row: &CaveatContext, steps: &mut u64) -> Result<CaveatOutcome, EvaluationError> {
+        self.evaluate_with(Integers::Nearest, row, &CaveatContext::new(), steps)
+    }
+
+    fn evaluate_with(
+        &self,
+        integers: Integers,
+        stored: &CaveatContext,
+        request: &CaveatContext,
+        steps: &mut u64,
+    ) -> Result<CaveatOutcome, EvaluationError> {
         if self.is_void(stored) {
             return Ok(CaveatOutcome::False);
         }
         let given = |name: &String| stored.get(name).or_else(|| request.get(name));
-        let mut rounded = RoundedNumbers::default();
-        self.parameters.keys().filter_map(given).for_each(|json| rounded.collect(json));
         let mut values = Vec::with_capacity(self.parameters.len());
         for (name, of) in &self.parameters {
-            let value = given(name).map(|json| convert(self.dialect, of, &rounded.round_alike(json))).transpose();
-            let shown = |reason| if stored.get(name).is_some() { STORED_VALUE.to_owned() } else { reason };
+            let value = given(name).map(|json| convert(self.dialect, integers, of, json)).transpose();
+            let shown = |reason| stored.get(name).map_or(reason, |json| self.fault_of_stored(of, json).to_owned());
             values.push(value.map_err(|reason| self.wrong_type(name, shown(reason)))?);
         }
         // A large context is converted again for each relationship.
@@ -178,6 +192,15 @@ impl Caveat {
             return Ok(CaveatOutcome::Missing(missing.map(|(name, _)| name.clone()).collect()));
         }
         self.run(&values, !stored.is_empty(), steps)
+    }
+
+    /// Why a stored value cannot be used, without quoting the value.
+    fn fault_of_stored(&self, of: &ParameterType, json: &Json) -> &'static str {
+        if convert(self.dialect, Integers::Nearest, of, json).is_err() {
+            return "the value that is stored with the relationship has another type";
+        }
+        "the value that is stored with the relationship has an integer that may have been rounded, or is too large for its \
+         type; write the relationship again, with the integer as a string"
     }
 
     /// Evaluates the caveat with an argument for each parameter, in the order of their names; `None` for a missing one.

@@ -1,6 +1,6 @@
 //! Converts the JSON of a caveat's context to typed values, as SpiceDB does: numbers may be written as text, and types
-//! without a JSON form are text. An error says what was expected and what was found. OpenFGA refuses numbers that their
-//! type cannot hold; SpiceDB takes the nearest one.
+//! without a JSON form are text. An error says what was expected and what was found. An evaluation refuses every
+//! integer that it cannot hold exactly: see [`Integers`].
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -8,32 +8,47 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
-use serde_json::Value as Json;
+use serde_json::{Number, Value as Json};
 
 use super::dialect::Dialect;
-use super::long_integers::read_long_integer;
+use super::long_integers::{may_be_rounded, read_long_integer};
 use super::parameter_type::ParameterType;
 use super::time::{self, Timestamp};
 use super::value::{Key, Value};
 use crate::text_encoding::excerpt;
 
+/// What becomes of an integer that a double may have rounded, or that its type cannot hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Integers {
+    /// It is refused, since it would equal its neighbours.
+    Exact,
+    /// A double counts as the integer that it is. Beyond the type's range, SpiceDB takes the nearest integer, and OpenFGA
+    /// refuses. This decides which contexts can be stored, so copies and undos depend on it.
+    Nearest,
+}
+
 /// Converts `json` to a value of type `of`, by the rules of `dialect`.
-pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Result<Value, String> {
+pub(super) fn convert(dialect: Dialect, integers: Integers, of: &ParameterType, json: &Json) -> Result<Value, String> {
     let too_large = || wanted("a number of 64 bits", json);
     match of {
-        ParameterType::Any => Ok(untyped(json)),
+        ParameterType::Any => untyped(integers, json),
         ParameterType::Bool => json.as_bool().map(Value::Bool).ok_or_else(|| wanted("true or false", json)),
         ParameterType::String if json.as_str().and_then(read_long_integer).is_some() => {
             Err("expected text, found a number".to_owned())
         }
         ParameterType::String => text(json, "text").map(Value::string),
-        ParameterType::Int => i64::try_from(whole_number(dialect, json)?).map(Value::Int).map_err(|_| too_large()),
-        ParameterType::Uint => match whole_number(dialect, json)? {
+        ParameterType::Int => {
+            i64::try_from(whole_number(dialect, integers, json)?).map(Value::Int).map_err(|_| too_large())
+        }
+        ParameterType::Uint => match whole_number(dialect, integers, json)? {
             ..0 => Err(wanted("a number that is not negative", json)),
             number => u64::try_from(number).map(Value::Uint).map_err(|_| too_large()),
         },
         ParameterType::Double => match double(json)? {
             number if dialect == Dialect::Openfga && number.is_infinite() => Err(too_large()),
+            number if integers == Integers::Exact && has_lost_digits(number, json) => {
+                Err(wanted("a number that a double holds exactly", json))
+            }
             number => Ok(Value::Double(number)),
         },
         ParameterType::Bytes => {
@@ -55,12 +70,13 @@ pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Resu
         }
         ParameterType::List(inner) => {
             let elements = json.as_array().ok_or_else(|| wanted("a list", json))?.iter().enumerate();
-            let convert = |(index, e)| convert(dialect, inner, e).map_err(|why| format!("element {index}: {why}"));
+            let convert =
+                |(index, e)| convert(dialect, integers, inner, e).map_err(|why| format!("element {index}: {why}"));
             Ok(Value::list(elements.map(convert).collect::<Result<_, _>>()?))
         }
         ParameterType::Map(inner) => {
             let entries = json.as_object().ok_or_else(|| wanted("an object", json))?.iter();
-            let convert = |(name, e): (&String, &Json)| match convert(dialect, inner, e) {
+            let convert = |(name, e): (&String, &Json)| match convert(dialect, integers, inner, e) {
                 Ok(value) => Ok((Key::String(Arc::from(name.as_str())), value)),
                 Err(why) => Err(format!("value of {:?}: {why}", excerpt(name))),
             };
@@ -69,20 +85,44 @@ pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Resu
     }
 }
 
-fn untyped(json: &Json) -> Value {
-    match json {
+fn untyped(integers: Integers, json: &Json) -> Result<Value, String> {
+    let integer = |number: &Number| number.as_i64().map(Value::Int).or(number.as_u64().map(Value::Uint));
+    Ok(match json {
         Json::Null => Value::Null,
         Json::Bool(b) => Value::Bool(*b),
-        Json::Number(number) => Value::Double(number.as_f64().unwrap_or(f64::NAN)),
-        Json::String(text) => read_long_integer(text)
-            .and_then(|number| number.as_i64().map(Value::Int).or(number.as_u64().map(Value::Uint)))
-            .unwrap_or_else(|| Value::string(text)),
-        Json::Array(elements) => Value::list(elements.iter().map(untyped).collect()),
-        Json::Object(map) => {
-            let entries = map.iter().map(|(name, value)| (Key::String(Arc::from(name.as_str())), untyped(value)));
-            Value::map(entries.collect())
+        Json::Number(number) => match number.as_f64().unwrap_or(f64::NAN) {
+            double if !may_be_rounded(double) => Value::Double(double),
+            _ if integers == Integers::Exact => return Err(rounded(json, "its digits and a point")),
+            // Only a constant of a schema is such an integer.
+            double => integer(number).unwrap_or(Value::Double(double)),
+        },
+        Json::String(text) => match text.as_str() {
+            // A context has no number that is certain to be 2⁵³.
+            "9007199254740992." => Value::Int(1 << 53),
+            "-9007199254740992." => Value::Int(-(1 << 53)),
+            _ => read_long_integer(text).as_ref().and_then(integer).unwrap_or_else(|| Value::string(text)),
+        },
+        Json::Array(elements) => {
+            Value::list(elements.iter().map(|element| untyped(integers, element)).collect::<Result<_, _>>()?)
         }
-    }
+        Json::Object(map) => {
+            let entry = |(name, value): (&String, &Json)| {
+                untyped(integers, value).map(|value| (Key::String(Arc::from(name.as_str())), value))
+            };
+            Value::map(map.iter().map(entry).collect::<Result<_, _>>()?)
+        }
+    })
+}
+
+fn rounded(found: &Json, spelling: &str) -> String {
+    let found = found.as_str().map_or_else(|| found.to_string(), |text| format!("{:?}", excerpt(text)));
+    format!("{found} may have been rounded; send an integer from 2^53 on as a string of {spelling}")
+}
+
+/// Whether `json` is the text of an integer that `number` only comes close to.
+fn has_lost_digits(number: f64, json: &Json) -> bool {
+    let integer = json.as_str().filter(|_| may_be_rounded(number)).and_then(Decimal::split).filter(Decimal::is_integer);
+    integer.is_some_and(|integer| integer.whole.trim_start_matches('0') != format!("{:.0}", number.abs()))
 }
 
 fn text<'j>(json: &'j Json, what: &str) -> Result<&'j str, String> {
@@ -101,24 +141,27 @@ fn wanted(what: &str, found: &Json) -> String {
     format!("expected {what}, found {found}")
 }
 
-/// A whole number, or the text of one. In SpiceDB, a number beyond 64 bits becomes the largest or smallest one.
-fn whole_number(dialect: Dialect, json: &Json) -> Result<i128, String> {
+/// A whole number, or the text of one.
+fn whole_number(dialect: Dialect, integers: Integers, json: &Json) -> Result<i128, String> {
     let refuse = || wanted("a whole number", json);
-    let within = |number: i128| match dialect {
-        Dialect::Spicedb => number.clamp(i64::MIN.into(), i64::MAX.into()),
-        Dialect::Openfga => number,
+    let within = |number: i128| match (dialect, integers) {
+        (Dialect::Spicedb, Integers::Nearest) => number.clamp(i64::MIN.into(), i64::MAX.into()),
+        (Dialect::Openfga, _) | (_, Integers::Exact) => number,
     };
     let double = match json {
         Json::Number(number) => number.as_f64().ok_or_else(refuse)?,
         Json::String(text) => {
             let decimal = Decimal::split(text).ok_or_else(refuse)?;
-            if decimal.exponent.is_none() && decimal.fraction.bytes().all(|b| b == b'0') {
+            if decimal.is_integer() {
                 return Ok(within(decimal.saturated()));
             }
             text.parse().map_err(|_| refuse())?
         }
         Json::Null | Json::Bool(_) | Json::Array(_) | Json::Object(_) => return Err(refuse()),
     };
+    if integers == Integers::Exact && may_be_rounded(double) {
+        return Err(rounded(json, "its digits"));
+    }
     // The conversion of a double saturates.
     if double.fract() == 0.0 || double.is_infinite() { Ok(within(double as i128)) } else { Err(refuse()) }
 }
@@ -157,6 +200,11 @@ impl<'t> Decimal<'t> {
         let exponent_fits = exponent.is_none_or(|e| !unsigned(e).is_empty() && all_digits(unsigned(e)));
         let fits = all_digits(whole) && all_digits(fraction) && whole.len() + fraction.len() > 0 && exponent_fits;
         fits.then_some(Self { negative: text.starts_with('-'), whole, fraction, exponent })
+    }
+
+    /// Whether this is an integer with all its digits.
+    fn is_integer(&self) -> bool {
+        self.exponent.is_none() && self.fraction.bytes().all(|b| b == b'0')
     }
 
     /// The whole part, limited to the range of 128 bits.

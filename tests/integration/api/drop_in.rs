@@ -176,9 +176,13 @@ async fn a_long_integer_differs_from_its_neighbour() {
         for account in [owner - 1, owner, owner + 1] {
             let values = json!({ "account": account });
             let ran = server.run(&format!("permission check note:same reader user:ann --context {values}")).await;
+            // As a number, 2⁵³ cannot be told from a rounded neighbour.
+            if account == 1 << 53 {
+                assert!(ran.code == Some(1) && ran.err.contains("may have been rounded"), "{ran:?}");
+                continue;
+            }
             assert_eq!(ran.code, Some(if account == owner { 0 } else { 3 }), "{account}: {ran:?}");
-            // Under `any`, 2⁵³ is still a double, and CEL rounds an integer that it compares with one.
-            let decision = format!(r#""decision":{}"#, account == owner || account == 1 << 53);
+            let decision = format!(r#""decision":{}"#, account == owner);
             server.expect("/access/v1/evaluation", evaluation("same_property", &values), 200, &decision).await;
         }
     }

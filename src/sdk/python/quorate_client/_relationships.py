@@ -230,7 +230,7 @@ def _as_json(given: object) -> Any:
         return given
     if isinstance(given, int):
         # The API's numbers are doubles, which would round a larger integer. The point makes it a number even in `any`.
-        return given if abs(given) <= 2**53 else f"{int(given)}."
+        return given if abs(given) < 2**53 else f"{int(given)}."
     if isinstance(given, Decimal) and given.is_finite():
         return _as_json(int(given) if given == given.to_integral_value() else float(given))
     if isinstance(given, bytes):
