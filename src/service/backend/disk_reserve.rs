@@ -43,7 +43,7 @@ impl Backend {
         let message = format!("nothing was written: {shortage}, so {consequence}");
         let refused =
             Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", "disk").with_effect(Effect::None);
-        self.earlier_outcome(call, body.keyed().map(|(_, request)| request), refused).await.map(Some)
+        self.replay_or_refuse(call, body, refused).await.map(Some)
     }
 
     /// Whether `body` adds data to an incomplete copy.
@@ -90,9 +90,13 @@ impl Backend {
              are refused. Delete relationships, or raise the limit with `quorate store limit`"
         );
         let refused = Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", "relationships");
-        self.earlier_outcome(call, body.keyed().map(|(_, request)| request), refused.with_effect(Effect::None))
-            .await
-            .map(Some)
+        self.replay_or_refuse(call, body, refused.with_effect(Effect::None)).await.map(Some)
+    }
+
+    /// The outcome of `body` when it was sent before; `refused` if it is a new write.
+    async fn replay_or_refuse(&self, call: Call, body: &CommandBody, refused: Error) -> Result<Applied, Error> {
+        let earlier = self.recall(call, body.keyed().map(|(_, request)| request)).await?;
+        earlier.filter(|earlier| earlier.repeated || !body.may_reuse_key()).ok_or(refused)
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) fn receive<B: StateBatch>(
         }
         MovedState::Requests(requests) => {
             for (request, outcome) in requests {
+                idempotency::forget_other_content(batch, state, context, store, request)?;
                 idempotency::remember(batch, state, context, store, request, outcome)?;
             }
         }

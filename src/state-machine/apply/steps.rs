@@ -45,7 +45,7 @@ pub(super) fn apply_command<S: StateStore>(
     let applied = if stores::is_unknown(store, descriptor.store, level)? {
         Applied::first(context.at, Outcome::Refused(Refusal::UnknownStore))
     } else {
-        idempotency::once(batch, state, context, descriptor.keyed(), |batch, state| {
+        idempotency::once(batch, state, context, descriptor.keyed(), change.may_reuse_key(), |batch, state| {
             execute_if_allowed(store, batch, state, context, descriptor, change)
         })?
     };

@@ -4,7 +4,7 @@
 use quorate_core::model::{ModelUlid, Revision, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation};
 use serde::{Deserialize, Serialize};
 
-use crate::{CreateStore, KeyedRequest, Outcome, Proposal, Refusal};
+use crate::{CommandBody, CreateStore, KeyedRequest, Outcome, Proposal, Refusal};
 
 /// A change to an OpenFGA store. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +105,15 @@ impl OpenfgaChange {
 
     pub fn tuples(&self) -> usize {
         self.write_of_tuples().map_or(0, |write| write.deletes.len() + write.writes.len())
+    }
+}
+
+impl CommandBody {
+    /// Whether this is a new write if its idempotency key is remembered with other content, from
+    /// [`crate::FeatureLevel::REUSABLE_IDEMPOTENCY_KEYS`] on. OpenFGA's SDKs give all chunks of a write the same key, and hide
+    /// the refusal of a chunk.
+    pub fn may_reuse_key(&self) -> bool {
+        matches!(self.change(), Self::Modelled(change) if change.write_of_tuples().is_some())
     }
 }
 

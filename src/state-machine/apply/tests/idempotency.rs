@@ -119,6 +119,63 @@ fn a_reused_key_is_refused_and_a_refused_request_leaves_its_key_free() {
 }
 
 #[test]
+fn from_level_17_only_the_latest_content_of_an_openfga_write_is_a_retry() {
+    let grant = || keyed(openfga::strict(None, &[], &[[1, 1]], false), 1);
+    let revoke = || keyed(openfga::strict(None, &[[1, 1]], &[], false), 1);
+    let (applied, left) = run(vec![
+        raise(6, &[]),
+        openfga::model(1),
+        raise(16, &[]),
+        grant(),
+        revoke(),
+        raise(17, &[]),
+        revoke(),
+        grant(),
+        grant(),
+        revoke(),
+        openfga::strict(None, &[], &[[1, 1]], false),
+        revoke(), // A retry, which leaves somebody else's grant.
+        grant(),  // Refused, and yet the latest content.
+        revoke(),
+        keyed(openfga::model(2), 1),
+    ]);
+    let expected = [
+        first(4, Outcome::Done),
+        first(5, Outcome::Refused(Refusal::KeyReused)),
+        first(6, Outcome::Done),
+        first(7, Outcome::Done),
+        first(8, Outcome::Done),
+        again(8, Outcome::Done),
+        first(10, Outcome::Done),
+        first(11, Outcome::Done),
+        again(10, Outcome::Done),
+        first(13, Outcome::Refused(Refusal::AlreadyExists { key: key(1, 1) })),
+        first(14, Outcome::Done),
+        first(15, Outcome::Refused(Refusal::KeyReused)),
+    ];
+    assert_eq!(applied[3..], expected);
+    assert!(left.tuples.is_empty());
+}
+
+#[test]
+fn a_reused_key_is_remembered_from_its_latest_content_on() {
+    let chunk = |number| keyed(openfga::strict(None, &[], &[[number, 1]], false), 1);
+    let far = limits::IDEMPOTENCY_WINDOW_ENTRIES + 10;
+    let late = 10 + limits::IDEMPOTENCY_WINDOW_MS / 1000;
+    let log = [
+        entry_at(1, 10, raise(17, &[])),
+        entry_at(2, 10, openfga::model(1)),
+        entry_at(3, 10, chunk(1)),
+        entry_at(far, late, chunk(2)),
+        entry_at(far + 1, late, chunk(2)),
+    ];
+    let applied = apply(&Arc::new(MemoryStore::new()), &log, 1);
+    assert_eq!(applied.last(), Some(&again(far, Outcome::Done)));
+    let (_dir, durable) = rocks();
+    assert_eq!(apply(&durable, &log, log.len()), applied);
+}
+
+#[test]
 fn a_repetition_is_recognized_despite_another_schema_revision() {
     let named = |schema_revision| {
         let mut body = keyed(write(1, vec![], vec![(CREATE, key(1, 1))]), 1);

@@ -10,7 +10,7 @@ fn id(number: u8) -> ModelUlid {
     ModelUlid::new(TimestampMs(1), number.into())
 }
 
-fn model(number: u8) -> CommandBody {
+pub(super) fn model(number: u8) -> CommandBody {
     let text = format!("model {number}");
     CommandBody::Modelled(OpenfgaChange::WriteModel(WriteModel { store: STORE, id: id(number), text }))
 }
@@ -24,7 +24,7 @@ pub(super) fn once(change: &mut OpenfgaChange, named: Option<KeyedRequest>) {
     }
 }
 
-fn strict(latest: Option<u64>, deletes: &[[u8; 2]], writes: &[[u8; 2]], ignores: bool) -> CommandBody {
+pub(super) fn strict(latest: Option<u64>, deletes: &[[u8; 2]], writes: &[[u8; 2]], ignores: bool) -> CommandBody {
     CommandBody::Modelled(OpenfgaChange::WriteTuples(OpenfgaWrite {
         store: STORE,
         latest: latest.map(Revision::new),
