@@ -18,13 +18,28 @@ use crate::response::code_in;
 
 /// The number of a request among the attempts of Envoy, from 1. Istio sends it by default.
 const ATTEMPT_COUNT: &str = "x-envoy-attempt-count";
+/// How Linkerd's headers begin. Linkerd counts no attempts, and passes on the count of an Envoy before it.
+const LINKERD: &str = "l5d-";
+/// The headers that other proxies add, and how such headers begin.
+const PROXY_HEADERS: [&str; 3] = ["via", "forwarded", "x-real-ip"];
+const PROXY_PREFIXES: [&str; 2] = ["x-envoy-", "x-forwarded-"];
+
+/// Whether a proxy may have sent this request before: the request shows signs of a proxy, and does not say that it is the
+/// first attempt.
+pub(crate) fn may_be_proxy_retry(headers: &HeaderMap) -> bool {
+    let is_counted = headers.contains_key(ATTEMPT_COUNT);
+    let is_of_proxy =
+        |name: &str| PROXY_HEADERS.contains(&name) || PROXY_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    headers.get_all(ATTEMPT_COUNT).iter().any(|count| count != "1")
+        || headers.keys().any(|name| name.as_str().starts_with(LINKERD) || (!is_counted && is_of_proxy(name.as_str())))
+}
 
 /// A call that writes to the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WriteCall {
     /// With an idempotency key, an earlier attempt may have taken effect.
     may_be_repeated: bool,
-    /// A mesh has sent the write before. The client sees only this answer, and takes it for that of its only attempt.
+    /// A proxy may have sent the write before. The client sees only this answer, and takes it for that of its only attempt.
     pub(crate) is_proxy_retry: bool,
 }
 
@@ -34,7 +49,7 @@ impl WriteCall {
         let is_write = method.is_some_and(Method::is_write);
         is_write.then(|| Self {
             may_be_repeated: has_idempotency_key(headers),
-            is_proxy_retry: headers.get(ATTEMPT_COUNT).is_some_and(|count| count != "1"),
+            is_proxy_retry: may_be_proxy_retry(headers),
         })
     }
 
@@ -73,7 +88,7 @@ impl WriteCall {
             Some(effect @ (Effect::Partial | Effect::Unknown)) => (effect, ""),
             _ if self.is_proxy_retry && AT_ANY_STEP.contains(&info.reason.as_str()) => (
                 Effect::Unknown,
-                "the outcome of the write is unknown, since a proxy repeated it; at the last attempt: ",
+                "the outcome of the write is unknown, since a proxy may have repeated it; at the last attempt: ",
             ),
             // It may be the earlier attempt itself that the holders of read leases lack.
             None if self.may_be_repeated && info.metadata.contains_key(UNSTABLE_REVISION) => UNKNOWN,
@@ -145,6 +160,29 @@ mod tests {
         let effect = |code| stated_effect(&call.explained(&to_status(error(code))).expect("it has a reason"));
         assert_eq!(TRANSIENT.map(effect), [Some(Effect::Unknown); 3]);
         assert_eq!(effect(ErrorCode::InvalidArgument), Some(Effect::None));
+    }
+
+    #[test]
+    fn only_a_request_without_a_proxy_or_with_a_count_of_one_is_a_first_attempt() {
+        let cases: [(&[(&str, &str)], bool); 10] = [
+            (&[("user-agent", "grpc-go"), ("x-request-id", "a"), ("viaduct", "a")], false),
+            (&[(ATTEMPT_COUNT, "1"), ("x-envoy-internal", "true"), ("x-forwarded-proto", "http")], false),
+            (&[(ATTEMPT_COUNT, "2")], true),
+            (&[(ATTEMPT_COUNT, "1"), ("l5d-client-id", "app")], true),
+            (&[("l5d-dst-canonical", "quorate")], true),
+            (&[("x-envoy-expected-rq-timeout-ms", "15000")], true),
+            (&[("x-forwarded-for", "192.0.2.1")], true),
+            (&[("forwarded", "for=192.0.2.1")], true),
+            (&[("x-real-ip", "192.0.2.1")], true),
+            (&[("via", "1.1 Caddy")], true),
+        ];
+        for (given, expected) in cases {
+            let mut headers = HeaderMap::new();
+            for &(name, value) in given {
+                headers.append(name, http::HeaderValue::from_static(value));
+            }
+            assert_eq!(may_be_proxy_retry(&headers), expected, "{given:?}");
+        }
     }
 
     #[test]

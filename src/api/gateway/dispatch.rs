@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_gate::authzen::METADATA_PREFIX;
@@ -17,7 +17,7 @@ use quorate_runtime::sharing::UnreadAnswer;
 use quorate_runtime::telemetry::TRACEPARENT;
 use quorate_wire::metadata;
 use tonic::client::Grpc;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Routes;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -25,6 +25,7 @@ use tower::util::MapResponse;
 
 use super::body::RequestMessage;
 use super::codec::DynamicCodec;
+use super::lines::LineFormat;
 use super::routes::GatewayCall;
 use super::{body, json};
 use crate::audit::PeerAddress;
@@ -36,6 +37,7 @@ use crate::middleware_stack::GatewayMiddleware;
 use crate::openfga;
 use crate::quotas::{MemoryBudget, MemoryShare};
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
+use crate::write_outcome::may_be_proxy_retry;
 
 /// Headers of a request that are passed to the services under the same name.
 const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", TRACEPARENT];
@@ -81,7 +83,8 @@ impl Gateway {
         if !method.descriptor.is_server_streaming() {
             return single(answer).await;
         }
-        let mut response = stream(answer, method.called.is_some_and(|it| it.kind == CallKind::Watch)).await;
+        let is_watch = method.called.is_some_and(|it| it.kind == CallKind::Watch);
+        let mut response = stream(answer, is_watch, parts.version).await;
         // Other clients get the same lines as `application/json`, as from SpiceDB's gateway.
         if response.status() == StatusCode::OK && accepts_ndjson(&parts.headers) {
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
@@ -136,6 +139,10 @@ impl Gateway {
     ) -> Result<ResponseMessages, Status> {
         let mut request = tonic::Request::new(queries);
         *request.metadata_mut() = metadata(&parts.headers);
+        // The services cannot see the headers of a proxy, which decide what they say of a failed write.
+        if may_be_proxy_retry(&parts.headers) {
+            request.metadata_mut().insert("via", MetadataValue::from_static("proxy"));
+        }
         request.extensions_mut().insert(admission.permit);
         request.extensions_mut().insert(admission.called);
         request.extensions_mut().insert(Arrival(arrival(&parts.extensions)));
@@ -189,48 +196,17 @@ async fn single(answer: Result<ResponseMessages, Status>) -> Response<Body> {
     }
 }
 
-/// Writes a line for each answer: `{"result": …}`, and `{"error": …}` as the last one if the call fails. If it fails
-/// before the first answer, the HTTP code is an error, too. But a stream that `may_idle` gets its status at once.
-async fn stream(answer: Result<ResponseMessages, Status>, may_idle: bool) -> Response<Body> {
-    let first = async {
-        let mut answer = answer?;
-        let first = if may_idle { None } else { answer.messages.try_next().await? };
-        Ok::<_, Status>((answer, first))
+/// The answer of a call that streams. If the call fails before anything is sent, the HTTP code is an error, too.
+async fn stream(answer: Result<ResponseMessages, Status>, is_watch: bool, version: Version) -> Response<Body> {
+    const LINES: LineFormat = LineFormat { message: json::write, error_line, is_error_skipped: false };
+    let response = match answer {
+        Ok(answer) if is_watch => LINES.watch(answer, version),
+        Ok(answer) => LINES.list(answer, version).await,
+        Err(status) => Err(status),
     };
-    match first.await {
-        Ok((answer, None)) if !may_idle => respond(StatusCode::OK, answer.headers, Body::empty()),
-        Ok((answer, first)) => respond_in_lines(first, answer, json::write, error_line),
-        Err(status) => {
-            let code = json::http_code(status.code());
-            let headers = answer_headers(status.metadata());
-            respond(code, headers, Body::from(error_line(&status)))
-        }
-    }
-}
-
-/// Writes a line for `first` and for each message of `rest`. The line of an error is the last one.
-pub(super) fn respond_in_lines(
-    first: Option<DynamicMessage>,
-    rest: ResponseMessages,
-    write: fn(&DynamicMessage) -> Result<Vec<u8>, Status>,
-    error_line: fn(&Status) -> Vec<u8>,
-) -> Response<Body> {
-    let lines = stream::iter(first.map(Ok::<_, Status>)).chain(rest.messages).scan(false, move |over, message| {
-        let text = message.and_then(|message| write(&message));
-        let more = !std::mem::replace(over, text.is_err());
-        let line = match text {
-            Ok(text) => [&br#"{"result":"#[..], &text, b"}\n"].concat(),
-            Err(status) => error_line(&status),
-        };
-        std::future::ready(more.then_some(Ok::<_, Infallible>(line)))
-    });
-    let body = match rest.unread {
-        Some((unread, connection)) => {
-            Body::from_stream(unread.closing_if_evicted(lines, move || connection.end_as_stalled()))
-        }
-        None => Body::from_stream(lines),
-    };
-    respond(StatusCode::OK, rest.headers, body)
+    response.unwrap_or_else(|status| {
+        respond(json::http_code(status.code()), answer_headers(status.metadata()), Body::from(error_line(&status)))
+    })
 }
 
 fn error_line(status: &Status) -> Vec<u8> {
@@ -267,7 +243,7 @@ pub(super) struct ResponseMessages {
     pub(super) headers: HeaderMap,
     pub(super) messages: BoxStream<'static, Result<DynamicMessage, Status>>,
     /// What the client has not read, and the connection to close if that is evicted.
-    unread: Option<(UnreadAnswer, ConnectionHandle)>,
+    pub(super) unread: Option<(UnreadAnswer, ConnectionHandle)>,
 }
 
 impl ResponseMessages {

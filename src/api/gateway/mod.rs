@@ -12,6 +12,7 @@ mod fuzz;
 mod json;
 mod json_limits;
 mod keyless;
+mod lines;
 mod openapi;
 mod openapi_headers;
 mod openfga;

@@ -111,6 +111,11 @@ impl UnreadAnswer {
         &self.client
     }
 
+    /// Another answer to the same client. A stream waits until its own answer is read, so whoever collects the stream charges this.
+    pub fn sibling(&self) -> Self {
+        UnreadMemory(Arc::clone(&self.state.budget)).open(self.client.clone())
+    }
+
     /// The bytes that the client has not read.
     pub fn bytes(&self) -> usize {
         self.state.bytes.load(Ordering::Acquire)

@@ -7,8 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::RawPathParams;
 use axum::routing::{MethodFilter, any, on};
-use futures::TryStreamExt as _;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode, Version};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage as _, Value};
 use quorate_convert::to_json_text;
 use quorate_runtime::log_error;
@@ -18,7 +17,8 @@ use serde_json::json;
 use tonic::Status;
 
 use super::dispatch::{Gateway, last, stamp_request};
-use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond, respond_in_lines};
+use crate::gateway::dispatch::{ResponseMessages, refuse_with, respond};
+use crate::gateway::lines::LineFormat;
 use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
 use crate::request_id::HEADER as REQUEST_ID;
@@ -53,7 +53,7 @@ async fn pass(gateway: Gateway, route: Route, names: &RawPathParams, request: Re
     let parse = queries::parser(given, query, &parts.method);
     let is_stream = route.method.descriptor.is_server_streaming();
     let mut response = match gateway.ask(&route.method, &parts, body, parse).await {
-        Ok(answer) if is_stream => stream(answer).await,
+        Ok(answer) if is_stream => stream(answer, parts.version).await,
         Ok(answer) => single(answer, route.success).await,
         Err(status) => refused(&status, is_stream),
     };
@@ -90,13 +90,9 @@ fn empty(headers: HeaderMap) -> Response<Body> {
 }
 
 /// Writes a line for each answer; an error is the last line.
-pub(super) async fn stream(mut answer: ResponseMessages) -> Response<Body> {
-    let first = answer.messages.try_next().await;
-    match first {
-        Ok(None) => respond(StatusCode::OK, answer.headers, Body::empty()),
-        Ok(first) => respond_in_lines(first, answer, write, error_line),
-        Err(status) => refuse_stream(&status),
-    }
+async fn stream(answer: ResponseMessages, version: Version) -> Response<Body> {
+    const LINES: LineFormat = LineFormat { message: write, error_line: late_error_line, is_error_skipped: true };
+    LINES.list(answer, version).await.unwrap_or_else(|status| refuse_stream(&status))
 }
 
 /// The answer to a streaming request that failed before its first message.
@@ -104,11 +100,18 @@ pub(super) fn refuse_stream(status: &Status) -> Response<Body> {
     refuse_with(status, number_of(status).shown().http, error_line(status))
 }
 
-/// The line of an error, which has the gRPC code in a stream.
 fn error_line(status: &Status) -> Vec<u8> {
-    let code = number_of(status).grpc_code() as i32;
-    let error = json!({ "error": { "code": code, "message": message(status), "details": [] } });
-    format!("{error}\n").into_bytes()
+    format!("{}\n", json!({ "error": stream_error(status) })).into_bytes()
+}
+
+/// The SDK for Python skips an `error`, and before 0.11 ignores a broken connection. But a `result` that is null raises.
+fn late_error_line(status: &Status) -> Vec<u8> {
+    format!("{}\n", json!({ "error": stream_error(status), "result": null })).into_bytes()
+}
+
+/// An error in a stream has the gRPC code.
+fn stream_error(status: &Status) -> serde_json::Value {
+    json!({ "code": number_of(status).grpc_code() as i32, "message": message(status), "details": [] })
 }
 
 /// The answer to a request that failed.

@@ -376,3 +376,23 @@ async fn authzen_is_described_where_openfga_describes_it() {
         assert_eq!(answer.json()["policy_decision_point"], format!("https://pdp.example/authz/stores/{NO_STORE}"));
     }
 }
+
+#[tokio::test]
+async fn a_streamed_list_that_fails_late_gets_the_status_of_its_error() {
+    const OBJECTS: usize = 1500;
+    let store = Store::create().await;
+    let mut tuples: Vec<Value> =
+        (0..OBJECTS).map(|at| key("user:anne", "viewer", &format!("document:{at:04}"))).collect();
+    tuples[1200]["condition"] = json!({ "name": "low" });
+    for chunk in tuples.chunks(100) {
+        store.post("write", write(chunk)).await;
+    }
+    let list = async |context: Value| {
+        let query = json!({ "type": "document", "relation": "viewer", "user": "user:anne", "context": context });
+        store.in_store(Method::POST, "streamed-list-objects", query).await
+    };
+    let whole = list(json!({ "count": 1 })).await;
+    assert_eq!((whole.code, whole.lines().len()), (StatusCode::OK, OBJECTS));
+    let failed = list(json!({})).await;
+    assert_eq!((failed.code, failed.lines().len()), (StatusCode::BAD_REQUEST, 1), "{failed:?}");
+}
