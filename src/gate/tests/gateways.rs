@@ -16,6 +16,8 @@ use std::time::Duration;
 use backends::{Backends, ServedRequest, UPLOAD_BYTES};
 use gateway::{Gateway, Kind, Peer, TIMEOUT};
 
+use crate::gate::OVERRIDING_HEADERS;
+
 /// The longest time in which a gateway must refuse a request while the edge hangs.
 const HUNG: Duration = Duration::from_millis(1_500);
 
@@ -105,6 +107,10 @@ async fn requests_are_decided(kind: Kind, program: &Path, peer: Peer) {
     paths_are_decided(&gateway, &sites, &tokens, kind).await;
     hosts_are_decided(&gateway, &sites, &tokens, kind).await;
     an_upload_passes(&gateway, &sites, &tokens, kind).await;
+    no_header_names_another_request(&gateway, &sites, &tokens, kind).await;
+    if kind == Kind::Nginx {
+        connections_to_the_edge_are_kept(&gateway, &sites, &tokens).await;
+    }
     let addresses = sites.addresses();
     assert!(!addresses.is_empty() && addresses.iter().all(|at| at == peer.client_address()), "{kind:?}: {addresses:?}");
     if peer == Peer::Client {
@@ -367,6 +373,35 @@ async fn hosts_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens,
             "{kind:?} {host}: {code} {served:?}"
         );
     }
+}
+
+/// The application must not get a client's own value of a header that names a host, a method or a path.
+async fn no_header_names_another_request(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
+    for name in OVERRIDING_HEADERS {
+        for spelled in [name.to_owned(), name.to_uppercase(), name.replace('-', "_"), name.replace('-', ".")] {
+            sites.served();
+            let headers =
+                [("Authorization", tokens.ann.as_str()), (spelled.as_str(), "/forged"), (spelled.as_str(), "/forged")];
+            let code = gateway.send("GET /orders/7 HTTP/1.1", &headers, "").await;
+            let served = sites.served();
+            let about = format!("{kind:?} with {spelled}: {code} {served:?}");
+            assert!(served.iter().flat_map(|request| request.hears(name)).all(|it| !it.contains("forged")), "{about}");
+            // The edge refuses the other spellings that a gateway cannot remove.
+            assert!(code == 200 || (code == 403 && spelled.contains(['_', '.'])), "{about}");
+        }
+    }
+}
+
+/// A connection for each request would cost time, and use up the ports of a busy gateway.
+async fn connections_to_the_edge_are_kept(gateway: &Gateway, sites: &Backends, tokens: &Tokens) {
+    sites.served();
+    let before = sites.connections();
+    for (line, expected) in [("GET /orders/7 HTTP/1.1", 200), ("PUT /orders/8 HTTP/1.1", 403)].repeat(10) {
+        assert_eq!(gateway.send(line, &[("Authorization", &tokens.ann)], "").await, expected, "{line}");
+    }
+    assert_eq!(sites.served().len(), 10);
+    // On a slow machine, an idle connection may expire.
+    assert!(sites.connections() - before < 5, "20 requests took {} connections", sites.connections() - before);
 }
 
 /// The query to the edge has no body, so no limit for the size of that query may refuse an upload.

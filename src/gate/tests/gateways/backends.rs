@@ -3,10 +3,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
+use axum::serve::ListenerExt as _;
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
@@ -46,6 +48,8 @@ pub(super) struct Backends {
     deciding: Mutex<Option<Runtime>>,
     /// The requests that reached the application.
     served: Arc<Mutex<Vec<ServedRequest>>>,
+    /// The connections of forward-auth that the decider has accepted.
+    connections: Arc<AtomicUsize>,
     _rules: TempDir,
 }
 
@@ -99,8 +103,18 @@ impl Backends {
         let rules = Arc::new(ReloadableRules::load(&file, Trust::Verify).expect("valid"));
         let gate =
             Arc::new(Gate::with_reloadable_rules(FixedDecider::allowing(&ALLOWED), rules, Duration::from_millis(200)));
-        let (decider, deciding) = begin_deciding(kind, Arc::clone(&gate));
-        Self { application, decider, signer, gate, deciding: Mutex::new(Some(deciding)), served, _rules: directory }
+        let connections = Arc::default();
+        let (decider, deciding) = begin_deciding(kind, Arc::clone(&gate), Arc::clone(&connections));
+        Self {
+            application,
+            decider,
+            signer,
+            gate,
+            deciding: Mutex::new(Some(deciding)),
+            served,
+            connections,
+            _rules: directory,
+        }
     }
 
     /// Replaces the decider by a listener that accepts queries, and answers none while it lives.
@@ -119,6 +133,10 @@ impl Backends {
     /// The requests that reached the application since the last call.
     pub(super) fn served(&self) -> Vec<ServedRequest> {
         std::mem::take(&mut *self.served.lock())
+    }
+
+    pub(super) fn connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
     }
 
     /// The clients' addresses in the contexts of all queries.
@@ -149,7 +167,7 @@ fn upgraded(protocol: HeaderValue) -> Response<Body> {
 }
 
 /// Serves the protocol of this gateway.
-fn begin_deciding(kind: Kind, gate: Arc<Gate<FixedDecider>>) -> (SocketAddr, Runtime) {
+fn begin_deciding(kind: Kind, gate: Arc<Gate<FixedDecider>>, connections: Arc<AtomicUsize>) -> (SocketAddr, Runtime) {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a thread");
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.set_nonblocking(true).expect("a listener can be so");
@@ -162,14 +180,20 @@ fn begin_deciding(kind: Kind, gate: Arc<Gate<FixedDecider>>) -> (SocketAddr, Run
                 server.serve_with_incoming(TcpIncoming::from(listener)).await.map_err(|error| error.to_string())
             }
             // Without --origin, as the page says.
-            Kind::Nginx | Kind::Haproxy | Kind::Httpd => serve(listener, gate, Origin::Unset).await,
-            Kind::Caddy | Kind::Traefik => serve(listener, gate, Origin::Forwarded).await,
+            Kind::Nginx | Kind::Haproxy | Kind::Httpd => serve(listener, gate, Origin::Unset, connections).await,
+            Kind::Caddy | Kind::Traefik => serve(listener, gate, Origin::Forwarded, connections).await,
         };
         ended.expect("it goes on until it is stopped");
     });
     (address, runtime)
 }
 
-async fn serve(listener: TcpListener, gate: Arc<Gate<FixedDecider>>, origin: Origin) -> Result<(), String> {
+async fn serve(
+    listener: TcpListener,
+    gate: Arc<Gate<FixedDecider>>,
+    origin: Origin,
+    connections: Arc<AtomicUsize>,
+) -> Result<(), String> {
+    let listener = listener.tap_io(move |_| _ = connections.fetch_add(1, Ordering::Relaxed));
     axum::serve(listener, forward_auth::router(gate, origin)).await.map_err(|error| error.to_string())
 }
