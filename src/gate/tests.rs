@@ -249,17 +249,21 @@ fn rules_file_errors_have_line_and_column() {
     let test = "[[test]]\nrequest = \"GET /a/1\"\n";
     let cases = [
         ("a = ".to_owned(), "1:", ""),
-        ("subjet = \"user:x\"".to_owned(), "1:1: ", "unknown key `subjet`"),
-        ("subject = 7".to_owned(), "1:11: ", "must be a string"),
-        ("odd_paths = \"maybe\"".to_owned(), "1:13: ", "\"refuse\""),
+        ("subjet = \"user:x\"".to_owned(), "1:1: ", "unknown field `subjet`"),
+        ("subject = 7".to_owned(), "1:11: ", "expected a string"),
+        ("odd_paths = \"maybe\"".to_owned(), "1:13: ", "`refuse`"),
         ("[[rule]]\npath = \"/\"".to_owned(), "1:1: ", "`resource` is missing"),
         ("[[rule]]\npath = \"a\"".to_owned(), "2:8: ", "begins with /"),
         (rule("methods = [\"GET\", \"get\"]"), "6:19: ", "capitals"),
-        (rule("method = \"GET\""), "6:1: ", "unknown key `method`"),
+        (rule("method = \"GET\""), "6:1: ", "unknown field `method`"),
         (rule("context = { ip = \"{ip}\" }"), "6:18: ", "there is no {ip}"),
-        (rule("consistency = \"strong\""), "6:15: ", "\"full\""),
-        (rule("open = true"), "3:1: ", "path and methods"),
-        (rule("[jwt]\nkey = \"x\""), "7:1: ", "unknown key `key`"),
+        (rule("consistency = \"strong\""), "6:15: ", "`full`"),
+        (rule("open = true"), "3:12: ", "path and methods"),
+        (rule("").replace("\"view\"", "[\"view\"]"), "4:14: ", "a name for each method"),
+        (rule("").replace("\"view\"", "{ get = \"view\" }"), "4:14: ", "capitals"),
+        (rule("[[test]]\nrequest = \"GET /\""), "6:1: ", "`expect`"),
+        ("jwt.keys = \"k\"".to_owned(), "1:1: ", "`issuer`"),
+        (rule("[jwt]\nkey = \"x\""), "7:1: ", "unknown field `key`"),
         (rule("[actions]\nGET = \"vi ew\""), "7:7: ", "relation"),
         (rule("[actions]\nGET = \"{id}\""), "7:7: ", "variables are not allowed"),
         (
@@ -328,8 +332,8 @@ claims = { realm = { id = "r" }, number = 0x10, roles = ["a"], rate = 0.5, admin
 expect = "order:1#view@user:r-16"
 "#;
     Rules::read("map.toml", TEXT).expect("its test passes");
-    let error = Rules::read("map.toml", &TEXT.replace("0.5", "2026-12-24")).expect_err("JSON has no dates");
-    assert!(error.message.contains("`claims`"), "{error}");
+    let error = Rules::read("map.toml", &TEXT.replace("0x10", "2026-12-24")).expect_err("JSON has no dates");
+    assert!(error.message.contains("the claim number"), "{error}");
 }
 
 #[test]

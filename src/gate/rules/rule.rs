@@ -13,13 +13,13 @@ use serde_json::{Map, Value};
 use super::path_pattern::{HostPattern, PathValues, Pattern};
 use super::request_host::is_well_formed;
 use super::template::{Reference, RequestValues, Template, fixed_name};
-use super::toml_table::{Placed, SpannedError, Table, TextOrNamed};
+use super::toml_table::{Consistency, Permissions, Placed, RuleTable, SpannedError};
 use crate::decide::Freshness;
 
 #[derive(Debug, Clone)]
 pub(super) struct Defaults {
     pub(super) subject: Option<Placed<String>>,
-    pub(super) freshness: Freshness,
+    pub(super) consistency: Consistency,
     pub(super) id_escaping: IdEscaping,
     /// The headers that the gateway sets or removes.
     pub(super) trusted: Vec<HeaderName>,
@@ -83,19 +83,25 @@ enum Permission {
 }
 
 impl Rule {
-    pub(super) fn read(mut table: Table<'_>, defaults: &Defaults) -> Result<Self, SpannedError> {
-        let path = table.needed("path")?;
+    pub(super) fn read(
+        Placed { at, value: table }: Placed<RuleTable>,
+        defaults: &Defaults,
+    ) -> Result<Self, SpannedError> {
+        let path = table.path.clone();
         let pattern = Pattern::parse(&path.value).map_err(|message| SpannedError::new(path.at, message))?;
-        let host = table.text("host")?;
+        let host = table.host.as_ref();
         let host =
             host.map(|host| HostPattern::parse(&host.value).map_err(|message| SpannedError::new(host.at, message)));
         let host = host.transpose()?;
-        let methods = table.texts("methods")?;
-        let methods = methods.map(|all| all.iter().map(method).collect::<Result<Vec<_>, _>>()).transpose()?;
-        let open = table.flag("open")?.is_some_and(|open| open.value);
-        let at = table.at;
-        let access = if open {
-            table.end("host, path and methods in a rule that is open")?;
+        let methods =
+            table.methods.as_ref().map(|all| all.iter().map(method).collect::<Result<Vec<_>, _>>()).transpose()?;
+        let access = if table.open {
+            if let Some(at) = table.first_of_check() {
+                return Err(SpannedError::new(
+                    at,
+                    "a rule that is open checks nothing: it has only host, path and methods",
+                ));
+            }
             Access::Open(methods)
         } else {
             let of_host = || host.iter().flat_map(HostPattern::names);
@@ -103,7 +109,7 @@ impl Rule {
                 return Err(SpannedError::new(path.at, format!("{{{name}}} stands in the host, too")));
             }
             let names: Vec<&str> = pattern.names().chain(of_host()).collect();
-            Access::Asked(Box::new(QueryTemplate::read(table, methods, &names, defaults)?))
+            Access::Asked(Box::new(QueryTemplate::read(at, table, methods, &names, defaults)?))
         };
         Ok(Self { at, path: path.value, pattern, host, access })
     }
@@ -257,38 +263,34 @@ impl Rule {
 
 impl QueryTemplate {
     fn read(
-        mut table: Table<'_>,
+        at: usize,
+        table: RuleTable,
         methods: Option<Vec<String>>,
         names: &[&str],
         defaults: &Defaults,
     ) -> Result<Self, SpannedError> {
-        let resource = table.needed("resource")?;
-        let subject = table.text("subject")?.or_else(|| defaults.subject.clone());
-        let subject = subject.ok_or_else(|| {
-            SpannedError::new(table.at, "`subject` is missing: add it to the rule, or above all rules")
-        })?;
-        let permission = match table.text_or_named("permission")? {
-            None => {
-                return Err(SpannedError::new(
-                    table.at,
-                    "`permission` is missing; use `open = true` to allow everybody",
-                ));
+        let wrong = |message: &str| SpannedError::new(at, message);
+        let resource = table.resource.ok_or_else(|| wrong("`resource` is missing"))?;
+        let subject = table.subject.or_else(|| defaults.subject.clone());
+        let subject = subject.ok_or_else(|| wrong("`subject` is missing: add it to the rule, or above all rules"))?;
+        let named =
+            table.permission.ok_or_else(|| wrong("`permission` is missing; use `open = true` to allow everybody"))?;
+        let placed = |value: String| Placed { at: named.at, value };
+        let permission = match named.value {
+            Permissions::One(name) => Permission::Of(methods, relation(&placed(name))?),
+            Permissions::ByMethod(_) if methods.is_some() => {
+                return Err(wrong("the methods are in `permission` already; remove `methods`"));
             }
-            Some(TextOrNamed::Text(text)) => Permission::Of(methods, relation(&text)?),
-            Some(TextOrNamed::Named(_)) if methods.is_some() => {
-                return Err(SpannedError::new(table.at, "the methods are in `permission` already; remove `methods`"));
-            }
-            Some(TextOrNamed::Named(all)) => {
-                let one = |(name, permission): (String, Placed<String>)| {
-                    Ok((method(&Placed { at: permission.at, value: name })?, relation(&permission)?))
-                };
+            Permissions::ByMethod(all) => {
+                let one =
+                    |(name, permission): (String, String)| Ok((method(&placed(name))?, relation(&placed(permission))?));
                 Permission::By(all.into_iter().map(one).collect::<Result<_, SpannedError>>()?)
             }
         };
         let template = |text: &Placed<String>| {
             Template::parse(&text.value, names).map_err(|message| SpannedError::new(text.at, message))
         };
-        let context = table.named("context")?;
+        let context = table.context.map(|context| context.value).unwrap_or_default();
         let context = context.into_iter().map(|(name, text)| Ok((name, template(&text)?, text.at)));
         let context = context.collect::<Result<Vec<_>, SpannedError>>()?;
         let reference = Reference::parse(&subject, names, defaults.id_escaping)?;
@@ -298,15 +300,17 @@ impl QueryTemplate {
         let asked = Self {
             subject: reference,
             permission,
-            freshness: freshness(table.text("consistency")?)?.unwrap_or_else(|| defaults.freshness.clone()),
-            zookie: table.text("zookie")?.as_ref().map(template).transpose()?,
+            freshness: match table.consistency.map_or(defaults.consistency, |own| own.value) {
+                Consistency::Fast => Freshness::Fast,
+                Consistency::Full => Freshness::Full(None),
+            },
+            zookie: table.zookie.as_ref().map(template).transpose()?,
             context: context.into_iter().map(|(name, text, _)| (name, text)).collect(),
             resource: Reference::parse(&resource, names, defaults.id_escaping)?,
         };
         if asked.resource.relation().is_some() {
             return Err(SpannedError::new(resource.at, "a resource is TYPE:ID, without a relation"));
         }
-        table.end("path, host, methods, open, resource, permission, subject, consistency, zookie and context")?;
         Ok(asked)
     }
 }
@@ -325,16 +329,6 @@ fn require_trusted<'h>(
                  gateway sets or removes it on every request"
             ),
         )),
-    }
-}
-
-/// Parses `fast` or `full`.
-pub(super) fn freshness(text: Option<Placed<String>>) -> Result<Option<Freshness>, SpannedError> {
-    let Some(text) = text else { return Ok(None) };
-    match text.value.as_str() {
-        "fast" => Ok(Some(Freshness::Fast)),
-        "full" => Ok(Some(Freshness::Full(None))),
-        _ => Err(SpannedError::new(text.at, "`consistency` is either \"fast\" or \"full\"")),
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_core::model::{IdEscaping, Language, NameError, RelationName, TypeName};
+use quorate_core::model::{Language, NameError, RelationName, TypeName};
 use quorate_core::schema::Schema;
 use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
@@ -14,11 +14,11 @@ use serde_json::{Map, Value};
 
 use super::request_host::host_name;
 use super::request_path::{parts, without_parameters};
-use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, freshness, relation};
+use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, relation};
 use super::spellings::{ChosenRule, first_match, resembled};
 use super::template::{Claims, RequestValues};
 use super::toml_table::{
-    MappingError, Placed, SpannedError, Table, header_name, read_jwt_settings, require_issuer_and_audience,
+    MappingError, OddPaths, Placed, RulesFile, SpannedError, TestTable, header_name, require_issuer_and_audience,
 };
 use crate::authzen::Actions;
 
@@ -118,42 +118,19 @@ impl Rules {
     }
 
     fn parse(file: &str, text: &str) -> Result<(Self, Vec<Example>), SpannedError> {
-        let mut table = Table::parse(text)?;
-        let trusted = table.texts("trusted_headers")?.unwrap_or_default();
-        let trusted = trusted.iter().map(header_name).collect::<Result<Vec<_>, _>>()?;
-        let id_escaping = match table.text("id_escaping")? {
-            None => IdEscaping::Unset,
-            Some(text) => text
-                .value
-                .parse()
-                .map_err(|_| SpannedError::new(text.at, "`id_escaping` is either \"full\" or \"minimal\""))?,
-        };
-        let defaults = Defaults {
-            id_escaping,
-            subject: table.text("subject")?,
-            freshness: freshness(table.text("consistency")?)?.unwrap_or_default(),
-            trusted,
-        };
-        let allows_odd_paths = match table.text("odd_paths")? {
-            None => false,
-            Some(text) if text.value == "refuse" => false,
-            Some(text) if text.value == "allow" => true,
-            Some(text) => return Err(SpannedError::new(text.at, "`odd_paths` is either \"refuse\" or \"allow\"")),
-        };
+        let table = RulesFile::parse(text)?;
+        let trusted = table.trusted_headers.iter().map(header_name).collect::<Result<Vec<_>, _>>()?;
+        let id_escaping = table.id_escaping;
+        let defaults = Defaults { id_escaping, subject: table.subject, consistency: table.consistency, trusted };
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
         let line = |at: usize| line_ends.partition_point(|end| *end < at) + 1;
-        let actions = table.named("actions")?.into_iter();
+        let actions = table.actions.into_iter();
         let actions = actions.map(|(name, permission)| Ok((name, relation(&permission)?, line(permission.at))));
         let actions = actions.collect::<Result<Vec<_>, SpannedError>>()?;
-        let tokens = table.table("jwt")?;
-        let tokens_at = tokens.as_ref().map(|table| table.at);
-        let (jwt, discovery_proxy) = read_jwt_settings(tokens)?;
-        let rules = table.tables("rule")?.into_iter().map(|rule| Rule::read(rule, &defaults));
-        let rules = rules.collect::<Result<Vec<_>, _>>()?;
-        let examples = table.tables("test")?.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;
-        table.end(
-            "subject, trusted_headers, consistency, odd_paths, id_escaping, [actions], [jwt], [[rule]] and [[test]]",
-        )?;
+        let tokens_at = table.jwt.as_ref().map(|jwt| jwt.at);
+        let (jwt, discovery_proxy) = table.jwt.map(|jwt| jwt.value).unwrap_or_default().settings()?;
+        let rules = table.rule.into_iter().map(|rule| Rule::read(rule, &defaults)).collect::<Result<Vec<_>, _>>()?;
+        let examples = table.test.into_iter().map(Example::read).collect::<Result<Vec<_>, _>>()?;
         let first_claim = rules.iter().find(|rule| rule.needs_claims()).map(|rule| rule.at);
         if let Some(at) = tokens_at.or(first_claim) {
             require_issuer_and_audience(&jwt, at)?;
@@ -162,7 +139,7 @@ impl Rules {
             file: file.to_owned(),
             lines: rules.iter().map(|rule| line(rule.at)).collect(),
             trusted: defaults.trusted,
-            allows_odd_paths,
+            allows_odd_paths: table.odd_paths == OddPaths::Allow,
             first_claim: first_claim.map(line),
             action_lines: actions.iter().map(|(_, permission, line)| (permission.clone(), *line)).collect(),
             actions: Actions::new(actions.into_iter().map(|(name, permission, _)| (name, permission)).collect())
@@ -319,22 +296,19 @@ pub(super) struct Example {
 }
 
 impl Example {
-    pub(super) fn read(mut table: Table<'_>) -> Result<Self, SpannedError> {
-        let request = table.needed("request")?;
+    pub(super) fn read(table: TestTable) -> Result<Self, SpannedError> {
+        let request = table.request;
         let (method, target) = request_line(&request.value).ok_or_else(|| {
             SpannedError::new(request.at, "a request is a method and a path, such as \"GET /orders/7\"")
         })?;
         let mut headers = HeaderMap::new();
-        for (name, value) in table.named("headers")? {
+        for (name, value) in table.headers {
             let name = header_name(&Placed { at: value.at, value: name })?;
             let text = HeaderValue::from_bytes(value.value.as_bytes());
             headers.append(name, text.map_err(|_| SpannedError::new(value.at, "a header cannot have this value"))?);
         }
-        let claims = Some(table.json("claims")?).filter(|claims| !claims.is_empty());
-        let expected = table.needed("expect")?;
-        let example = Self { method: method.to_owned(), target: target.to_owned(), headers, claims, expected };
-        table.end("request, headers, claims and expect")?;
-        Ok(example)
+        let claims = Some(table.claims).filter(|claims| !claims.is_empty());
+        Ok(Self { method: method.to_owned(), target: target.to_owned(), headers, claims, expected: table.expect })
     }
 
     /// The claims of the request's token.

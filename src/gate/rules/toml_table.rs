@@ -1,205 +1,152 @@
-//! Reads the TOML tables of a gateway rules file, key by key. Each value has its position, and a key that is not read
-//! is an error: a misspelled key must not make a rule wider. Also reads the table `[jwt]`, and has the errors of a
-//! file, with their positions.
+//! The tables of a gateway rules file as serde reads them, with the positions of their values. An unknown key is an error:
+//! a misspelled key must not make a rule wider. Also checks the table `[jwt]`, and has the errors of a file.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
 use http::HeaderName;
 use http::header::AUTHORIZATION;
+use quorate_core::model::IdEscaping;
 use quorate_core::text_encoding::line_and_column;
 use quorate_io::Proxy;
 use quorate_tokens::{ALGORITHMS, JwtSettings, token_type};
-use serde_json::{Map, Number, Value};
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
-
-/// A table whose keys are removed as they are read.
-#[derive(Debug)]
-pub(super) struct Table<'i> {
-    pub(super) at: usize,
-    entries: DeTable<'i>,
-}
 
 /// A value with its position in the file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "Spanned<T>")]
 pub(super) struct Placed<T> {
     pub(super) at: usize,
     pub(super) value: T,
 }
 
-impl<'i> Table<'i> {
-    pub(super) fn parse(text: &'i str) -> Result<Self, SpannedError> {
-        let table = DeTable::parse(text);
-        table.map(|table| Self { at: 0, entries: table.into_inner() }).map_err(|error| {
-            let at = error.span().map_or(0, |span| span.start);
-            SpannedError::new(at, error.message())
-        })
-    }
-
-    fn from_value(value: Spanned<DeValue<'i>>, name: &str) -> Result<Self, SpannedError> {
-        let at = value.span().start;
-        match value.into_inner() {
-            DeValue::Table(entries) => Ok(Self { at, entries }),
-            other => Err(mistyped(at, name, "a table", &other)),
-        }
-    }
-
-    pub(super) fn text(&mut self, name: &str) -> Result<Option<Placed<String>>, SpannedError> {
-        self.entries.remove(name).map(|value| as_text(value, name)).transpose()
-    }
-
-    pub(super) fn needed(&mut self, name: &str) -> Result<Placed<String>, SpannedError> {
-        let at = self.at;
-        self.text(name)?.ok_or_else(|| SpannedError::new(at, format!("`{name}` is missing")))
-    }
-
-    pub(super) fn flag(&mut self, name: &str) -> Result<Option<Placed<bool>>, SpannedError> {
-        let Some(value) = self.entries.remove(name) else { return Ok(None) };
-        let at = value.span().start;
-        match value.into_inner() {
-            DeValue::Boolean(value) => Ok(Some(Placed { at, value })),
-            other => Err(mistyped(at, name, "true or false", &other)),
-        }
-    }
-
-    pub(super) fn texts(&mut self, name: &str) -> Result<Option<Vec<Placed<String>>>, SpannedError> {
-        let Some(value) = self.entries.remove(name) else { return Ok(None) };
-        let at = value.span().start;
-        match value.into_inner() {
-            DeValue::Array(values) => {
-                values.into_iter().map(|value| as_text(value, name)).collect::<Result<_, _>>().map(Some)
-            }
-            other => Err(mistyped(at, name, "a list of strings", &other)),
-        }
-    }
-
-    /// A table of texts; empty if it is missing.
-    pub(super) fn named(&mut self, name: &str) -> Result<Vec<(String, Placed<String>)>, SpannedError> {
-        let Some(value) = self.entries.remove(name) else { return Ok(Vec::new()) };
-        let entries = Self::from_value(value, name)?.entries;
-        entries.into_iter().map(|(key, value)| Ok((key.into_inner().into_owned(), as_text(value, name)?))).collect()
-    }
-
-    /// A table of values as JSON has them; empty if it is missing.
-    pub(super) fn json(&mut self, name: &str) -> Result<Map<String, Value>, SpannedError> {
-        let Some(value) = self.entries.remove(name) else { return Ok(Map::new()) };
-        as_object(Self::from_value(value, name)?.entries, name)
-    }
-
-    /// A text, or a table of texts.
-    pub(super) fn text_or_named(&mut self, name: &str) -> Result<Option<TextOrNamed>, SpannedError> {
-        match self.entries.get(name).map(|value| value.get_ref()) {
-            Some(DeValue::Table(_)) => self.named(name).map(TextOrNamed::Named).map(Some),
-            _ => Ok(self.text(name)?.map(TextOrNamed::Text)),
-        }
-    }
-
-    /// A table; `None` if it is missing.
-    pub(super) fn table(&mut self, name: &str) -> Result<Option<Self>, SpannedError> {
-        self.entries.remove(name).map(|value| Self::from_value(value, name)).transpose()
-    }
-
-    /// Tables that are each headed by `[[name]]`.
-    pub(super) fn tables(&mut self, name: &str) -> Result<Vec<Self>, SpannedError> {
-        let Some(value) = self.entries.remove(name) else { return Ok(Vec::new()) };
-        let at = value.span().start;
-        match value.into_inner() {
-            DeValue::Array(values) => values.into_iter().map(|value| Self::from_value(value, name)).collect(),
-            other => Err(mistyped(at, name, "headed by two brackets on each side", &other)),
-        }
-    }
-
-    /// Checks that all keys were read.
-    pub(super) fn end(self, known: &str) -> Result<(), SpannedError> {
-        match self.entries.into_iter().min_by_key(|(key, _)| key.span().start) {
-            None => Ok(()),
-            Some((key, _)) => {
-                Err(SpannedError::new(key.span().start, format!("unknown key `{}`; use {known}", key.get_ref())))
-            }
-        }
+impl<T> From<Spanned<T>> for Placed<T> {
+    fn from(spanned: Spanned<T>) -> Self {
+        Self { at: spanned.span().start, value: spanned.into_inner() }
     }
 }
 
-/// A value in one of two forms.
-#[derive(Debug)]
-pub(super) enum TextOrNamed {
-    Text(Placed<String>),
-    Named(Vec<(String, Placed<String>)>),
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct RulesFile {
+    pub(super) subject: Option<Placed<String>>,
+    pub(super) trusted_headers: Vec<Placed<String>>,
+    pub(super) consistency: Consistency,
+    pub(super) odd_paths: OddPaths,
+    pub(super) id_escaping: IdEscaping,
+    pub(super) actions: BTreeMap<String, Placed<String>>,
+    pub(super) jwt: Option<Placed<JwtTable>>,
+    pub(super) rule: Vec<Placed<RuleTable>>,
+    pub(super) test: Vec<TestTable>,
 }
 
-fn as_text(value: Spanned<DeValue<'_>>, name: &str) -> Result<Placed<String>, SpannedError> {
-    let at = value.span().start;
-    match value.into_inner() {
-        DeValue::String(text) => Ok(Placed { at, value: text.into_owned() }),
-        other => Err(mistyped(at, name, "a string", &other)),
+impl RulesFile {
+    pub(super) fn parse(text: &str) -> Result<Self, SpannedError> {
+        toml::from_str(text)
+            .map_err(|error| SpannedError::new(error.span().map_or(0, |span| span.start), error.message()))
     }
 }
 
-fn as_object(entries: DeTable<'_>, name: &str) -> Result<Map<String, Value>, SpannedError> {
-    entries.into_iter().map(|(key, value)| Ok((key.into_inner().into_owned(), as_json(value, name)?))).collect()
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Consistency {
+    #[default]
+    Fast,
+    Full,
 }
 
-fn as_json(value: Spanned<DeValue<'_>>, name: &str) -> Result<Value, SpannedError> {
-    let at = value.span().start;
-    let unfit = || SpannedError::new(at, format!("`{name}` has a number here that is too large"));
-    match value.into_inner() {
-        DeValue::String(text) => Ok(Value::String(text.into_owned())),
-        DeValue::Integer(number) => {
-            i64::from_str_radix(number.as_str(), number.radix()).map(Value::from).map_err(|_| unfit())
-        }
-        DeValue::Float(number) => {
-            let number = number.as_str().parse::<f64>().ok().and_then(Number::from_f64);
-            number.map(Value::Number).ok_or_else(unfit)
-        }
-        DeValue::Boolean(value) => Ok(Value::Bool(value)),
-        DeValue::Array(values) => {
-            values.into_iter().map(|value| as_json(value, name)).collect::<Result<Vec<_>, _>>().map(Value::Array)
-        }
-        DeValue::Table(entries) => as_object(entries, name).map(Value::Object),
-        time @ DeValue::Datetime(_) => Err(mistyped(at, name, "made of texts, numbers, lists and tables", &time)),
+#[derive(Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum OddPaths {
+    #[default]
+    Refuse,
+    Allow,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table [[rule]]")]
+pub(super) struct RuleTable {
+    pub(super) path: Placed<String>,
+    pub(super) host: Option<Placed<String>>,
+    pub(super) methods: Option<Vec<Placed<String>>>,
+    #[serde(default)]
+    pub(super) open: bool,
+    pub(super) resource: Option<Placed<String>>,
+    pub(super) permission: Option<Placed<Permissions>>,
+    pub(super) subject: Option<Placed<String>>,
+    pub(super) consistency: Option<Placed<Consistency>>,
+    pub(super) zookie: Option<Placed<String>>,
+    pub(super) context: Option<Placed<BTreeMap<String, Placed<String>>>>,
+}
+
+impl RuleTable {
+    /// The position of the first value that describes a check.
+    pub(super) fn first_of_check(&self) -> Option<usize> {
+        let texts = [&self.resource, &self.subject, &self.zookie].map(position);
+        let others = [position(&self.permission), position(&self.consistency), position(&self.context)];
+        texts.into_iter().chain(others).flatten().min()
     }
 }
 
-fn mistyped(at: usize, name: &str, wanted: &str, found: &DeValue<'_>) -> SpannedError {
-    let found = match found {
-        DeValue::String(_) => "a string",
-        DeValue::Integer(_) | DeValue::Float(_) => "a number",
-        DeValue::Boolean(_) => "true or false",
-        DeValue::Datetime(_) => "a time",
-        DeValue::Array(_) => "a list",
-        DeValue::Table(_) => "a table",
-    };
-    SpannedError::new(at, format!("`{name}` must be {wanted}, and this is {found}"))
+fn position<T>(value: &Option<Placed<T>>) -> Option<usize> {
+    value.as_ref().map(|value| value.at)
 }
 
-/// The settings of `[jwt]`, and the proxy through which keys are discovered.
-///
-/// Tokens that say that they are for another purpose are refused even if the file names no type.
-pub(super) fn read_jwt_settings(table: Option<Table<'_>>) -> Result<(JwtSettings, Option<Proxy>), SpannedError> {
-    let usual = JwtSettings::usual_types;
-    let Some(mut table) = table else { return Ok((JwtSettings { types: usual(), ..JwtSettings::default() }, None)) };
-    let header = table.text("header")?.map(|header| header_name(&header)).transpose()?;
-    let cookie = table.text("cookie")?.map(|cookie| cookie_name(&cookie)).transpose()?;
-    let algorithm = table.text("algorithm")?.map(known_algorithm).transpose()?;
-    let discovery = table.flag("discovery")?.filter(|flag| flag.value);
-    let proxy = table.text("proxy")?.map(|proxy| discovery_proxy(&proxy, discovery.is_some())).transpose()?;
-    let mut text = |name| Ok::<_, SpannedError>(table.text(name)?.map(|text| text.value));
-    let settings = JwtSettings {
-        keys: text("keys")?.map(PathBuf::from),
-        discovery: discovery.is_some(),
-        issuer: text("issuer")?,
-        audience: text("audience")?,
-        header: header.unwrap_or(AUTHORIZATION),
-        cookie,
-        algorithm,
-        types: text("type")?.map_or_else(usual, |one| vec![token_type(&one)]),
-    };
-    table.end("keys, discovery, proxy, issuer, audience, header, cookie, algorithm and type")?;
-    if let Some(flag) = discovery.filter(|_| settings.keys.is_some()) {
-        return Err(SpannedError::new(flag.at, "`discovery` takes the place of `keys`; remove one of the two"));
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "`permission` is a name, or a table with a name for each method")]
+pub(super) enum Permissions {
+    One(String),
+    ByMethod(BTreeMap<String, String>),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table [[test]]")]
+pub(super) struct TestTable {
+    pub(super) request: Placed<String>,
+    #[serde(default)]
+    pub(super) headers: BTreeMap<String, Placed<String>>,
+    #[serde(default)]
+    pub(super) claims: Map<String, Value>,
+    pub(super) expect: Placed<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table [jwt]")]
+pub(super) struct JwtTable {
+    keys: Option<PathBuf>,
+    discovery: Option<Placed<bool>>,
+    proxy: Option<Placed<String>>,
+    issuer: Option<String>,
+    audience: Option<String>,
+    header: Option<Placed<String>>,
+    cookie: Option<Placed<String>>,
+    algorithm: Option<Placed<String>>,
+    r#type: Option<String>,
+}
+
+impl JwtTable {
+    /// The settings, and the proxy through which keys are discovered.
+    pub(super) fn settings(self) -> Result<(JwtSettings, Option<Proxy>), SpannedError> {
+        let discovery = self.discovery.filter(|flag| flag.value);
+        if let Some(flag) = discovery.as_ref().filter(|_| self.keys.is_some()) {
+            return Err(SpannedError::new(flag.at, "`discovery` takes the place of `keys`; remove one of the two"));
+        }
+        let settings = JwtSettings {
+            keys: self.keys,
+            discovery: discovery.is_some(),
+            issuer: self.issuer,
+            audience: self.audience,
+            header: self.header.as_ref().map(header_name).transpose()?.unwrap_or(AUTHORIZATION),
+            cookie: self.cookie.as_ref().map(cookie_name).transpose()?,
+            algorithm: self.algorithm.map(known_algorithm).transpose()?,
+            // Tokens that say that they are for another purpose are refused even if the file names no type.
+            types: self.r#type.map_or_else(JwtSettings::usual_types, |one| vec![token_type(&one)]),
+        };
+        Ok((settings, self.proxy.map(|proxy| discovery_proxy(&proxy, discovery.is_some())).transpose()?))
     }
-    Ok((settings, proxy))
 }
 
 /// Refuses settings under which the tokens of another tenant or application would count. `at` is where tokens are used.
@@ -293,7 +240,7 @@ mod tests {
     fn a_proxy_is_for_discovery_only() {
         const DISCOVERY: &str = "discovery = true\nissuer = \"https://idp.test\"\naudience = \"app\"\n";
         let read_proxy = |text: &str| {
-            let settings = read_jwt_settings(Some(Table::parse(text).expect("TOML")));
+            let settings = toml::from_str::<JwtTable>(text).expect("TOML").settings();
             settings.map(|(_, proxy)| proxy).map_err(|error| error.message)
         };
         assert_eq!(read_proxy(DISCOVERY), Ok(None));
