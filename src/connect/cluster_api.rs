@@ -5,6 +5,7 @@
 use std::future::Future;
 
 use prost::Message as _;
+use quorate_core::schema::Schema;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -32,6 +33,8 @@ pub type ClusterResult<T> = Result<T, ClusterError>;
 
 /// Makes the calls. Each is sent to any node that answers.
 pub trait ConnectorApi: Sync {
+    /// The active schema of the store; an empty one if the store has none yet.
+    fn schema(&self) -> impl Future<Output = ClusterResult<Schema>> + Send;
     /// `RegisterSource`.
     fn register(
         &self,
@@ -94,6 +97,8 @@ pub trait StoreApi: Sync {
     /// A stream of the relationships that some queries depend on.
     type Scope: MessageStream<Message>;
 
+    /// The active schema of the store; an empty one if the store has none yet.
+    fn schema(&self) -> impl Future<Output = ClusterResult<Schema>> + Send;
     /// A zookie of the newest state.
     fn newest(&self) -> impl Future<Output = ClusterResult<String>> + Send;
     /// The sources of `quorate connect run`.

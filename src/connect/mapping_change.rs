@@ -4,13 +4,14 @@
 //! that mapping, the cluster requires a reload, which cannot succeed, so no revocation arrives. The test finds the missing table
 //! earlier, while the connector with the former mapping still runs.
 //!
-//! The test runs only for a source that was opened with another mapping, and finds only what would certainly stop that source. Each
-//! kind of source has its own part: `postgres/publication.rs` and `kafka/mapping_change.rs`.
+//! The test runs only for a source that was opened with another mapping. It compares the mapping with the schema, and finds what would
+//! certainly stop that source. For that, each kind of source has its own part: `postgres/publication.rs` and `kafka/mapping_change.rs`.
 
 use quorate_wire::quorate::v1 as wire;
 
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
+use crate::mapping::Mapping;
 
 /// What the test tells `quorate connect check` on the way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +53,27 @@ pub(crate) fn with_other_mapping<'s>(
 ) -> Option<&'s wire::Source> {
     // A source that was only registered has no lineage.
     sources.iter().find(|known| known.name == name && !known.lineage.is_empty() && known.mapping != digest)
+}
+
+/// Fails unless the store's schema accepts `mapping`. The reload after a change removes what only the former mapping gave, so a
+/// misspelled name would lift all bans of that name.
+pub(crate) async fn test_against_schema<C: ConnectorApi>(cluster: &C, mapping: &Mapping) -> Result<(), ConnectorError> {
+    let schema = match cluster.schema().await {
+        Err(error) if error.is_denied => {
+            const NEEDS: &str =
+                "a changed mapping must be compared with the schema: give the connector's key the scope read";
+            return Err(ConnectorError::Setup(format!("{NEEDS} ({error})")));
+        }
+        schema => schema?,
+    };
+    let problems: Vec<String> = mapping.validate(&schema).iter().map(|problem| format!("line {problem}")).collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(ConnectorError::Setup(format!(
+        "the schema does not accept the changed mapping; correct the mapping, or write the schema first: {}",
+        problems.join("; ")
+    )))
 }
 
 /// The error for a mapping that has failed the test.

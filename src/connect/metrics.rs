@@ -15,6 +15,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_core::model::{ObjectRef, SourceFindings};
+use quorate_core::schema::Schema;
 use quorate_io::{HttpListener, SecondsGauge, gauge_value, metrics, metrics_text};
 use quorate_wire::quorate::v1::{self as wire, ingest_response, open_source_response, sweep_response};
 use tokio::net::TcpListener;
@@ -140,6 +141,10 @@ pub struct Metered<C> {
 }
 
 impl<C: ConnectorApi> ConnectorApi for Metered<C> {
+    async fn schema(&self) -> ClusterResult<Schema> {
+        self.cluster.schema().await
+    }
+
     async fn register(&self, request: wire::RegisterSourceRequest) -> ClusterResult<wire::RegisterSourceResponse> {
         self.cluster.register(request).await
     }

@@ -32,6 +32,8 @@ const REPETITION_WINDOW: Duration = Duration::from_secs(300);
 pub(crate) struct AttemptProgress {
     /// The cluster knows the source, by this attempt or an earlier one of this process.
     pub(crate) is_registered: bool,
+    /// This attempt or an earlier one of this process has opened the source with its mapping.
+    pub(crate) has_opened: bool,
     /// All rows were read.
     pub(crate) has_all: bool,
     /// Changes were followed.
@@ -67,11 +69,13 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
     let mut backoff = BACKOFF;
     let mut has_worked = false;
     let mut is_registered = false;
+    let mut has_opened = false;
     let mut last_failure: Option<String> = None;
     let health = Health::default();
     loop {
         let since = Instant::now();
-        let mut progress = AttemptProgress { is_registered, health: health.clone(), ..AttemptProgress::default() };
+        let mut progress =
+            AttemptProgress { is_registered, has_opened, health: health.clone(), ..AttemptProgress::default() };
         let attempt = connector.attempt(cluster, listener, stop, reload_reason.as_deref(), &mut progress);
         let Err(trouble) = attempt.await else { return Ok(()) };
         let is_held = matches!(trouble, ConnectorError::Held { .. });
@@ -79,6 +83,7 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
         health.retain(|_| !is_held);
         has_worked |= progress.follows || is_held;
         is_registered = progress.is_registered;
+        has_opened = progress.has_opened;
         reload_reason = reload_reason.filter(|_| !progress.has_all);
         let claim = connector.claim();
         // A connector that took over on purpose keeps the source. One that took it during a failure must give it back.

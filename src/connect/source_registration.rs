@@ -12,6 +12,7 @@ use quorate_wire::quorate::v1 as wire;
 use crate::cluster_api::{ClusterError, ConnectorApi};
 use crate::error::ConnectorError;
 use crate::mapping::Mapping;
+use crate::mapping_change::{test_against_schema, with_other_mapping};
 use crate::source_lease::{SourceClaim, SourceLease};
 
 /// Why all rows must be read, for people.
@@ -28,6 +29,10 @@ pub(crate) fn reason_text(reason: wire::ReconcileReason) -> &'static str {
 /// Makes the source the owner of all relations of the mapping, whoever holds the source.
 pub async fn register<C: ConnectorApi>(cluster: &C, mapping: &Mapping) -> Result<(), ConnectorError> {
     let Some(registration) = Registration::read(cluster, mapping).await? else { return Ok(()) };
+    // A source that was only registered has no lineage, and no rows that a mistake could remove.
+    if registration.outdated().is_some_and(|known| !known.lineage.is_empty()) {
+        test_against_schema(cluster, mapping).await?;
+    }
     if registration.known().is_none() || registration.outdated().is_some() {
         registration.register(cluster).await?;
     }
@@ -36,6 +41,7 @@ pub async fn register<C: ConnectorApi>(cluster: &C, mapping: &Mapping) -> Result
 
 /// The relations that a mapping needs, and those that the cluster has registered.
 pub(crate) struct Registration {
+    mapping: Mapping,
     source: String,
     relations: Vec<wire::SourceRelation>,
     /// All sources of the store; none if the key may not list them.
@@ -67,14 +73,18 @@ impl Registration {
     }
 
     /// Opens the source with the digest of the mapping. If the mapping has other relations than the source, first takes the
-    /// lease, and then registers these relations.
+    /// lease, and then registers these relations. Until the process `has_opened` the source, a changed mapping must fit the schema.
     pub(crate) async fn open<'c, C: ConnectorApi>(
         &self,
         cluster: &'c C,
         claim: &SourceClaim,
         digest: Vec<u8>,
         lineage: String,
+        has_opened: &mut bool,
     ) -> Result<(SourceLease<'c, C>, wire::SourceOpened), ConnectorError> {
+        if !*has_opened && with_other_mapping(&self.sources, &self.source, &digest).is_some() {
+            test_against_schema(cluster, &self.mapping).await?;
+        }
         if let Some(known) = self.outdated() {
             // The stored digest and lineage, so that a refused registration causes no reconcile. A source that was only registered
             // has none, and an empty lineage would make the real one count as another source.
@@ -87,7 +97,19 @@ impl Registration {
                 return Err(refusal);
             }
         }
-        SourceLease::open(cluster, claim, digest, lineage, self.relations.clone()).await
+        let (lease, opened) = SourceLease::open(cluster, claim, digest, lineage, self.relations.clone()).await?;
+        // A key that may not list the source learns of a change only now. The reload that is due has not removed anything yet.
+        let is_changed = opened.reasons().any(|reason| reason == wire::ReconcileReason::MappingChanged);
+        if is_changed
+            && !*has_opened
+            && self.known().is_none()
+            && let Err(refusal) = test_against_schema(cluster, &self.mapping).await
+        {
+            lease.release().await;
+            return Err(refusal);
+        }
+        *has_opened = true;
+        Ok((lease, opened))
     }
 
     /// The source, unless it was new.
@@ -101,7 +123,7 @@ impl Registration {
             relation: String::from(relation),
         };
         let relations = mapping.relations().into_iter().map(relation).collect();
-        Self { source: mapping.source().to_owned(), relations, sources }
+        Self { mapping: mapping.clone(), source: mapping.source().to_owned(), relations, sources }
     }
 
     /// `None` if the key has only the scope `connect`: whoever created that key has registered the source.

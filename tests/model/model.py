@@ -132,8 +132,9 @@ class Row:
     def relationships(self, person: str) -> set[str]:
         flags = {None: [], "true": ["true"], "false": ["false"]}.get(self.blocked, ["true", "false"])
         restrictions = {f"user:{person}#blocked@bool:{flag}" for flag in flags}
-        if self.barred_from in DOCUMENTS:
-            restrictions.add(f"document:{self.barred_from}#barred@user:{person}")
+        if self.barred_from:
+            # The restriction of an invalid id is written with that id escaped.
+            restrictions.add(f"document:{self.barred_from.replace(' ', '=20')}#barred@user:{person}")
         if not {self.owns, self.barred_from} <= {*DOCUMENTS, None}:
             return restrictions - ({f"user:{person}#blocked@bool:false"} if self.blocked == "false" else set())
         grants = {f"document:{self.owns}#owner@user:{person}"} if self.owns else set()

@@ -25,9 +25,11 @@ use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::id_spelling;
+use quorate_cli_common::{id_spelling, store_schema};
 use quorate_connect::cluster_api::{ClusterError, ClusterResult, ConnectorApi, ingest_bytes_if_large};
 use quorate_connect::row_relationships::relationships_of;
+use quorate_core::schema::Schema;
+use quorate_wire::authzed::v1::ReadSchemaRequest;
 use quorate_wire::quorate::v1;
 use tonic::Code;
 
@@ -99,6 +101,20 @@ fn explain(error: CallError) -> ClusterError {
     ClusterError { message: Failure::from(error).whole(), is_transient, is_denied }
 }
 
+/// The active schema of the store; an empty one if the store has none yet.
+async fn active_schema(cluster: &Connection) -> ClusterResult<Schema> {
+    let text = match cluster.read(async |node| node.schema().read_schema(ReadSchemaRequest {}).await).await {
+        Ok(answer) => answer.schema_text,
+        Err(error) if error.reason().as_deref() == Some("SCHEMA_NOT_FOUND") => return Ok(Schema::default()),
+        Err(error) => return Err(explain(error)),
+    };
+    store_schema::parse(&text).map(|(_, schema)| schema).map_err(|error| ClusterError {
+        message: format!("the schema may need a newer version of this program: {error}"),
+        is_transient: false,
+        is_denied: false,
+    })
+}
+
 /// Makes a call that may be repeated, whatever its outcome: each request names the state that it changes.
 macro_rules! call {
     ($cluster:expr, $request:expr, $method:ident) => {
@@ -107,6 +123,10 @@ macro_rules! call {
 }
 
 impl ConnectorApi for ConnectorClient {
+    async fn schema(&self) -> ClusterResult<Schema> {
+        active_schema(&self.0).await
+    }
+
     async fn register(&self, request: v1::RegisterSourceRequest) -> ClusterResult<v1::RegisterSourceResponse> {
         call!(self, request, register_source)
     }

@@ -2,7 +2,6 @@
 //! changes, or computed permissions, to a target such as PostgreSQL or a webhook. Also has an output's calls to the
 //! cluster, and the flags that name its configuration file and target.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use quorate_connect::out::{
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached, target_trouble,
 };
 use quorate_connect::postgres::{Address, closed_message, schema_name, validate_statements};
-use quorate_core::schema::{AllowedSubject, Question, Schema};
+use quorate_core::schema::{Question, Schema};
 use quorate_io::Proxy;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
@@ -41,9 +40,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 
-use crate::explain;
 use crate::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
 use crate::source_args::{failed, file_name, invalid_mapping, rotating_secret};
+use crate::{active_schema, explain};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OutCommand {
@@ -135,7 +134,7 @@ fn show(output: &mut Output, json: bool, outline: &OutputConfig, shape: &TablePl
 }
 
 /// Checks that each relation exists, and that its statements include the caveat and the expiration of its
-/// relationships. Notes if they mistake subjects for each other.
+/// relationships, and tell its subjects apart.
 fn validate_relations(schema: &Schema, changes: &RelationshipSelection) -> Result<(), Failure> {
     for relation in changes.relations() {
         let Question { definition, member } = relation;
@@ -150,20 +149,8 @@ fn validate_relations(schema: &Schema, changes: &RelationshipSelection) -> Resul
             let message = format!("{relation} can have limits that its rows would lack");
             return Err(Failure::usage(message).hint(format!("put {field} into the statement `touch`")));
         }
-        let kind = |subject: &AllowedSubject| match subject {
-            AllowedSubject::Direct(of) | AllowedSubject::Wildcard(of) => (of.to_string(), String::new()),
-            AllowedSubject::Userset(of, set) => (of.to_string(), set.to_string()),
-        };
-        let subjects: BTreeSet<(String, String)> =
-            written.allowed.iter().map(|allowed| kind(&allowed.subject)).collect();
-        if !changes.distinguishes(&relation.to_string(), &subjects) {
-            note(format_args!(
-                "note: {relation} has subjects of several kinds; without {{subject_type}} and {{subject_relation}} in \
-                 `touch` and `delete`, one is taken for another with the same id"
-            ));
-        }
     }
-    Ok(())
+    changes.subject_kinds(schema).map(drop).map_err(Failure::usage)
 }
 
 // `quorate connect out run`.
@@ -349,6 +336,10 @@ impl MessageStream<Message> for Scope {
 impl StoreApi for OutputClient {
     type Changes = Changes;
     type Scope = Scope;
+
+    async fn schema(&self) -> ClusterResult<Schema> {
+        active_schema(&self.single).await
+    }
 
     async fn newest(&self) -> ClusterResult<String> {
         let floors = self.single.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await);

@@ -5,26 +5,29 @@
 //! key and a version, they may be repeated and in any order. An empty list of relationships means that the row is
 //! deleted.
 
+mod large_line;
+mod line;
 mod reader;
+mod rewrite_detection;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::model::{RelationName, Tuple, TypeName};
+use line::LineChange;
+use quorate_core::model::Tuple;
 use quorate_wire::quorate::v1::{self as wire, row_change};
-use reader::{FilePosition, LineReader};
-use serde::Deserialize;
+use reader::{Line, LineReader, LineText};
+use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_api::ConnectorApi;
-use crate::derived_row::{DerivedRow, UnusableAttribute};
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
-use crate::mapping::{Mapping, RowError};
+use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, calls};
 use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
@@ -35,9 +38,6 @@ const TABLE: &str = "lines";
 
 /// Reads a relationship as the command line writes it.
 pub type Parse = fn(&str) -> Result<Tuple, String>;
-
-/// The relations that lines may give.
-type Relations = BTreeSet<(TypeName, RelationName)>;
 
 #[derive(Debug, Clone)]
 pub struct JsonLinesConnector {
@@ -55,20 +55,23 @@ pub struct JsonLinesConnector {
     pub follows: bool,
 }
 
-/// The result of reading a file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReadSummary {
-    pub lines: u64,
-    /// Lines that were older than the stored state of their row.
-    pub outdated: u64,
+/// The position that is stored with rows. No run continues from it: it only differs for each call that stores rows.
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Position {
+    epoch: u64,
+    call: u64,
+    /// The number of the last line that is stored, for people.
+    line: u64,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    key: String,
-    version: u64,
-    relationships: Vec<String>,
+impl Position {
+    fn to_bytes(self) -> Vec<u8> {
+        serde_json::to_vec(&self).expect("numbers are always JSON")
+    }
+
+    fn text(self) -> String {
+        format!("line {}", self.line)
+    }
 }
 
 impl JsonLinesConnector {
@@ -83,82 +86,7 @@ impl JsonLinesConnector {
         if self.follows && self.file != Path::new("-") {
             return follow_with_retries(self, None, cluster, listener, stop).await;
         }
-        self.run(cluster, listener, stop).await.map(drop)
-    }
-
-    /// Stores the lines of the file, continuing where the last run ended.
-    pub async fn run<C: ConnectorApi>(
-        &self,
-        cluster: &C,
-        listener: EventListener<'_>,
-        stop: &CancellationToken,
-    ) -> Result<ReadSummary, ConnectorError> {
-        self.run_again(cluster, listener, stop, &mut false).await
-    }
-
-    async fn run_again<C: ConnectorApi>(
-        &self,
-        cluster: &C,
-        listener: EventListener<'_>,
-        stop: &CancellationToken,
-        is_registered: &mut bool,
-    ) -> Result<ReadSummary, ConnectorError> {
-        let registration = Registration::prepare(cluster, &self.mapping, is_registered).await?;
-        let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) = registration.open(cluster, &self.claim, mapping, "lines".to_owned()).await?;
-        let mut session = Session { job: self, lease, listener, done: ReadSummary::default() };
-        let ended = session.run(&opened, stop).await;
-        let parked = session.lease.counts().parked;
-        let dead = session.lease.counts().dead;
-        if (parked, dead) != (0, 0) {
-            listener(ConnectorEvent::Unapplied { source: self.mapping.source().to_owned(), parked, dead });
-        }
-        let Session { lease, done, .. } = session;
-        lease.release().await;
-        ended.map(|()| done)
-    }
-
-    /// The change of a row that a line describes. It may only give relationships of `relations`.
-    fn change(&self, text: &str, relations: &Relations) -> Result<wire::RowChange, String> {
-        let Line { key, version, relationships } = serde_json::from_str(text).map_err(|error| {
-            format!("{error}; write {{\"key\":\"…\",\"version\":1,\"relationships\":[\"document:a#viewer@user:b\"]}}")
-        })?;
-        if key.is_empty() || key.len() > 1_000 || key.contains('\0') || version == 0 {
-            return Err("a key has 1 to 1000 bytes, none of them zero, and a version is greater than 0".to_owned());
-        }
-        let is_mapped = |Tuple { key, .. }: &Tuple| {
-            relations.iter().any(|known| (&known.0, &known.1) == (&key.resource.object_type, &key.relation))
-        };
-        let mut row = DerivedRow::default();
-        for text in &relationships {
-            match (self.parse)(text) {
-                Ok(tuple) => row.made.push(tuple),
-                Err(reason) => self.add_unreadable(text, RowError(reason), &mut row),
-            }
-        }
-        if let Some(Tuple { key, .. }) = row.made.iter().find(|tuple| !row.has_failed() && !is_mapped(tuple)) {
-            let of = &key.resource.object_type;
-            return Err(format!("{of}#{} is not in the `relations` of the mapping; add it there", key.relation));
-        }
-        row.made.retain(is_mapped);
-        row.uncertain.retain(is_mapped);
-        let change =
-            if relationships.is_empty() { row_change::Change::Gone(wire::RowGone {}) } else { row.into_change() };
-        let table = TABLE.to_owned();
-        Ok(wire::RowChange { table, key, version, part: 0, change: Some(change), content: Vec::new() })
-    }
-
-    /// Adds what can be told of a relationship that cannot be read: its attribute, or its names without the brackets.
-    fn add_unreadable(&self, text: &str, error: RowError, row: &mut DerivedRow) {
-        let (head, subject) = text.split_once('@').unwrap_or((text, ""));
-        if let Ok(Tuple { key, .. }) = (self.parse)(&format!("{head}@bool:true"))
-            && let Some(of) = self.mapping.attribute(&key.resource.object_type, &key.relation)
-        {
-            return row.fail_attribute(UnusableAttribute { holder: key.resource, name: key.relation, of }, error);
-        }
-        let bare = subject.split_once('[').and_then(|(subject, _)| (self.parse)(&format!("{head}@{subject}")).ok());
-        row.uncertain.extend(bare);
-        row.fail_relationship(error);
+        self.attempt(cluster, listener, stop, None, &mut AttemptProgress::default()).await
     }
 }
 
@@ -175,8 +103,21 @@ impl Connector for JsonLinesConnector {
         _again: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
+        let registration = Registration::prepare(cluster, &self.mapping, &mut progress.is_registered).await?;
+        let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
+        let (lease, opened) =
+            registration.open(cluster, &self.claim, mapping, "lines".to_owned(), &mut progress.has_opened).await?;
+        let position = Position { epoch: lease.epoch(), call: 0, line: 0 };
+        let mut session = Session { job: self, lease, listener, position };
         // An invalid line stays invalid, so it ends the run, whatever was read before.
-        self.run_again(cluster, listener, stop, &mut progress.is_registered).await.map(drop)
+        let ended = session.run(&opened, stop).await;
+        let parked = session.lease.counts().parked;
+        let dead = session.lease.counts().dead;
+        if (parked, dead) != (0, 0) {
+            listener(ConnectorEvent::Unapplied { source: self.mapping.source().to_owned(), parked, dead });
+        }
+        session.lease.release().await;
+        ended
     }
 }
 
@@ -197,7 +138,7 @@ struct Session<'j, 'c, C> {
     job: &'j JsonLinesConnector,
     lease: SourceLease<'c, C>,
     listener: EventListener<'j>,
-    done: ReadSummary,
+    position: Position,
 }
 
 impl<C: ConnectorApi> Session<'_, '_, C> {
@@ -207,15 +148,10 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             let message = "rows may be missing for good: write all rows to a file, and read it with --full";
             return Err(ConnectorError::Setup(message.to_owned()));
         }
-        let position =
-            if is_due || self.job.is_full { FilePosition::default() } else { FilePosition::read(&opened.position) };
-        let mut position = position.in_epoch(self.lease.epoch());
         // Opens the file before a reconcile can begin, which only the file's lines could complete.
-        let mut reader =
-            LineReader::open(&self.job.file, &mut position, self.job.follows).await.map_err(ConnectorError::Setup)?;
+        let mut reader = LineReader::open(&self.job.file, self.job.follows).await.map_err(ConnectorError::Setup)?;
         if is_due || self.job.is_full {
-            self.lease.begin_reconcile(position.next_step().to_bytes()).await?;
-            position = position.next_step();
+            self.lease.begin_reconcile(self.position.to_bytes()).await?;
         }
         if (is_due || opened.phase() == wire::ReconcilePhase::Sweeping) && !self.job.is_full {
             self.sweep(stop).await?;
@@ -223,59 +159,78 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         loop {
             let lines = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                lines = reader.next(PREFERRED_CALL_ROWS) => {
-                    lines.map_err(|text| ConnectorError::Setup(format!("{}: {text}", self.job.file.display())))?
-                }
+                lines = reader.next(PREFERRED_CALL_ROWS) => lines,
                 () = tokio::time::sleep(self.lease.heartbeat()) => {
-                    self.store(Vec::new(), &position).await?;
+                    self.store(Vec::new()).await?;
                     continue;
                 }
             };
-            if lines.is_empty() && self.job.follows {
-                // A file that has replaced this one under its name may have further lines.
-                reader = LineReader::open(&self.job.file, &mut position, true).await.map_err(ConnectorError::Setup)?;
-                continue;
+            let read = match lines.and_then(|lines| Ok((self.changes(&lines)?, lines))) {
+                Ok((_, lines)) if lines.is_empty() => None,
+                Ok(read) => Some(read),
+                Err(_) if reader.is_overwritten().await => None,
+                Err(text) => return Err(ConnectorError::Setup(format!("{}: {text}", self.job.file.display()))),
+            };
+            match read {
+                Some((changes, lines)) => self.store_lines(changes, &lines).await?,
+                // What is under the file's name now may have further lines.
+                None if self.job.follows => {
+                    reader = LineReader::open(&self.job.file, true).await.map_err(ConnectorError::Setup)?;
+                }
+                None => break,
             }
-            if lines.is_empty() {
-                break;
-            }
-            self.lines(lines, &mut position).await?;
         }
         if self.job.is_full { self.sweep(stop).await } else { Ok(()) }
     }
 
-    async fn lines(&mut self, lines: Vec<reader::Line>, position: &mut FilePosition) -> Result<(), ConnectorError> {
-        // Keeps each row once, with the greatest version, wherever that line is.
-        let mut rows: HashMap<String, wire::RowChange> = HashMap::new();
-        let Some(end) = lines.last().map(|line| line.end) else { return Ok(()) };
+    /// The change of each row in `lines`: that with the greatest version, wherever its line is.
+    fn changes(&self, lines: &[Line]) -> Result<Vec<LineChange>, String> {
+        let mut rows: HashMap<String, LineChange> = HashMap::new();
         let relations = self.job.mapping.relations();
-        for line in lines.iter().filter(|line| !line.text.is_empty()) {
-            let change = self.job.change(&line.text, &relations).map_err(|text| {
-                ConnectorError::Setup(format!("{}, line {}: {text}", self.job.file.display(), line.end.lines))
-            })?;
-            match rows.get(&change.key) {
-                Some(other) if other.version >= change.version => {}
-                _ => _ = rows.insert(change.key.clone(), change),
+        for Line { text, number } in lines.iter().filter(|line| line.text != LineText::Whole(String::new())) {
+            let row = self.job.change(text, &relations).map_err(|text| format!("line {number}: {text}"))?;
+            if rows.get(&row.change.key).is_none_or(|other| other.change.version < row.change.version) {
+                rows.insert(row.change.key.clone(), row);
             }
         }
-        let mut calls = calls(rows.into_values().collect());
+        Ok(rows.into_values().collect())
+    }
+
+    async fn store_lines(&mut self, mut rows: Vec<LineChange>, lines: &[Line]) -> Result<(), ConnectorError> {
+        self.shorten_large_rows(&mut rows).await?;
+        let mut calls = calls(rows.into_iter().map(|row| row.change).collect());
         let last = calls.pop().unwrap_or_default();
         for call in calls {
-            *position = position.next_step();
-            self.store(call, position).await?;
+            self.store(call).await?;
         }
-        *position = position.at(end);
-        self.store(last, position).await?;
-        self.done.lines += lines.len() as u64;
-        (self.listener)(ConnectorEvent::Stored { position: position.to_string(), rows: lines.len(), behind: 0 });
+        self.position.line = lines.last().map_or(self.position.line, |line| line.number);
+        self.store(last).await?;
+        (self.listener)(ConnectorEvent::Stored { position: self.position.text(), rows: lines.len(), behind: 0 });
         Ok(())
     }
 
-    async fn store(&mut self, changes: Vec<wire::RowChange>, position: &FilePosition) -> Result<(), ConnectorError> {
-        let progress = wire::SourceProgress { position: position.to_string(), ..wire::SourceProgress::default() };
-        let mark = PositionUpdate { position: position.to_bytes(), progress, ..PositionUpdate::default() };
-        self.done.outdated += self.lease.store(changes, mark).await?.outdated;
+    async fn shorten_large_rows(&mut self, rows: &mut [LineChange]) -> Result<(), ConnectorError> {
+        if !rows.iter().any(|row| row.is_too_large) {
+            return Ok(());
+        }
+        let effects = self.lease.current_effects().await?;
+        for LineChange { change, .. } in rows.iter_mut().filter(|row| row.is_too_large) {
+            let Some(row_change::Change::Fails(fails)) = &mut change.change else { continue };
+            let (table, keys) = (TABLE.to_owned(), vec![change.key.clone()]);
+            let stored =
+                self.lease.rows(wire::ReadSourceRowsRequest { table, keys, limit: 1, ..Default::default() }).await?;
+            let stored = stored.rows.into_iter().next().map(|row| row.relationships).unwrap_or_default();
+            large_line::shorten(fails, &stored, &effects);
+            (self.listener)(ConnectorEvent::Note(format!("the row {:.40} fails: {}", change.key, fails.reason)));
+        }
         Ok(())
+    }
+
+    async fn store(&mut self, changes: Vec<wire::RowChange>) -> Result<(), ConnectorError> {
+        self.position.call += u64::from(!changes.is_empty());
+        let progress = wire::SourceProgress { position: self.position.text(), ..wire::SourceProgress::default() };
+        let mark = PositionUpdate { position: self.position.to_bytes(), progress, ..PositionUpdate::default() };
+        self.lease.store(changes, mark).await.map(drop)
     }
 
     /// Removes rows that were not sent again. If somebody must confirm it, waits for that.

@@ -1,89 +1,58 @@
-//! Reads the lines of a file or of standard input for the JSON Lines connector, continuing where the last run ended.
+//! Reads the lines of a file or of standard input for the JSON Lines connector. Every file is read from its beginning: nothing short
+//! of all its bytes shows that it is the one that was read before, and the versions of rows make repeated lines harmless.
 
-use std::fmt;
 use std::fs::Metadata;
-use std::io::{self, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
+use std::io;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::fs::File;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 
-const MAX_LINE_BYTES: usize = 1 << 20;
+use super::rewrite_detection::RewriteDetector;
+
+/// The most bytes of a line that is read whole.
+pub(super) const MAX_WHOLE_LINE_BYTES: usize = 16 << 20;
+/// What is kept of each end of a longer line: enough for the longest key, with every byte escaped, and a version.
+const LINE_END_BYTES: usize = 8 << 10;
 /// The size of the read buffer.
 const BUFFER_BYTES: usize = 1 << 20;
-/// The most bytes of a file's beginning that are hashed to recognize it.
-const MAX_FINGERPRINT_BYTES: u64 = 256;
 /// How often the end of a file is checked for more.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which file was read, and up to where.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct FilePosition {
-    /// The digest of the file's first `known` bytes.
-    file: String,
-    known: u64,
-    /// The end of the last line that was read.
-    end: LineEnd,
-    /// Counts the calls that did not advance `end`.
-    step: u64,
-    /// The epoch of the source. For standard input, nothing else makes positions of two runs differ.
-    epoch: u64,
-}
-
-/// A position in the file: after this many bytes and lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct LineEnd {
-    pub(super) bytes: u64,
-    pub(super) lines: u64,
-}
-
-/// A line, and where it ends.
+/// A line, and its number from 1.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
-    pub(super) text: String,
-    pub(super) end: LineEnd,
+    pub(super) text: LineText,
+    pub(super) number: u64,
 }
 
-impl FilePosition {
-    pub(super) fn read(bytes: &[u8]) -> Self {
-        serde_json::from_slice(bytes).unwrap_or_default()
-    }
-
-    pub(super) fn in_epoch(self, epoch: u64) -> Self {
-        Self { epoch, ..self }
-    }
-
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("texts and numbers are always JSON")
-    }
-
-    pub(super) fn next_step(&self) -> Self {
-        Self { step: self.step + 1, ..self.clone() }
-    }
-
-    pub(super) fn at(&self, end: LineEnd) -> Self {
-        Self { file: self.file.clone(), known: self.known, end, step: 0, epoch: self.epoch }
-    }
-}
-
-impl fmt::Display for FilePosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}", self.end.lines)
-    }
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum LineText {
+    Whole(String),
+    /// The beginning and the end of a line that is too long to be read whole.
+    Ends(String, String),
 }
 
 /// Reads lines. Nothing is lost if the caller drops the future.
 pub(super) struct LineReader {
-    input: BufReader<Box<dyn AsyncRead + Send + Unpin>>,
+    input: BufReader<Box<dyn AsyncRead + Send + Sync + Unpin>>,
     /// The beginning of a line that has not ended yet.
     partial: Vec<u8>,
-    end: LineEnd,
+    /// Whether `partial` lacks its middle.
+    is_cut: bool,
+    lines: u64,
     follows: bool,
-    /// The name of the file, and what had it when it was opened; `None` for standard input.
-    opened: Option<(PathBuf, FileId)>,
+    /// `None` for standard input, and for a file that is read only once.
+    followed: Option<FollowedFile>,
+}
+
+struct FollowedFile {
+    path: PathBuf,
+    /// What had that name when it was opened.
+    id: FileId,
+    rewrites: RewriteDetector,
 }
 
 /// The device and the number of a file, which it keeps under another name.
@@ -94,72 +63,56 @@ fn id_of(file: &Metadata) -> FileId {
 }
 
 impl LineReader {
-    /// Opens `file` after `position`. If `position` is of another file, resets it and starts at the beginning.
-    pub(super) async fn open(file: &Path, position: &mut FilePosition, follows: bool) -> Result<Self, String> {
+    pub(super) async fn open(file: &Path, follows: bool) -> Result<Self, String> {
         if file == Path::new("-") {
-            // Standard input cannot be read again; versions protect against lines that are repeated.
-            *position = FilePosition { step: position.step, epoch: position.epoch, ..FilePosition::default() };
-            return Ok(Self::new(Box::new(tokio::io::stdin()), LineEnd::default(), follows));
+            return Ok(Self::new(Box::new(tokio::io::stdin()), follows, None));
         }
-        let (opened, id) = Self::open_file(file, position)
-            .await
-            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-        let reader = Self::new(Box::new(opened), position.end, follows);
-        Ok(Self { opened: Some((file.to_owned(), id)), ..reader })
+        Self::open_file(file, follows).await.map_err(|error| format!("cannot read {}: {error}", file.display()))
     }
 
-    fn new(input: Box<dyn AsyncRead + Send + Unpin>, end: LineEnd, follows: bool) -> Self {
-        Self { input: BufReader::with_capacity(BUFFER_BYTES, input), partial: Vec::new(), end, follows, opened: None }
+    fn new(input: Box<dyn AsyncRead + Send + Sync + Unpin>, follows: bool, followed: Option<FollowedFile>) -> Self {
+        let input = BufReader::with_capacity(BUFFER_BYTES, input);
+        Self { input, partial: Vec::new(), is_cut: false, lines: 0, follows, followed }
     }
 
-    async fn open_file(path: &Path, position: &mut FilePosition) -> io::Result<(File, FileId)> {
-        let mut file = File::open(path).await?;
-        let found = file.metadata().await?;
-        let length = found.len();
-        let is_same = position.known > 0
-            && length >= position.end.bytes
-            && digest(&mut file, position.known).await? == (position.file.clone(), position.known);
-        if !is_same {
-            let (digest, known) = digest(&mut file, MAX_FINGERPRINT_BYTES).await?;
-            *position = FilePosition {
-                file: digest,
-                known,
-                end: LineEnd::default(),
-                step: position.step,
-                epoch: position.epoch,
-            };
+    async fn open_file(path: &Path, follows: bool) -> io::Result<Self> {
+        // A pipe cannot be read again, and its end does not show that its writer has finished.
+        if tokio::fs::metadata(path).await?.file_type().is_fifo() {
+            return Err(io::Error::other("it is a pipe; name a file, or - for standard input"));
         }
-        file.seek(SeekFrom::Start(position.end.bytes)).await?;
-        Ok((file, id_of(&found)))
+        let file = File::open(path).await?;
+        let id = id_of(&file.metadata().await?);
+        let rewrites = RewriteDetector::new(file.try_clone().await?.into_std().await);
+        let followed = follows.then(|| FollowedFile { path: path.to_owned(), id, rewrites });
+        Ok(Self::new(Box::new(file), follows, followed))
     }
 
-    /// Whether another file has the name now, or less is in this one than was read. A file without its name may get it
-    /// back.
-    async fn is_replaced(&self) -> bool {
-        let Some((path, id)) = &self.opened else { return false };
-        let now = tokio::fs::metadata(path).await;
-        now.is_ok_and(|now| id_of(&now) != *id || now.len() < self.end.bytes)
+    /// Whether the followed file was overwritten, so that its lines were read from the wrong offset.
+    pub(super) async fn is_overwritten(&self) -> bool {
+        let Some(followed) = &self.followed else { return false };
+        followed.rewrites.differs().await
     }
 
-    /// The available lines, at most `max_lines`. Waits for the first; empty at the end of the file, or once another file has
-    /// its name and nothing more came in this one.
+    /// The available lines, at most `max_lines`. Waits for the first. Empty at the end of the input; if that is followed, once it was
+    /// overwritten, or another file has its name and nothing more came in this one.
     pub(super) async fn next(&mut self, max_lines: usize) -> Result<Vec<Line>, String> {
         let mut is_replaced = false;
         while !self.fill().await? {
             if is_replaced {
                 return Ok(Vec::new());
             }
-            is_replaced = self.is_replaced().await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Some(followed) = &mut self.followed else { continue };
+            // A file without its name may get it back.
+            let Ok(now) = tokio::fs::metadata(&followed.path).await else { continue };
+            is_replaced = id_of(&now) != followed.id;
+            if !is_replaced && followed.rewrites.poll(&now).await {
+                return Ok(Vec::new());
+            }
         }
         let mut lines = Vec::new();
         while !self.partial.is_empty() {
-            let bytes = std::mem::take(&mut self.partial);
-            self.end = LineEnd { bytes: self.end.bytes + bytes.len() as u64, lines: self.end.lines + 1 };
-            let text = String::from_utf8(bytes).map_err(|_| format!("line {} is not UTF-8", self.end.lines))?;
-            // Some editors begin a file with an invisible mark.
-            let text = text.strip_prefix('\u{FEFF}').filter(|_| self.end.lines == 1).unwrap_or(&text);
-            // An empty line has no content, but counts as a line.
-            lines.push(Line { text: text.trim().to_owned(), end: self.end });
+            lines.push(self.take_line()?);
             if lines.len() < max_lines && self.input.buffer().contains(&b'\n') {
                 self.fill().await?;
             }
@@ -167,26 +120,41 @@ impl LineReader {
         Ok(lines)
     }
 
+    fn take_line(&mut self) -> Result<Line, String> {
+        let bytes = std::mem::take(&mut self.partial);
+        self.lines += 1;
+        let number = self.lines;
+        // Some editors begin a file with an invisible mark.
+        let bytes = bytes.strip_prefix("\u{FEFF}".as_bytes()).filter(|_| number == 1).unwrap_or(bytes.as_slice());
+        let text = if std::mem::take(&mut self.is_cut) {
+            let text = |end: &[u8]| String::from_utf8_lossy(end).into_owned();
+            LineText::Ends(text(&bytes[..LINE_END_BYTES]), text(&bytes[bytes.len() - LINE_END_BYTES..]))
+        } else {
+            // An empty line has no content, but counts as a line.
+            let text = std::str::from_utf8(bytes).map_err(|_| format!("line {number} is not UTF-8"))?;
+            LineText::Whole(text.trim().to_owned())
+        };
+        Ok(Line { text, number })
+    }
+
     /// Reads a line into `partial`; returns false if the line may still be incomplete.
     async fn fill(&mut self) -> Result<bool, String> {
-        let max_bytes = (MAX_LINE_BYTES + 1).saturating_sub(self.partial.len()) as u64;
-        let mut input = (&mut self.input).take(max_bytes);
-        input.read_until(b'\n', &mut self.partial).await.map_err(|error| format!("cannot read further: {error}"))?;
-        if self.partial.len() > MAX_LINE_BYTES {
-            return Err(format!("line {} is longer than 1 MiB", self.end.lines + 1));
+        while !self.partial.ends_with(b"\n") {
+            let available = self.input.fill_buf().await.map_err(|error| format!("cannot read further: {error}"))?;
+            if available.is_empty() {
+                return Ok(!self.follows);
+            }
+            let length = available.iter().position(|byte| *byte == b'\n').map_or(available.len(), |at| at + 1);
+            self.partial.extend_from_slice(&available[..length]);
+            if let Some(followed) = &mut self.followed {
+                followed.rewrites.note(&available[..length]);
+            }
+            self.input.consume(length);
+            if self.partial.len() > MAX_WHOLE_LINE_BYTES {
+                self.partial.drain(LINE_END_BYTES..self.partial.len() - LINE_END_BYTES);
+                self.is_cut = true;
+            }
         }
-        if self.partial.ends_with(b"\n") || !self.follows {
-            return Ok(true);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        Ok(false)
+        Ok(true)
     }
-}
-
-/// The digest of the first `max_bytes` bytes, and the number of bytes hashed.
-async fn digest(file: &mut File, max_bytes: u64) -> io::Result<(String, u64)> {
-    let mut beginning = Vec::new();
-    file.seek(SeekFrom::Start(0)).await?;
-    (&mut *file).take(max_bytes).read_to_end(&mut beginning).await?;
-    Ok((blake3::hash(&beginning).to_hex()[..16].to_owned(), beginning.len() as u64))
 }

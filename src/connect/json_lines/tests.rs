@@ -3,40 +3,33 @@
 
 use std::io::Write as _;
 
-use quorate_core::model::{ObjectRef, SubjectRef, TupleKey};
+use quorate_core::model::{ObjectRef, RelationName, SubjectRef, TupleKey};
 
-use super::reader::LineEnd;
+use super::reader::MAX_WHOLE_LINE_BYTES;
 use super::*;
 
-async fn read(file: &std::path::Path, position: &mut FilePosition) -> Vec<String> {
-    let mut reader = LineReader::open(file, position, false).await.expect("readable");
-    let mut texts = Vec::new();
-    loop {
-        let lines = reader.next(2).await.expect("text");
-        let Some(last) = lines.last() else { return texts };
-        assert!(lines.len() <= 2);
-        *position = position.at(last.end);
-        texts.extend(lines.into_iter().map(|line| line.text));
-    }
+fn texts(lines: Vec<Line>) -> Vec<String> {
+    let text = |line: Line| match line.text {
+        LineText::Whole(text) => text,
+        LineText::Ends(..) => panic!("line {} is too long", line.number),
+    };
+    lines.into_iter().map(text).collect()
+}
+
+fn append(path: &Path, text: &str) {
+    let mut file = std::fs::OpenOptions::new().append(true).open(path).expect("writable");
+    file.write_all(text.as_bytes()).expect("written");
 }
 
 #[tokio::test]
-async fn a_file_that_grows_is_read_on_and_another_one_from_its_beginning() {
+async fn a_file_is_read_in_parts_up_to_its_unfinished_last_line() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("changes.jsonl");
     std::fs::write(&path, "\u{FEFF}a\nb\r\n\nc").expect("written");
-    let mut position = FilePosition::default();
-    assert_eq!(read(&path, &mut position).await, ["a", "b", "", "c"]);
-    assert_eq!(read(&path, &mut position).await, [""; 0]);
-    let mut file = std::fs::OpenOptions::new().append(true).open(&path).expect("writable");
-    writeln!(file, "\nd").expect("written");
-    let again = FilePosition::read(&position.to_bytes());
-    assert_eq!(again, position);
-    assert_eq!(read(&path, &mut position).await, ["", "d"], "the line break after c is an empty line now");
-    std::fs::write(&path, "x\ny\nz and more than there was\n").expect("written");
-    assert_eq!(read(&path, &mut position).await.len(), 3);
-    std::fs::write(&path, "x\n").expect("written");
-    assert_eq!(read(&path, &mut position).await, ["x"], "it is shorter than what was read");
+    let mut reader = LineReader::open(&path, false).await.expect("readable");
+    for expected in [&["a", "b"][..], &[""], &["c"], &[]] {
+        assert_eq!(texts(reader.next(2).await.expect("text")), expected);
+    }
 }
 
 #[tokio::test]
@@ -45,14 +38,8 @@ async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
     let path = directory.path().join("changes.jsonl");
     let away = directory.path().join("away");
     std::fs::write(&path, "a\n").expect("written");
-    let mut position = FilePosition::default();
-    let mut reader = LineReader::open(&path, &mut position, true).await.expect("readable");
-    let texts = |lines: Vec<reader::Line>| lines.into_iter().map(|line| line.text).collect::<Vec<_>>();
+    let mut reader = LineReader::open(&path, true).await.expect("readable");
     assert_eq!(texts(reader.next(9).await.expect("text")), ["a"]);
-    let append = |path: &std::path::Path, text: &str| {
-        let mut file = std::fs::OpenOptions::new().append(true).open(path).expect("writable");
-        file.write_all(text.as_bytes()).expect("written");
-    };
     std::fs::rename(&path, &away).expect("renamed");
     append(&away, "b\n");
     assert_eq!(texts(reader.next(9).await.expect("text")), ["b"], "it is the same file");
@@ -60,18 +47,48 @@ async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
     std::fs::copy(&away, &path).expect("copied");
     append(&path, "c\n");
     assert_eq!(texts(reader.next(9).await.expect("text")), [""; 0]);
-    position = position.at(LineEnd { bytes: 4, lines: 2 });
-    let mut reader = LineReader::open(&path, &mut position, true).await.expect("readable");
-    assert_eq!(texts(reader.next(9).await.expect("text")), ["c"]);
+    let mut reader = LineReader::open(&path, true).await.expect("readable");
+    assert_eq!(texts(reader.next(9).await.expect("text")), ["a", "b", "c"]);
 }
 
 #[tokio::test]
-async fn a_line_has_a_limit() {
+async fn an_overwritten_file_ends_but_one_that_grows_does_not() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("changes.jsonl");
-    std::fs::write(&path, "x".repeat((1 << 20) + 2)).expect("written");
-    let mut reader = LineReader::open(&path, &mut FilePosition::default(), false).await.expect("readable");
-    assert!(reader.next(9).await.expect_err("too long").contains("line 1 is longer"));
+    for (content, further) in [("a\nx\nc\n", &[][..]), ("a\n", &[]), ("a\nx\nc\nd\n", &["d"])] {
+        std::fs::write(&path, "a\nb\n").expect("written");
+        let mut reader = LineReader::open(&path, true).await.expect("readable");
+        assert_eq!(texts(reader.next(9).await.expect("text")), ["a", "b"]);
+        append(&path, "c\n");
+        assert_eq!(texts(reader.next(9).await.expect("text")), ["c"]);
+        assert!(!reader.is_overwritten().await);
+        std::fs::write(&path, content).expect("written");
+        assert!(reader.is_overwritten().await, "{content:?}");
+        let mut read = Vec::new();
+        while let lines @ [_, ..] = texts(reader.next(9).await.expect("text")).as_slice() {
+            read.extend_from_slice(lines);
+        }
+        assert_eq!(read, further, "{content:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_line_of_any_length_fails_under_its_key_and_the_next_one_is_read() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("changes.jsonl");
+    let list = format!("\"relationships\":[\"viewer\",\"{}\"]", "x".repeat(MAX_WHOLE_LINE_BYTES));
+    let lines =
+        format!("\u{FEFF}{{\"key\":\"[a]\",{list},\"version\":7}}\n{{{list},\"version\":7,\"key\":\"[a]\"}}\nnext\n");
+    std::fs::write(&path, lines).expect("written");
+    let mut reader = LineReader::open(&path, false).await.expect("readable");
+    let job = connector();
+    for _ in 0..2 {
+        let line = reader.next(1).await.expect("text").remove(0);
+        let LineChange { change, is_too_large } = job.change(&line.text, &job.mapping.relations()).expect("valid");
+        assert_eq!((change.key.as_str(), change.version, is_too_large), ("[a]", 7, true));
+        assert!(matches!(change.change, Some(row_change::Change::Fails(wire::RowFails { was_read: false, .. }))));
+    }
+    assert_eq!(texts(reader.next(1).await.expect("text")), ["next"]);
 }
 
 /// A relationship of `relation`.
@@ -83,25 +100,29 @@ fn parse(relation: &str) -> Result<Tuple, String> {
     }))
 }
 
-#[test]
-fn a_line_gives_only_the_relations_of_its_mapping() {
+fn connector() -> JsonLinesConnector {
     let mapping = Mapping::parse("source = \"hr\"\nrelations = [\"document#viewer\"]").expect("valid");
     let source = "hr".to_owned();
     let holder = "first".to_owned();
     let lapses_after = Duration::from_secs(10);
     let claim = SourceClaim { source, holder, lapses_after, take_over: false };
-    let relations = mapping.relations();
-    let job = JsonLinesConnector {
+    JsonLinesConnector {
         file: PathBuf::new(),
         mapping: Arc::new(mapping),
         claim,
         parse,
         is_full: false,
         follows: false,
-    };
+    }
+}
+
+#[test]
+fn a_line_gives_only_the_relations_of_its_mapping() {
+    let job = connector();
+    let relations = job.mapping.relations();
     let change = |given: &str| {
         let line = format!("{{\"key\":\"1\",\"version\":1,\"relationships\":[{given}]}}");
-        job.change(&line, &relations).map(|change| change.change)
+        job.change(&LineText::Whole(line), &relations).map(|row| row.change.change)
     };
     assert!(matches!(change("\"viewer\""), Ok(Some(row_change::Change::Gives(_)))));
     assert!(matches!(change(""), Ok(Some(row_change::Change::Gone(_)))));

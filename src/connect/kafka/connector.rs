@@ -98,7 +98,7 @@ impl Connector for Attempts {
         if !job.is_full && with_other_mapping(&registration.sources, job.mapping.source(), &digest).is_some() {
             test_beginnings(&found)?;
         }
-        let (lease, opened) = registration.open(cluster, &job.claim, digest, lineage).await?;
+        let (lease, opened) = registration.open(cluster, &job.claim, digest, lineage, &mut progress.has_opened).await?;
         let stored = TopicsPosition::read(&opened.position);
         let phase = opened.phase();
         let mut position = stored.clone().unwrap_or_default();

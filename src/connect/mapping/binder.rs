@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{
-    CaveatUse, Language, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey, UtcTime, limits,
+    CaveatUse, Language, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey, UtcTime, escape_id,
+    limits, needs_escape,
 };
 use quorate_core::schema::AttributeType;
 use serde_json::{Map, Value as Json};
@@ -385,10 +386,10 @@ impl BoundTable {
     /// Adds the relationships of one entry: at most one, unless an array gives the values of an attribute. `doubt` says why
     /// it is not known whether the entry applies.
     fn add(&self, entry: &BoundEntry, values: &[ColumnValue], doubt: Option<RowError>, row: &mut DerivedRow) {
-        let resource = self.id(&entry.resource_id, values);
+        let resource = self.id_or_escaped(&entry.resource_id, values, row);
         let subjects = match entry.value {
             Some(of) => self.value_ids(of, entry, values),
-            None => self.id(&entry.subject_id, values).map(Vec::from_iter),
+            None => self.id_or_escaped(&entry.subject_id, values, row).map(Vec::from_iter),
         };
         let error = doubt.or_else(|| resource.clone().err()).or_else(|| subjects.as_ref().err().cloned());
         let resource = resource.ok().flatten();
@@ -488,6 +489,34 @@ impl BoundTable {
         let key = entry.key(resource_id, subject_id);
         let caveat = entry.caveat.as_ref().map(|caveat| self.caveat(caveat, values)).transpose()?;
         Ok(Some(Tuple { key, qualifiers: Qualifiers { caveat, expires_at } }))
+    }
+
+    /// Like [`Self::id`], but escapes an invalid id, and lets `row` fail. The row then keeps its restrictions under the id by which
+    /// gateways and AuthZEN ask: `j=2Esmith` for `j.smith`.
+    fn id_or_escaped(
+        &self,
+        parts: &[BoundPart],
+        values: &[ColumnValue],
+        row: &mut DerivedRow,
+    ) -> Result<Option<ObjectId>, RowError> {
+        let error = match self.id(parts, values) {
+            Err(error) if self.check_characters(parts, values).is_ok() => error,
+            id => return id,
+        };
+        let mut text = String::new();
+        for part in parts {
+            match part {
+                BoundPart::Text(fixed) if needs_escape(fixed) => escape_id(fixed, &mut text),
+                BoundPart::Text(fixed) => text.push_str(fixed),
+                BoundPart::Column { at, filters } => {
+                    let value = self.columns[*at].text(&values[*at]).unwrap_or_default();
+                    Filters { escape: true, ..*filters }.write(value, &mut text);
+                }
+            }
+        }
+        let Ok(id) = ObjectId::new(&text) else { return Err(error) };
+        row.fail_relationship(error);
+        Ok(Some(id))
     }
 
     /// The id built from `parts`; `None` if a column has no value.

@@ -37,8 +37,8 @@ mod tests;
 pub struct Mapping {
     source: String,
     tables: Vec<TableMapping>,
-    /// The relations of a source that has relationships instead of tables.
-    relations: BTreeSet<(TypeName, RelationName)>,
+    /// The relations of a source that has relationships instead of tables, each with its offset in the file.
+    relations: BTreeMap<(TypeName, RelationName), usize>,
     /// The text of the file, for the positions of problems.
     text: String,
     /// The schema language of the store, which says what ids may look like; if it is unknown, the nodes validate the
@@ -176,14 +176,14 @@ impl Mapping {
 
     /// The relations that rows may write to. Nobody else should write to them.
     pub fn relations(&self) -> BTreeSet<(TypeName, RelationName)> {
-        self.tables.iter().flat_map(TableMapping::relations).chain(self.relations.iter().cloned()).collect()
+        self.tables.iter().flat_map(TableMapping::relations).chain(self.relations.keys().cloned()).collect()
     }
 
     /// The meaning of the file in a canonical form: equal for two files that differ only in whitespace, comments and
     /// order. Later versions must produce the same text, or each upgrade would make every source be read again.
     pub fn canonical(&self) -> String {
         let mut text = String::from("mapping 1\n");
-        for (object_type, relation) in &self.relations {
+        for (object_type, relation) in self.relations.keys() {
             writeln!(text, "relation {object_type}#{relation}").expect(WRITE_TO_STRING);
         }
         for table in &self.tables {

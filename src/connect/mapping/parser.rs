@@ -1,7 +1,7 @@
 //! Parses a connector's mapping file: the TOML rules that convert rows to relationships. Rejects everything unknown,
 //! and reports each problem with its position.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_core::model::{CaveatName, RelationName, TypeName};
 use quorate_core::text_encoding::look_alike;
@@ -112,14 +112,14 @@ impl<'t> Reader<'t> {
             }
         }
         add_looked_up(&mut mapped);
-        self.made(source, mapped.into_values().collect(), BTreeSet::new())
+        self.made(source, mapped.into_values().collect(), BTreeMap::new())
     }
 
     fn made(
         &self,
         source: Option<Quoted>,
         tables: Vec<TableMapping>,
-        relations: BTreeSet<(TypeName, RelationName)>,
+        relations: BTreeMap<(TypeName, RelationName), usize>,
     ) -> Option<Mapping> {
         Some(Mapping {
             source: source?.value,
@@ -135,19 +135,19 @@ impl<'t> Reader<'t> {
     }
 
     /// The relations of a source without tables.
-    fn relations(&mut self, node: &Node<'t>) -> Option<BTreeSet<(TypeName, RelationName)>> {
+    fn relations(&mut self, node: &Node<'t>) -> Option<BTreeMap<(TypeName, RelationName), usize>> {
         const FORM: &str = "relations are a list: [\"document#viewer\"]";
         let Some(list) = node.get_ref().as_array().filter(|list| !list.is_empty()) else {
             self.note(node.span().start, FORM);
             return None;
         };
-        let mut relations = BTreeSet::new();
+        let mut relations = BTreeMap::new();
         for node in list.iter() {
             let quoted = self.string("a relation", node)?;
             let (object_type, relation) = quoted.value.split_once('#').unwrap_or((&quoted.value, ""));
             let object_type = TypeName::of_any(object_type).map_err(|error| quoted.fault(0, error.to_string()));
             let relation = RelationName::of_any(relation).map_err(|error| quoted.fault(0, format!("{error}; {FORM}")));
-            relations.insert((self.kept(object_type)?, self.kept(relation)?));
+            relations.insert((self.kept(object_type)?, self.kept(relation)?), node.span().start);
         }
         Some(relations)
     }

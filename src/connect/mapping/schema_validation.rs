@@ -3,7 +3,7 @@
 
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatUse, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey};
-use quorate_core::schema::Schema;
+use quorate_core::schema::{Member, Schema};
 
 use super::problem::{Fault, Problem};
 use super::template::Part;
@@ -12,7 +12,23 @@ use super::{Entry, Mapping};
 impl Mapping {
     pub fn validate(&self, schema: &Schema) -> Vec<Problem> {
         let entries = self.tables.iter().flat_map(|table| &table.entries);
-        entries.flat_map(|entry| validate_entry(entry, schema)).map(|fault| fault.locate(&self.text)).collect()
+        let faults = entries.flat_map(|entry| validate_entry(entry, schema));
+        let unknown = self.relations.iter().filter_map(|((object_type, relation), offset)| {
+            let written = schema.member(object_type.as_str(), relation.as_str()).and_then(Member::written);
+            written
+                .is_none()
+                .then(|| Fault::new(*offset, format!("the schema has no relation {object_type}#{relation}")))
+        });
+        faults.chain(unknown).map(|fault| fault.locate(&self.text)).chain(self.validate_suspend(schema)).collect()
+    }
+
+    /// The problem with `suspend`, if the schema lacks its type. No check asks about such a subject, so leavers would keep their
+    /// access.
+    pub fn validate_suspend(&self, schema: &Schema) -> Option<Problem> {
+        let entry = self.scim.as_ref()?.suspend.entries.first()?;
+        let subject_type = &entry.relationship.subject_type;
+        let message = format!("the schema has no definition {subject_type}, so nobody would be suspended");
+        (!schema.definitions.contains_key(subject_type)).then(|| entry.written.fault(0, message).locate(&self.text))
     }
 }
 

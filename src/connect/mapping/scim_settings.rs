@@ -34,7 +34,7 @@ pub struct ScimSettings {
     /// The file with the provider's token.
     pub token_file: PathBuf,
     /// A mapping of users whose one relationship has the subject to suspend for a leaver.
-    pub(crate) suspend: Option<TableMapping>,
+    pub(crate) suspend: TableMapping,
     /// Whether a change that can revoke is answered only when the edges have it.
     pub(crate) await_enforced: bool,
     /// Whether the provider may change an `externalId` that is set.
@@ -63,6 +63,11 @@ impl<'t> Reader<'t> {
         {
             self.kept::<()>(Err(url.fault(0, "write the address as https://scim.example.com")));
         }
+        if table.get("suspend").is_none() {
+            const NEEDED: &str = "[scim] needs suspend = \"user:{externalId}\", or however your relationships name a user, and the \
+                                  connector's key the scope suspend. A deactivation hides all groups of a user, also those that ban";
+            self.note(start, NEEDED);
+        }
         let suspend = suspend.and_then(|subject| self.suspended(&subject, start));
         let (Some(listen), Some(token_file)) = (listen, token_file) else {
             self.note(start, "[scim] needs listen = \"0.0.0.0:8443\" and token_file = \"scim.token\"");
@@ -75,7 +80,7 @@ impl<'t> Reader<'t> {
             tls: certificate.map(path).zip(key.map(path)),
             plaintext: plaintext.unwrap_or(false),
             token_file: path(token_file),
-            suspend,
+            suspend: suspend?,
             await_enforced: await_enforced.unwrap_or(true),
             allow_external_id_change: allow_external_id_change.unwrap_or(false),
         })

@@ -475,3 +475,41 @@ fn columns_give_plain_values_to_attributes() {
     let staff = bind(&own, "public.staff", &kinds).expect("it fits");
     assert_eq!(given(&staff, &["7", "NULL", "t", "{}", "NULL", "NULL"]).expect("valid"), ["user:7#admin@bool:t"]);
 }
+
+#[test]
+fn a_row_with_an_invalid_id_fails_and_has_its_relationships_with_the_id_escaped() {
+    let text = "source = 'a'\ntables.b.relationships = ['doc:{tenant|escape}/{id}#banned@user:{login|lower}']";
+    let mapping = Mapping::parse(text).expect("valid").in_language(Some(Language::Spicedb));
+    let list = ["tenant", "id", "login"].map(|name| (name, ColumnKind::Text));
+    let table = bind(&mapping, "public.b", &list).expect("it fits");
+    for (row, expected, has_failed) in [
+        (["a.b", "1", "ZXZl=="], "doc:a=2Eb/1#banned@user:zxzl==", false),
+        (["a.b", "1.0", "ZXZl=="], "doc:a=2Eb/1=2E0#banned@user:zxzl==", true),
+        (["a", "1", "J.Smith"], "doc:a/1#banned@user:j=2Esmith", true),
+        (["a", "1", "*"], "doc:a/1#banned@user:=2A", true),
+        (["a", "1", ""], "", true),
+        (["a", "1", "j\u{FFFD}"], "", true),
+    ] {
+        let derived = table.derive(&values(&row));
+        let made: String = derived.made.iter().map(|tuple| tuple.key.to_string()).collect();
+        assert_eq!((made.as_str(), derived.has_failed()), (expected, has_failed), "{row:?}");
+    }
+}
+
+#[test]
+fn validation_refuses_relations_and_leavers_that_the_schema_lacks() {
+    let schema = "definition user {}\ndefinition doc { relation banned: user\n permission view = banned }";
+    let schema = quorate_core::schema::read(Language::Spicedb, schema).expect("valid");
+    let problems = |text: &str| -> Vec<String> {
+        let mapping = Mapping::parse(&format!("source = 'a'\n{text}")).expect("valid");
+        mapping.validate(&schema).iter().map(ToString::to_string).collect()
+    };
+    assert_eq!(
+        problems("relations = ['doc#banned', 'doc#baned', 'doc#view']"),
+        ["2:28: the schema has no relation doc#baned", "2:41: the schema has no relation doc#view"]
+    );
+    let scim = "scim = { listen = '127.0.0.1:0', token_file = 'token', suspend = 'user:{externalId}' }\n\
+                tables.users.relationships = ['doc:a#banned@user:{externalId}']";
+    assert_eq!(problems(scim), [""; 0]);
+    assert!(problems(&scim.replace("'user:", "'usr:")).concat().contains("no definition usr"));
+}

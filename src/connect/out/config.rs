@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::schema::Question;
+use quorate_core::schema::{AllowedSubject, Member, Question, Schema};
 use quorate_wire::authzed::v1::RelationshipFilter;
 use serde::Deserialize;
 use toml::Spanned;
@@ -15,6 +15,9 @@ use crate::mapping::{Fault, Problem};
 const MAX_NAMES: usize = 100;
 /// The most rows of a permission's table, unless the file sets another limit.
 const MAX_ROWS: u64 = 10_000_000;
+
+/// The kinds of subjects of each relation: types, each with the relation of a userset, or an empty text.
+pub type SubjectKinds = BTreeMap<String, BTreeSet<(String, String)>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputConfig {
@@ -133,8 +136,44 @@ impl RelationshipSelection {
         self.statements.iter().flat_map(texts).collect()
     }
 
-    /// Whether the statements of `relation` tell `subjects` apart: types, each with the relation of a set or nothing.
-    pub fn distinguishes(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
+    /// The kinds of subjects that `schema` allows in each relation with statements. Fails if the statements mix them up.
+    pub fn subject_kinds(&self, schema: &Schema) -> Result<SubjectKinds, String> {
+        let mut kinds = SubjectKinds::new();
+        for question in &self.relations {
+            let member =
+                question.member.as_ref().and_then(|name| schema.member(question.definition.as_str(), name.as_str()));
+            for allowed in member.and_then(Member::written).into_iter().flat_map(|written| &written.allowed) {
+                let kind = match &allowed.subject {
+                    AllowedSubject::Direct(of) | AllowedSubject::Wildcard(of) => (of.to_string(), String::new()),
+                    AllowedSubject::Userset(of, set) => (of.to_string(), set.to_string()),
+                };
+                self.add_subject_kind(&mut kinds, question.to_string(), kind)?;
+            }
+        }
+        Ok(kinds)
+    }
+
+    /// Adds a kind of subject of `relation`. Fails if the statements would take it for another of `kinds`.
+    pub(super) fn add_subject_kind(
+        &self,
+        kinds: &mut SubjectKinds,
+        relation: String,
+        kind: (String, String),
+    ) -> Result<(), String> {
+        let subjects = kinds.entry(relation.clone()).or_default();
+        if !subjects.insert(kind) || self.distinguishes(&relation, subjects) {
+            return Ok(());
+        }
+        let name = |(of, set): &(String, String)| if set.is_empty() { of.clone() } else { format!("{of}#{set}") };
+        Err(format!(
+            "{relation} has subjects of several kinds ({}), and its statements would take one for another with the same id: put \
+             {{subject_type}} and {{subject_relation}} into `touch` and `delete`",
+            subjects.iter().map(name).collect::<Vec<_>>().join(", ")
+        ))
+    }
+
+    /// Whether the statements of `relation` tell `subjects` apart.
+    fn distinguishes(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
         let Some(Statements { touch, delete, .. }) = self.statements.get(relation) else { return true };
         [touch, delete].into_iter().all(|statement| {
             let has_type = statement.has(Field::SubjectType);

@@ -26,7 +26,7 @@ use quorate_io::{Proxy, Reloading};
 use tokio_util::sync::CancellationToken;
 
 use self::change_stream::{OutputRun, follow};
-pub use self::config::{OutputConfig, OutputContent, RelationshipSelection};
+pub use self::config::{OutputConfig, OutputContent, RelationshipSelection, SubjectKinds};
 pub use self::http::{Url, UrlError};
 pub use self::journal::RelationshipFormat;
 use self::json_lines::JsonLinesFile;
@@ -190,8 +190,13 @@ impl OutputConnector {
         }
         match &self.to {
             OutputTarget::Postgres(address) => {
+                let kinds = if changes.statements.is_empty() {
+                    SubjectKinds::new()
+                } else {
+                    changes.subject_kinds(&store.schema().await?).map_err(ConnectorError::Setup)?
+                };
                 let write = |locked| async move {
-                    let mut rows = PostgresRows::new(locked, changes)?;
+                    let mut rows = PostgresRows::new(locked, changes, kinds)?;
                     follow(store, changes, &mut rows, run).await?;
                     rows.leave().await;
                     Ok(())

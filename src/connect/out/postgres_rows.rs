@@ -8,7 +8,7 @@ use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{Relationship, RelationshipUpdate};
 
 use super::change_stream::{Target, TargetEvent, Transaction};
-use super::config::{RelationshipSelection, Statements};
+use super::config::{RelationshipSelection, Statements, SubjectKinds};
 use super::permissions;
 use super::statement_template::{Field, StatementTemplate};
 use crate::error::ConnectorError;
@@ -22,6 +22,8 @@ pub(super) struct PostgresRows {
     changes: RelationshipSelection,
     /// The statements for all relations, if the file has none.
     own: Statements,
+    /// The kinds of subjects that the schema allowed at the start, and those that have arrived since.
+    kinds: SubjectKinds,
     /// The state up to which everything was received, but not committed yet.
     next: Option<String>,
     /// Whether a snapshot is incomplete.
@@ -32,10 +34,14 @@ pub(super) struct PostgresRows {
 type Runs<'s> = Vec<(&'s StatementTemplate, Vec<Values>)>;
 
 impl PostgresRows {
-    pub(super) fn new(position_table: PositionTable, changes: &RelationshipSelection) -> Result<Self, ConnectorError> {
+    pub(super) fn new(
+        position_table: PositionTable,
+        changes: &RelationshipSelection,
+        kinds: SubjectKinds,
+    ) -> Result<Self, ConnectorError> {
         position_table.require_settings(|settings| settings != permissions::SETTINGS)?;
         let own = own(&position_table.name(TABLE));
-        Ok(Self { position_table, changes: changes.clone(), own, next: None, is_partial: false })
+        Ok(Self { position_table, changes: changes.clone(), own, kinds, next: None, is_partial: false })
     }
 
     pub(super) async fn leave(self) {
@@ -63,6 +69,10 @@ impl PostgresRows {
             let statements = if self.changes.statements.is_empty() {
                 &self.own
             } else {
+                // A later schema may allow more kinds.
+                let added =
+                    self.changes.add_subject_kind(&mut self.kinds, relation_of(relationship), kind_of(relationship));
+                added.map_err(ConnectorError::Setup)?;
                 self.changes.statements.get(&relation_of(relationship)).ok_or_else(|| unknown(relationship))?
             };
             let statement = match update.operation() {
@@ -135,6 +145,13 @@ impl Target for PostgresRows {
 fn relation_of(relationship: &Relationship) -> String {
     let object_type = relationship.resource.as_ref().map(|object| object.object_type.as_str());
     format!("{}#{}", object_type.unwrap_or_default(), relationship.relation)
+}
+
+/// The type of the subject, and its relation.
+fn kind_of(relationship: &Relationship) -> (String, String) {
+    let subject = relationship.subject.as_ref();
+    let kind = subject.and_then(|it| Some((it.object.as_ref()?.object_type.clone(), it.optional_relation.clone())));
+    kind.unwrap_or_default()
 }
 
 fn unknown(relationship: &Relationship) -> ConnectorError {

@@ -64,18 +64,12 @@ pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<S
         let message = "the server does not support logical replication: set wal_level = logical, and restart it";
         return Err(PostgresError::Setup(message.to_owned()));
     }
+    validate_standby_names(connection).await?;
     let mut notes = Vec::new();
     if setting(connection, "max_slot_wal_keep_size").await? == "-1" {
         notes.push(
             "the server keeps its log for as long as no connector runs, until its disk is full: set \
              max_slot_wal_keep_size, for example to 10GB"
-                .to_owned(),
-        );
-    }
-    if counts_as_standby(&setting(connection, "synchronous_standby_names").await?) {
-        notes.push(
-            "synchronous_standby_names matches this connector, so the server may acknowledge commits that no standby has: \
-             list the names of the real standbys there"
                 .to_owned(),
         );
     }
@@ -89,10 +83,22 @@ pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<S
     Ok(notes)
 }
 
+/// Fails if the server takes a connector's confirmations for those of a synchronous standby. A server that is a standby itself
+/// ignores the setting.
+pub(super) async fn validate_standby_names(connection: &mut Connection) -> Result<(), PostgresError> {
+    let rows =
+        connection.query("SELECT current_setting('synchronous_standby_names') WHERE NOT pg_is_in_recovery()").await?;
+    if rows.first().is_some_and(|row| counts_as_standby(text(row, 0))) {
+        Err(PostgresError::CountsAsStandby)
+    } else {
+        Ok(())
+    }
+}
+
 /// Whether the setting `synchronous_standby_names` matches a connector. A client cannot opt out: the server skips only
 /// those that confirm nothing, and would keep its log for them forever.
 fn counts_as_standby(names: &str) -> bool {
-    let mut names = names.split([',', '(', ')', ' ']).map(|name| name.trim().trim_matches('"'));
+    let mut names = names.split([',', '(', ')']).map(|name| name.trim().trim_matches('"'));
     names.any(|name| name == "*" || name.eq_ignore_ascii_case(APPLICATION_NAME))
 }
 
@@ -505,10 +511,10 @@ mod tests {
 
     #[test]
     fn a_connector_knows_when_it_counts_as_a_standby() {
-        for names in ["*", "ANY 1 (*)", "FIRST 2 (a,\"*\")", "a, Quorate"] {
+        for names in ["*", "ANY 1 (*)", "FIRST 2 (a,\"*\")", "a, Quorate", "2 (a,\n*)"] {
             assert!(counts_as_standby(names), "{names}");
         }
-        for names in ["", "ANY 1 (a, b)", "quorate_standby"] {
+        for names in ["", "ANY 1 (a, b)", "quorate_standby", "\"quorate east\""] {
             assert!(!counts_as_standby(names), "{names}");
         }
     }

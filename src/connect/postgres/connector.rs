@@ -83,7 +83,7 @@ impl Connector for Follower {
             () = stop.cancelled() => return Ok(()),
             prepared = PreparedDatabase::make(self, cluster, listener, &mut progress.is_registered) => prepared?,
         };
-        let (mut lease, followed, start) = prepared.open(job, cluster, reload_reason).await?;
+        let (mut lease, followed, start) = prepared.open(job, cluster, reload_reason, &mut progress.has_opened).await?;
         let PreparedDatabase { tables, names, server, host, .. } = &prepared;
         let followed = &followed;
         let are_all_stored = CancellationToken::new();
@@ -312,9 +312,10 @@ impl PreparedDatabase {
         job: &PostgresConnector,
         cluster: &'c C,
         reload_reason: Option<&str>,
+        has_opened: &mut bool,
     ) -> Result<(SourceLease<'c, C>, DdlDetector, StartPosition), ConnectorError> {
         let (lease, opened) =
-            self.registration.open(cluster, &job.claim, self.tables.digest(), self.lineage(job)).await?;
+            self.registration.open(cluster, &job.claim, self.tables.digest(), self.lineage(job), has_opened).await?;
         // What is published can be altered at any time.
         let mut connection = Connection::open_bounded(&self.host.address, false).await?;
         publish(&mut connection, &self.names, &job.mapping).await?;

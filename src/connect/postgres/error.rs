@@ -42,6 +42,11 @@ pub enum PostgresError {
     /// Another process of an output has written to the target.
     #[error("another process writes there")]
     Superseded,
+    #[error(
+        "synchronous_standby_names matches this connector, so the server would acknowledge commits that no standby has: list the \
+         names of the real standbys there"
+    )]
+    CountsAsStandby,
     /// The server's configuration does not allow this. The message says what to do.
     #[error("{0}")]
     Setup(String),
@@ -71,7 +76,7 @@ impl PostgresError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Connection { .. } | Self::Moved(_) | Self::Superseded | Self::Protocol(_) => true,
-            Self::Setup(_) | Self::Altered(_) => false,
+            Self::CountsAsStandby | Self::Setup(_) | Self::Altered(_) => false,
             // Connection errors, conflicts with other transactions, lack of resources, operator intervention, system
             // errors; and objects in use.
             Self::Refused { code, .. } => {

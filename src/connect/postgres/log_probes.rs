@@ -14,6 +14,7 @@ use quorate_core::mutant::Mutant;
 use tokio::sync::watch;
 
 use super::address::Address;
+use super::catalog::validate_standby_names;
 use super::connection::Connection;
 use super::ddl_detection::DdlDetector;
 use super::error::PostgresError;
@@ -116,7 +117,9 @@ impl Prober<'_> {
             };
             match probing.await {
                 Ok(()) => health.renew(Duty::Catalog, Instant::now()),
-                Err(error @ (PostgresError::Altered(_) | PostgresError::Moved(_))) => return error,
+                Err(error @ (PostgresError::Altered(_) | PostgresError::Moved(_) | PostgresError::CountsAsStandby)) => {
+                    return error;
+                }
                 Err(error) => health.fail(Duty::Catalog, &error, listener),
             }
             tokio::time::sleep_until(next.into()).await;
@@ -129,6 +132,8 @@ impl Prober<'_> {
         time_ms: Option<u64>,
         lag: &mut ReplayLag,
     ) -> Result<(), PostgresError> {
+        // The server applies a new setting to a running stream.
+        validate_standby_names(connection).await?;
         self.catalog.poll_catalog(connection, self.tables, self.names).await?;
         if let Some(standby) = connection.query(STANDBY_POSITIONS).await?.first() {
             let position = |at: usize| parse_lsn(standby.get(at)?.as_deref()?);

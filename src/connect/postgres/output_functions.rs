@@ -58,7 +58,7 @@ pub async fn closed_message(address: &Address, name: &str) -> Result<Option<Stri
     let called = match functions(&mut connection, &schema).await?.first() {
         Some((name, _)) => {
             let (schema, name) = (identifier(&schema), identifier(name));
-            connection.query(&format!("SET LOCAL lock_timeout = '1s'; SELECT {schema}.{name}('')")).await
+            connection.query(&format!("SET LOCAL lock_timeout = '1s'; SELECT {schema}.{name}(NULL)")).await
         }
         None => Ok(Vec::new()),
     };

@@ -253,6 +253,7 @@ pub(super) fn stream_failure(error: PostgresError) -> ConnectorError {
         PostgresError::Connection { .. }
         | PostgresError::Moved(_)
         | PostgresError::Superseded
+        | PostgresError::CountsAsStandby
         | PostgresError::Setup(_)
         | PostgresError::Altered(_) => error.into(),
     }

@@ -110,9 +110,13 @@ impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
         let registration = Registration::prepare(cluster, &self.mapping, &mut progress.is_registered).await?;
-        self.server.accept_mapping();
         let digest = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) = registration.open(cluster, &self.claim, digest, LINEAGE.to_owned()).await?;
+        let opened =
+            registration.open(cluster, &self.claim, digest, LINEAGE.to_owned(), &mut progress.has_opened).await;
+        if matches!(opened, Ok(_) | Err(ConnectorError::Held { .. })) {
+            self.server.accept_mapping();
+        }
+        let (lease, opened) = opened?;
         let position = ScimPosition::read(&opened.position);
         let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source());
@@ -403,10 +407,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
         Performed { job, response: result.unwrap_or_else(ScimResponse::from), is_write, subjects }
     }
 
-    /// The subjects that a user has or had, if the mapping suspends leavers.
+    /// The subjects that a user has or had.
     fn subjects_of(&self, id: &str) -> Vec<String> {
-        let user = self.directory.get(id).filter(|_| self.holder.tables.suspends());
-        user.map(|user| user.subjects().cloned().collect()).unwrap_or_default()
+        self.directory.get(id).map(|user| user.subjects().cloned().collect()).unwrap_or_default()
     }
 
     /// Adds the rows that have changed in the directory to `batch`, which is stored first if they do not fit.
@@ -477,7 +480,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
     /// Suspends users that are about to be removed. After the removal, nothing would show that a suspension is still
     /// missing.
     async fn deactivate(&mut self, users: Vec<String>) -> Result<Suspensions, ConnectorError> {
-        if users.is_empty() || !self.holder.tables.suspends() {
+        if users.is_empty() {
             return Ok(Suspensions::Stored);
         }
         let mut batch = Batch::default();
@@ -525,8 +528,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
     /// reconcile.
     async fn maintain(&mut self) -> Result<(), ConnectorError> {
         self.position.last_refusal = self.holder.server.last_refusal().or(self.position.last_refusal.take());
-        let differing =
-            if self.holder.tables.suspends() { self.leavers.compare(&mut self.directory).await? } else { Vec::new() };
+        let differing = self.leavers.compare(&mut self.directory).await?;
         for subjects in differing.chunks(limits::SUSPENDED_PER_CALL) {
             if let Err(error) = self.follow(subjects.iter().cloned().collect()).await {
                 (self.listener)(ConnectorEvent::Trouble(format!(

@@ -91,7 +91,7 @@ impl ScimTables {
         let mut problems = Vec::new();
         let mut bound = |table| bind(mapping, table).map_err(|more| problems.extend(more)).ok();
         tables.extend(mapping.tables().iter().filter_map(&mut bound));
-        let suspended = mapping.scim().and_then(|scim| scim.suspend.as_ref()).and_then(bound);
+        let suspended = mapping.scim().map(|scim| &scim.suspend).and_then(bound);
         let allows_external_id_change = mapping.scim().is_some_and(|scim| scim.allow_external_id_change);
         if problems.is_empty() { Ok(Self { tables, suspended, allows_external_id_change }) } else { Err(problems) }
     }
@@ -145,16 +145,20 @@ impl ScimTables {
         })
     }
 
-    /// The subject that is suspended while `user` is inactive, if the mapping names one.
-    pub(super) fn suspended(&self, directory: &Directory, user: &Resource) -> Result<Option<ObjectRef>, String> {
+    fn derive_suspended(&self, directory: &Directory, user: &Resource) -> DerivedRow {
         let table = self.suspended.as_ref().filter(|_| user.kind() == ResourceKind::User);
-        let mut given = all_or_reason(derive(table, directory, |name| column(user, name)))?;
+        derive(table, directory, |name| column(user, name))
+    }
+
+    /// The subject that is suspended while `user` is inactive, if the user has the attributes that name it.
+    pub(super) fn suspended(&self, directory: &Directory, user: &Resource) -> Result<Option<ObjectRef>, String> {
+        let mut given = all_or_reason(self.derive_suspended(directory, user))?;
         Ok(given.pop().map(|tuple| tuple.key.subject.object))
     }
 
-    /// That subject as a text. There is none without a valid id, since nobody can ask about such a subject.
+    /// That subject as a text. An invalid id is escaped, as in the restrictions that a deactivation hides.
     pub(super) fn subject(&self, directory: &Directory, user: &Resource) -> Option<String> {
-        self.suspended(directory, user).ok().flatten().map(|subject| subject.to_string())
+        self.derive_suspended(directory, user).made.pop().map(|tuple| tuple.key.subject.object.to_string())
     }
 
     /// Whether the mapping names users by their `externalId`.
@@ -162,10 +166,6 @@ impl ScimTables {
         self.tables.iter().chain(&self.suspended).filter(|table| table.name().name != GROUPS).any(|table| {
             table.columns().iter().enumerate().any(|(at, column)| column.name == "externalId" && table.uses(at))
         })
-    }
-
-    pub(super) fn suspends(&self) -> bool {
-        self.suspended.is_some()
     }
 
     /// The values of a resource that other rows can depend on.

@@ -40,7 +40,8 @@ relationships = [
 
 fn tables(text: &str) -> Result<ScimTables, String> {
     let first = |problems: Vec<crate::mapping::Problem>| problems[0].to_string();
-    ScimTables::bind(&Mapping::parse(&format!("{HEAD}{text}")).map_err(first)?).map_err(first)
+    let suspend = if text.contains("suspend =") { "" } else { "suspend = \"user:{externalId}\"\n" };
+    ScimTables::bind(&Mapping::parse(&format!("{HEAD}{suspend}{text}")).map_err(first)?).map_err(first)
 }
 
 /// A directory, and the rows that a cluster would have.
@@ -656,15 +657,24 @@ fn random_requests_leave_no_row_behind() {
 }
 
 #[test]
+fn a_leaver_whose_id_has_become_invalid_is_suspended_under_the_escaped_id() {
+    let mut provider = Provider::with_team_and("suspend = \"user:{userName}\"");
+    let change = json!([{ "op": "replace", "value": { "userName": "eve l", "active": false } }]);
+    assert_eq!(provider.patch("/Users/eve", &change), 200);
+    assert_eq!(provider.directory.subject_state("user:eve=20l"), SubjectState::Suspended);
+}
+
+#[test]
 fn an_invalid_scim_mapping_is_refused_with_the_position() {
     let users = "[tables.users]\nrelationships = [\"team:a#member@user:{externalId}\"]\n";
     for (text, expected) in [
-        (users.replace("users", "people"), "5:9: SCIM has no table people"),
+        (users.replace("users", "people"), "6:9: SCIM has no table people"),
         (users.replace("externalId", "login"), "has no column \"login\""),
         (users.replace("externalId", "title -> groups.id"), "title is not the id of a row of groups"),
         (users.replace("externalId", "externalId|escape|lower"), "{externalId|trim|lower|escape}"),
         (format!("suspend = \"user:*\"\n{users}"), "5:12: write the subject as user:{externalId}"),
         (format!("suspend = \"user:{{login}}\"\n{users}"), "has no column \"login\""),
+        (format!("# suspend = \"user:{{externalId}}\"\n{users}"), "[scim] needs suspend = "),
         (format!("key = \"key.pem\"\n{users}"), "both `certificate` and `key`"),
     ] {
         let problem = tables(&text).expect_err(&text);

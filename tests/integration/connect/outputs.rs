@@ -4,6 +4,7 @@
 
 mod closed_tables;
 mod standby;
+mod subjects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

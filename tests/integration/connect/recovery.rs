@@ -177,12 +177,33 @@ async fn a_child_table_is_named_and_stays_writable() {
     bench.postgres.sql(REVOKE);
     bench.recovers("a row of the child is deleted").await;
     stop(&mut connector).await;
+}
 
-    bench.postgres.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'");
-    bench.postgres.sql("SELECT pg_reload_conf()");
-    eventually("the warning of a connector that counts as a standby", SETTLE_LIMIT, async || {
-        let ran = bench.run(&["check"]).await;
-        if ran.err.contains("synchronous_standby_names matches this connector") { Ok(()) } else { Err(ran) }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connector_does_not_follow_while_it_would_count_as_a_synchronous_standby() {
+    const ADVICE: &str = "synchronous_standby_names matches this connector";
+    let Some(bench) = Bench::new(1).await else { return };
+    let set_names = |names: &str| {
+        bench.postgres.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'"));
+        bench.postgres.sql("SELECT pg_reload_conf()");
+    };
+    let mut connector = bench.connector();
+    bench.grant().await;
+
+    set_names("ANY 1 (*)");
+    bench.listed(|text| text.contains("in trouble") && text.contains(ADVICE)).await;
+    eventually("no stream is left", SETTLE_LIMIT, async || {
+        let streams = bench.postgres.sql("SELECT count(*) FROM pg_replication_slots WHERE active");
+        if streams == "0" { Ok(()) } else { Err(bench.log()) }
     })
     .await;
+    for command in ["check", "run"] {
+        let ran = bench.run(&[command]).await;
+        assert!(ran.code != Some(0) && ran.err.contains(ADVICE), "{ran:?}");
+    }
+
+    bench.postgres.sql(&format!("SET synchronous_commit = local; {REVOKE}"));
+    set_names("ANY 1 (east, west)");
+    bench.recovers("the standbys are listed by name").await;
+    stop(&mut connector).await;
 }

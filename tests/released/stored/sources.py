@@ -84,9 +84,12 @@ def write_json(site: Site, nodes: Nodes) -> None:
 
 def check_json(site: Site, nodes: Nodes) -> None:
     file = site.home / "changes.jsonl"
-    unread = len(file.read_text().splitlines()) - int(listed(nodes)["json"]["position"].removeprefix("line "))
-    log = run_once(nodes, "json", str(file))
-    assert sum(map(int, re.findall(r"stored (\d+) rows", log))) == unread, f"json has {unread} lines after its position: {log}"
+    # Only the lines after the position, so that the stored rows must supply the rest.
+    unread = file.read_text().splitlines(keepends=True)[int(listed(nodes)["json"]["position"].removeprefix("line ")):]
+    log = run_once(nodes, "json", site.write("unread.jsonl", "".join(unread)))
+    assert sum(map(int, re.findall(r"stored (\d+) rows", log))) == len(unread), f"json has {len(unread)} lines after its position: {log}"
+    check_viewers(nodes, "json", "ann", "tom")
+    run_once(nodes, "json", str(file))
     check_viewers(nodes, "json", "ann", "tom")
 
 

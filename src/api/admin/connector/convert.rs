@@ -7,8 +7,8 @@ use prost_types::Timestamp;
 use quorate_convert::{from_timestamp, from_tuple, to_tuple};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{
-    Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceFindings, SourceName, TimestampMs, TypeName,
-    TypeRelation, millis,
+    Error, ErrorCode, IdEscaping, Language, ObjectId, RelationName, RowName, RowVersion, SourceFindings, SourceName,
+    TimestampMs, TypeName, TypeRelation, millis, needs_escape,
 };
 use quorate_core::schema::AccessEffect;
 use quorate_service::{
@@ -238,7 +238,28 @@ fn to_change(language: Language, change: wire::RowChange, remainders: &mut RowRe
 
 fn add_marks(language: Language, unknown: Option<wire::UnknownValues>, remainder: &mut RowRemainder) {
     let marks = unknown.into_iter().flat_map(|unknown| unknown.marks);
-    remainder.marks.extend(marks.filter_map(|mark| to_tuple(language, Some(mark)).ok()));
+    remainder.marks.extend(marks.filter_map(|mut mark| {
+        escape_invalid_ids(language, &mut mark);
+        to_tuple(language, Some(mark)).ok()
+    }));
+}
+
+/// Escapes the ids that a store of this language cannot hold, and returns the error that fails the row. The row then keeps its
+/// restrictions under the ids by which gateways and AuthZEN ask. A connector that may not read the schema cannot tell such ids.
+fn escape_invalid_ids(language: Language, relationship: &mut Relationship) -> Option<Error> {
+    let subject = relationship.subject.as_mut().and_then(|subject| subject.object.as_mut());
+    let subject =
+        subject.filter(|it| it.object_id != ObjectId::WILDCARD && ValueType::of_name(&it.object_type).is_none());
+    let mut first = None;
+    for id in relationship.resource.as_mut().into_iter().chain(subject).map(|object| &mut object.object_id) {
+        if needs_escape(id)
+            && let Err(error) = ObjectId::of(language, id)
+        {
+            first.get_or_insert_with(|| Error::from(error));
+            *id = IdEscaping::Full.escape(id);
+        }
+    }
+    first
 }
 
 /// The mark for a relationship, if its subject may be the value of an attribute.
@@ -249,15 +270,16 @@ fn mark_of(relationship: &Relationship) -> Option<Relationship> {
     Some(mark)
 }
 
-/// Adds relationships as made; malformed ones as uncertain if their names are valid, or else as marks. Returns the first
-/// error.
+/// Adds relationships as made, with invalid ids escaped; malformed ones as uncertain if their names are valid, or else as marks.
+/// Returns the first error.
 fn add_relationships(
     language: Language,
     relationships: Vec<Relationship>,
     remainder: &mut RowRemainder,
 ) -> Option<Error> {
     let mut first = None;
-    for relationship in relationships {
+    for mut relationship in relationships {
+        first = first.or(escape_invalid_ids(language, &mut relationship));
         let is_qualified = relationship.optional_caveat.is_some() || relationship.optional_expires_at.is_some();
         let bare = is_qualified.then(|| Relationship {
             optional_caveat: None,

@@ -13,6 +13,7 @@
 mod refresh;
 mod rows;
 mod sets;
+mod subject_check;
 mod subject_evaluation;
 mod table_plan;
 mod tables;
@@ -25,7 +26,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_convert::{to_stored_tuple, to_suspension_update};
-use quorate_core::model::{ObjectRef, Revision, SuspendedSubjects, SuspensionUpdateKind, TimestampMs, TupleKey};
+use quorate_core::model::{
+    Language, ObjectRef, Revision, SuspendedSubjects, SuspensionUpdateKind, TimestampMs, TupleKey,
+};
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Question, Schema};
 use quorate_edge::{PartialReplica, PartialReplicaState};
@@ -109,6 +112,8 @@ struct UnappliedChanges {
     is_loading: bool,
     /// The index of the entry that wrote the current schema.
     schema: Option<u64>,
+    /// The language of that schema, which says what ids may look like.
+    language: Option<Language>,
 }
 
 impl UnappliedChanges {
@@ -116,6 +121,7 @@ impl UnappliedChanges {
         match message {
             Message::Following(following) => self.is_loading = !following.continues,
             Message::Schema(schema) => {
+                self.language = Language::ALL.into_iter().find(|language| language.name() == schema.language);
                 self.is_loading |= schema.reloads;
                 if schema.reloads {
                     self.expiring.clear();
@@ -362,7 +368,8 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             let Permissions { questions, max_rows, .. } = self.permissions;
             let table_plans = TablePlans::new(state.plan().schema(), questions).map_err(ConnectorError::Setup)?;
             validate_names(&table_plans.all).map_err(ConnectorError::Setup)?;
-            let tables = Tables::make(&mut self.position_table, &table_plans.all, max_rows).await?;
+            let language = self.heard.language.unwrap_or(Language::Spicedb);
+            let tables = Tables::make(&mut self.position_table, &table_plans.all, max_rows, language).await?;
             self.tables = Some((Arc::new(table_plans), tables));
         } else if touched.is_empty() && subjects.is_empty() {
             return Ok(false);

@@ -4,9 +4,10 @@
 //! All statements are idempotent.
 
 use quorate_convert::from_timestamp;
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{Language, TimestampMs};
 
 use super::rows::{Grant, Membership, RowBatch, SUSPENDED};
+use super::subject_check;
 use super::table_plan::{TableKind, TablePlan};
 use crate::error::ConnectorError;
 use crate::postgres::{FUNCTION_SIGNATURE, PositionTable, PostgresError, array};
@@ -69,6 +70,7 @@ impl Tables {
         position_table: &mut PositionTable,
         table_plans: &[TablePlan],
         max_rows: u64,
+        language: Language,
     ) -> Result<Self, PostgresError> {
         let names: Vec<String> = table_plans.iter().map(function_name).collect();
         let members = position_table.name(MEMBERS);
@@ -79,6 +81,8 @@ impl Tables {
              CREATE TEMP TABLE seen_objects (at int, object_id text) ON COMMIT DROP"
         ))
         .await?;
+        let accepts = position_table.name(subject_check::NAME);
+        position_table.define(&subject_check::definition(&accepts, language)).await?;
         for (table_plan, name) in table_plans.iter().zip(&names) {
             let table = table(position_table, name);
             position_table.define(&format!(
@@ -86,7 +90,7 @@ impl Tables {
                  until timestamptz, PRIMARY KEY (object_id, who, standing)); \
                  CREATE INDEX IF NOT EXISTS {} ON {table} (who, object_id); {}",
                 index_name(name),
-                function(&position_table.name(name), &table, &members, &table_plan.kind)
+                function(&position_table.name(name), &table, &members, &accepts, &table_plan.kind)
             ))
             .await?;
         }
@@ -256,8 +260,8 @@ fn index_name(name: &str) -> String {
 }
 
 /// The SQL function that returns the ids of all objects on which a subject has the permission: none, if it is suspended.
-/// It is simple enough for the server to inline it.
-fn function(name: &str, table: &str, members: &str, kind: &TableKind) -> String {
+/// The function `accepts` refuses an invalid subject. The body is simple enough for the server to inline it.
+fn function(name: &str, table: &str, members: &str, accepts: &str, kind: &TableKind) -> String {
     let lasts = |of: &str| format!("({of}.until IS NULL OR {of}.until > now())");
     let everyone = "split_part($1, ':', 1) || ':*'";
     let body = match kind {
@@ -289,6 +293,6 @@ fn function(name: &str, table: &str, members: &str, kind: &TableKind) -> String 
     };
     format!(
         "CREATE OR REPLACE FUNCTION {name}{FUNCTION_SIGNATURE} LANGUAGE sql STABLE PARALLEL SAFE AS $body$ {body} \
-         AND NOT EXISTS (SELECT FROM {members} s WHERE s.subject = $1 AND s.set = '{SUSPENDED}') $body$"
+         AND {accepts}($1) AND NOT EXISTS (SELECT FROM {members} s WHERE s.subject = $1 AND s.set = '{SUSPENDED}') $body$"
     )
 }
