@@ -12,6 +12,7 @@ mod errors;
 mod json_lines;
 mod kafka;
 mod mapping_change;
+mod ordinary_mistakes;
 mod outputs;
 mod recovery;
 mod revocation_watch;

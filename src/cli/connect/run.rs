@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,7 +36,7 @@ Examples:
   quorate connect run crm.toml --source kafka://quorate@broker.internal:9092/crm
   quorate connect run idp.toml       serves SCIM, if the mapping has [scim]
   quorate connect run hr.toml --source changes.jsonl
-  export-rights | quorate connect run hr.toml --source - --full
+  quorate connect run hr.toml --source all.jsonl --full
 
 The first run reads all rows, then every change. A later run continues where the last one stopped, on any machine. For high \
 availability, run several connectors for the same source: one is active, and a standby takes over when the active one stops.
@@ -97,6 +98,14 @@ fn parse_takeover(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Exit, Failure> {
     let (mapping, location) = args.source.read()?;
     let location = location.ok_or_else(missing)?;
+    if args.full && matches!(&location, Location::Lines(file) if file == Path::new("-")) {
+        discard_input().await;
+        const MESSAGE: &str = "--full needs a file: on standard input, an export that breaks off looks complete, and its missing \
+                               bans would be deleted";
+        return Err(
+            Failure::usage(MESSAGE).hint("write the export to a file; if that succeeds, name the file with --source")
+        );
+    }
     let metrics = Arc::new(ConnectorMetrics::new(mapping.source()));
     if let Some(at) = args.metrics {
         tokio::spawn(Arc::clone(&metrics).serve(listen_for_metrics(at).await?));
@@ -152,6 +161,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         Location::Scim(settings) => {
             let file = &args.source.mapping;
             let tables = scim::ScimTables::bind(&mapping).map_err(|problems| invalid_mapping(file, &problems))?;
+            if let Some(problem) = schema.as_ref().and_then(|schema| mapping.validate_suspend(schema)) {
+                return Err(invalid_mapping(file, &[problem]));
+            }
             let endpoint = args.scim.endpoint(file, &settings)?;
             let job = scim::ScimConnector { mapping, tables, claim, endpoint, reconcile: args.reconcile };
             job.follow(Arc::new(cluster), &on_event, &stop).await
@@ -177,6 +189,19 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     listening.abort();
     screen.clear();
     ended.map(|()| Exit::Done).map_err(|trouble| failed(&trouble))
+}
+
+/// Reads standard input to its end, if that comes soon. The program that writes there then finishes, instead of hiding a refusal
+/// behind its own error about a broken pipe.
+async fn discard_input() {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    if io::stdin().is_terminal() {
+        return;
+    }
+    // Not a task of the runtime, whose shutdown would wait for the read.
+    let (done, ended) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || done.send(io::copy(&mut io::stdin(), &mut io::sink()).is_ok()));
+    let _ = tokio::time::timeout(PATIENCE, ended).await;
 }
 
 /// Opens the port for metrics.
