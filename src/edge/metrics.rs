@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_audit::AuditMetrics;
-use quorate_gate::{RuleWarning, RuleWarningKind};
+use quorate_gate::RuleWarning;
 use quorate_io::{SecondsGauge, gauge_value, labels, metrics, metrics_text};
 
 use crate::not_ready::NotReadyReason;
@@ -39,7 +39,7 @@ metrics! {
         pub(crate) ready: Gauge, "ready";
         /// 1 for the reason that keeps the edge from answering.
         not_ready: Family<ReasonLabels, Gauge>, "not_ready";
-        /// Lines of the gateways' rules that the log warns of, by what is wrong with them.
+        /// Lines of the gateways' rules that ask for a name that the schema lacks.
         rule_warnings: Family<KindLabels, Gauge>, "rule_warnings";
         /// Index of the state that answers are from.
         pub(crate) index: Gauge, "index";
@@ -72,10 +72,7 @@ impl Metrics {
 
     /// Sets the number of warnings about the rules.
     pub(crate) fn set_rule_warnings(&self, warnings: &[RuleWarning]) {
-        for kind in RuleWarningKind::ALL {
-            let found = warnings.iter().filter(|warning| warning.kind == kind).count();
-            self.rule_warnings.get_or_create(&KindLabels { kind: kind.name() }).set(gauge_value(found));
-        }
+        self.rule_warnings.get_or_create(&KindLabels { kind: "missing_in_schema" }).set(gauge_value(warnings.len()));
     }
 
     /// All metrics as text.

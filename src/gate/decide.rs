@@ -36,6 +36,11 @@ pub trait Decide: Send + Sync {
         Language::Spicedb
     }
 
+    /// Fails while [`Self::language`] is only a guess, since the decider loads. No id can be called wrong until then.
+    fn require_language(&self) -> Result<(), DecisionError> {
+        Ok(())
+    }
+
     /// Learns the decision about a gateway's request, for the audit log.
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
         let _ = original;
@@ -89,6 +94,10 @@ impl<D: Decide> Decide for Arc<D> {
 
     fn language(&self) -> Language {
         D::language(self)
+    }
+
+    fn require_language(&self) -> Result<(), DecisionError> {
+        D::require_language(self)
     }
 
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {

@@ -13,8 +13,7 @@ use crate::decide::{Answer, Cause, Decide, QueryContext};
 use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 use crate::id_encoding::IdEncoding;
 use crate::reloadable_rules::ReloadableRules;
-pub use crate::rules::Explained;
-use crate::rules::{Claims, MappingError, RuleResult, Rules};
+use crate::rules::{Claims, Explained, MappingError, RuleResult, Rules};
 
 /// The default time limit for an answer. Some gateways have no limit of their own.
 pub const DECISION_TIMEOUT: Duration = Duration::from_millis(100);
@@ -156,6 +155,9 @@ impl<D: Decide> Gate<D> {
             RuleResult::Query { item, freshness } => (item, freshness),
         };
         if let Err(error) = ids.require_one_spelling_in(&item) {
+            if let Err(loading) = self.decider.require_language() {
+                return GateDecision::Unavailable(loading.message);
+            }
             let why = error.to_string();
             if self.may_warn() {
                 tracing::warn!(why, "the rules cannot decide a gateway's request");

@@ -27,7 +27,7 @@ pub use check_messages::{bulk_check_request, bulk_decision, check_request, limit
 pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QueryContext};
 pub use envoy::ExtAuthz;
-pub use gate::{DECISION_TIMEOUT, Explained, Gate, explain};
+pub use gate::{DECISION_TIMEOUT, Gate, explain};
 pub use gate_decision::{GateDecision, Grant, OriginalRequest};
 pub use id_encoding::{from_id, to_id};
 pub use paged_lookup::PagedLookup;
@@ -39,4 +39,4 @@ pub use quorate_tokens::{
     TokenFault, UnverifiedToken, verify_token,
 };
 pub use reloadable_rules::ReloadableRules;
-pub use rules::{MappingError, RuleResult, RuleWarning, RuleWarningKind, Rules, request_line};
+pub use rules::{Explained, MappingError, RuleResult, RuleWarning, Rules, request_line};

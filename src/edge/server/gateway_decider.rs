@@ -16,6 +16,7 @@ use super::forwarded_search::{relay_page, resource_page, search, subject_page};
 use super::handlers::{self, Front, LookupResult};
 use super::keys;
 use super::pagination::part;
+use crate::answer::NoAnswer;
 use crate::call_record::note_gateway_query;
 use crate::forwarding::ForwardError;
 use crate::shared::Shared;
@@ -67,9 +68,12 @@ impl Decide for GatewayDecider {
     }
 
     fn language(&self) -> Language {
-        // While the edge loads, every query must get as far as the error that says so. SpiceDB's rules escape ids, and
-        // so refuse none.
+        // While the edge loads, a gateway's query must get as far as the error that says so. SpiceDB's rules escape ids.
         self.0.state.load().as_deref().map_or(Language::Spicedb, State::language)
+    }
+
+    fn require_language(&self) -> Result<(), DecisionError> {
+        if self.0.state.load().is_some() { Ok(()) } else { Err(self.0.refuse(NoAnswer::Unavailable).into()) }
     }
 
     fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
@@ -191,6 +195,7 @@ mod tests {
             let gateway = GatewayDecider(Arc::clone(&edge.shared));
             let document = TypeName::new("document").expect("valid");
             assert_eq!(gateway.mode(&document, None), mode, "while the edge loads");
+            assert_eq!(gateway.require_language().map_err(|why| why.cause), Err(Cause::Unavailable));
 
             let mut stream = node.stream().await;
             let (_, registration) = stream.begin(5, &["document:a#viewer@user:tom"]).await;

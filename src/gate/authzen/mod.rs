@@ -108,6 +108,7 @@ async fn respond<D: Decide>(
     let body = request::parse(body)?;
     let fields = Fields::of(&body);
     let asking = QueryContext { freshness: freshness(headers)?, headers };
+    decide.require_language()?;
     match endpoint {
         Endpoint::Evaluation => evaluation::one(decide, actions, fields, &asking).await,
         Endpoint::Evaluations => evaluation::several(decide, actions, fields, &asking).await,

@@ -154,6 +154,9 @@ fn page(Paging { limit, token }: Paging) -> Page {
 /// The reply for the entities found.
 fn entities(encoding: IdEncoding, kind: &str, found: Result<FoundObjects, DecisionError>) -> Result<Reply, Refusal> {
     let FoundObjects { ids, everybody_but, next, zookie } = nothing_if_unknown(found)?;
+    // A ban under the other spelling would be missed. An exception to everybody holds under either.
+    let checked = ids.iter().try_for_each(|id| encoding.require_one_spelling(id));
+    checked.map_err(|error| Refusal::malformed(error.to_string()))?;
     let name = |id: &ObjectId| encoding.to_text(id);
     let names = |ids: &[ObjectId]| ids.iter().map(name).collect::<Vec<_>>();
     let context = everybody_but.map(|but| json!({ "everybody": true, "except": names(&but) }));

@@ -348,3 +348,28 @@ async fn discovery_returns_the_configured_address_regardless_of_the_host_header(
     assert_eq!(listening("[::1]:443", true).map(|at| at.to_string()).as_deref(), Some("https://[::1]:443"));
     assert_eq!(listening("0.0.0.0:443", true), None);
 }
+
+#[tokio::test]
+async fn an_id_with_two_spellings_is_refused_while_no_escaping_is_chosen() {
+    let decide =
+        FixedDecider::allowing(&["record:1#view@user:uid=tom", "record:YQ=3D=3D#view@user:alice=40example=2Ecom"]);
+    let mut by_tom = alice_views("1");
+    by_tom["subject"]["id"] = "uid=tom".into();
+    for (endpoint, body) in [
+        (Endpoint::Evaluation, &by_tom),
+        (Endpoint::Evaluation, &alice_views("YQ==")),
+        (Endpoint::SearchAction, &by_tom),
+        (Endpoint::SearchResource, &by_tom),
+        // These find such an id.
+        (Endpoint::SearchSubject, &alice_views("1")),
+        (Endpoint::SearchResource, &alice_views("1")),
+    ] {
+        let (code, answer, _) = ask(&decide, endpoint, &[JSON], body).await;
+        assert!(code == 400 && answer.to_string().contains("id_escaping"), "{endpoint:?} {body}: {code} {answer}");
+    }
+    // The other evaluations of a batch are answered, and so is an id with = that has one spelling.
+    let batch = json!({ "evaluations": [by_tom, alice_views("a=41")] });
+    let answer = answered(&decide, Endpoint::Evaluations, &batch).await;
+    assert_eq!(answer["evaluations"][0]["context"]["error"]["status"], 400, "{answer}");
+    assert_eq!(answer["evaluations"][1], json!({ "decision": false }));
+}

@@ -27,6 +27,6 @@ mod template;
 mod toml_table;
 
 pub use rule::RuleResult;
-pub use rule_set::{Explained, RuleWarning, RuleWarningKind, Rules, request_line};
+pub use rule_set::{Explained, RuleWarning, Rules, request_line};
 pub(crate) use template::{Claims, single};
 pub use toml_table::MappingError;

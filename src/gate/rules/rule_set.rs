@@ -67,14 +67,12 @@ impl Explained {
     }
 }
 
-/// Something in a mapping file that works, but hardly as its author wants.
+/// A line of a mapping file that asks for something that the schema lacks, so that everybody is refused.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleWarning {
     pub file: String,
     /// The line that it is about.
     pub line: usize,
-    /// The kind, for metrics.
-    pub kind: RuleWarningKind,
     /// What is wrong, and what to do about it.
     pub message: String,
 }
@@ -82,23 +80,6 @@ pub struct RuleWarning {
 impl fmt::Display for RuleWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.file, self.line, self.message)
-    }
-}
-
-/// The kind of a [`RuleWarning`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum RuleWarningKind {
-    /// The schema lacks what is asked for, so everybody is refused.
-    MissingInSchema,
-}
-
-impl RuleWarningKind {
-    pub const ALL: [Self; 1] = [Self::MissingInSchema];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::MissingInSchema => "missing_in_schema",
-        }
     }
 }
 
@@ -239,7 +220,6 @@ impl Rules {
         let warning = |line: usize, missing: &str| RuleWarning {
             file: self.file.clone(),
             line,
-            kind: RuleWarningKind::MissingInSchema,
             message: format!("the schema has no {missing}, so everybody is refused who would need it here"),
         };
         let by_rule = self.rules.iter().zip(&self.lines);
