@@ -14,6 +14,7 @@ use ecow::{EcoString, eco_format};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, HeaderName};
+use quorate_convert::named_store;
 use quorate_core::model::{
     Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid,
 };
@@ -108,7 +109,7 @@ impl StoreSelector {
             needs_open_cluster: called
                 .and_then(|called| called.method)
                 .is_some_and(|method| needs_open_cluster(method, metadata.as_ref())),
-            named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
+            named: called.ok_or_else(not_admitted).and_then(|_| named_store(metadata.as_ref())),
             bound: called.and_then(|called| called.bound.clone()),
             read_store: called
                 .and_then(|called| called.read_store.clone())
@@ -222,18 +223,6 @@ async fn look_up_among(
         Err(error) if error.code != ErrorCode::UnknownStore || bound.contains(&named) => Err(error),
         Ok(_) | Err(_) => Err(Error::new(ErrorCode::ScopeMissing, OTHERS)),
     }
-}
-
-/// The store that the header `quorate-store` names, if any.
-fn named(metadata: &MetadataMap) -> Result<Option<StoreRef>, Error> {
-    let headers: &HeaderMap = metadata.as_ref();
-    let mut values = headers.get_all(&STORE_HEADER).iter();
-    let Some(value) = values.next() else { return Ok(None) };
-    if values.next().is_some() {
-        return Err(Error::new(ErrorCode::InvalidArgument, "quorate-store is given twice; name one store"));
-    }
-    let called = String::from_utf8_lossy(value.as_bytes()).parse::<StoreRef>();
-    called.map(Some).map_err(|error| Error::new(ErrorCode::InvalidArgument, format!("quorate-store: {error}")))
 }
 
 /// The schema version that a request names.

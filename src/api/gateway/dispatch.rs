@@ -11,10 +11,9 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use parking_lot::Mutex;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
-use quorate_gate::authzen::METADATA_PREFIX;
+pub(super) use quorate_convert::to_metadata as metadata;
 use quorate_runtime::security::ConnectionHandle;
 use quorate_runtime::sharing::UnreadAnswer;
-use quorate_runtime::telemetry::TRACEPARENT;
 use quorate_wire::metadata;
 use tonic::client::Grpc;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -39,8 +38,6 @@ use crate::quotas::{MemoryBudget, MemoryShare};
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 use crate::write_outcome::may_be_proxy_retry;
 
-/// Headers of a request that are passed to the services under the same name.
-const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", TRACEPARENT];
 /// The media type of a stream: one JSON object on each line.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
@@ -274,27 +271,6 @@ fn with_service_details(fault: Status, answered: Option<Status>) -> Status {
     Status::with_error_details(fault.code(), fault.message(), details)
 }
 
-/// The headers that are meant for the services.
-pub(super) fn metadata(headers: &HeaderMap) -> MetadataMap {
-    let mut passed = HeaderMap::new();
-    for (name, value) in headers {
-        let name = name.as_str();
-        let inner = name.strip_prefix(METADATA_PREFIX);
-        if let Some(inner) = inner.filter(|inner| !inner.starts_with("grpc-") && !PASSED_ON.contains(inner)) {
-            if let Ok(inner) = HeaderName::try_from(inner) {
-                passed.append(inner, value.clone());
-            }
-        } else if (PASSED_ON.contains(&name)
-            || name.starts_with(metadata::PREFIX)
-            || [metadata::RELATIONSHIP_COUNT, metadata::AWAIT_IF].contains(&name))
-            && let Ok(name) = HeaderName::try_from(name)
-        {
-            passed.append(name, value.clone());
-        }
-    }
-    MetadataMap::from_headers(passed)
-}
-
 /// The headers of an answer that are meant for the client.
 pub(super) fn answer_headers(metadata: &MetadataMap) -> HeaderMap {
     let mut headers = metadata.clone().into_headers();
@@ -320,32 +296,6 @@ pub(super) fn respond(code: StatusCode, headers: HeaderMap, body: Body) -> Respo
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn headers_become_metadata() {
-        let cases = [
-            ("authorization", Some("authorization")),
-            ("grpc-timeout", Some("grpc-timeout")),
-            ("x-request-id", Some("x-request-id")),
-            ("traceparent", Some("traceparent")),
-            ("quorate-max-lag", Some("quorate-max-lag")),
-            ("grpc-metadata-io.spicedb.requestdebuginfo", Some("io.spicedb.requestdebuginfo")),
-            ("x-quorate-relationship-count", Some("x-quorate-relationship-count")),
-            ("grpc-metadata-x-quorate-relationship-count", Some("x-quorate-relationship-count")),
-            ("grpc-metadata-authorization", None),
-            ("grpc-metadata-grpc-encoding", None),
-            ("grpc-metadata-", None),
-            ("grpc-encoding", None),
-            ("cookie", None),
-        ];
-        for (header, expected) in cases {
-            let mut headers = HeaderMap::new();
-            headers.insert(HeaderName::from_static(header), HeaderValue::from_static("value"));
-            let passed = metadata(&headers).into_headers();
-            let names: Vec<&str> = passed.keys().map(HeaderName::as_str).collect();
-            assert_eq!(names, Vec::from_iter(expected), "{header}");
-        }
-    }
 
     #[test]
     fn an_answer_has_our_headers_and_no_others() {

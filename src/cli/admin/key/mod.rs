@@ -84,13 +84,13 @@ pub(super) struct CreateArgs {
     /// With scope edge: maximum enforcement points at the same time [default: as many as the cluster may have]
     #[arg(long, value_name = "COUNT")]
     points: Option<NonZeroU32>,
-    /// Maximum requests per second on each node [default: limits.rate_per_key of the node]
+    /// Maximum requests per second on each node and edge [default: limits.rate_per_key of the node; at an edge, no limit]
     #[arg(long, value_name = "COUNT")]
     rate: Option<NonZeroU32>,
     /// Maximum burst of requests [default: as many as in one second]
     #[arg(long, value_name = "COUNT", requires = "rate")]
     burst: Option<NonZeroU32>,
-    /// Maximum open requests on each node [default: limits.concurrent_requests_per_key of the node]
+    /// Maximum open requests on each node and edge [default: limits.concurrent_requests_per_key of the node; at an edge, no limit]
     #[arg(long, value_name = "COUNT")]
     concurrent: Option<NonZeroU32>,
     /// Add the entry to this file, which the nodes read as client.key_file
