@@ -116,6 +116,11 @@ impl TestNode {
         (node, services)
     }
 
+    /// Refuses the next proposal, as a leader without a quorum does.
+    pub fn refuse_next_proposal(&self) {
+        *self.fails_with.lock() = Some(ProposeError::NotProposed("no quorum".to_owned()));
+    }
+
     /// The index of the last entry.
     pub fn applied(&self) -> Revision {
         self.store.applied()

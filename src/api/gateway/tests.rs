@@ -1,6 +1,7 @@
 //! Tests the JSON gateway (the node's HTTP API) together with the services behind it, on an in-memory node.
 
 mod authzen;
+mod lists;
 mod openfga;
 mod origins;
 
@@ -10,7 +11,7 @@ use std::task::Poll;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, StatusCode, Version};
 use quorate_core::model::{TimestampMs, Tuple, limits};
 use quorate_runtime::clock::wall_clock;
 use quorate_runtime::security::Keyring;
@@ -49,6 +50,8 @@ struct Site {
     node: Arc<TestNode>,
     router: Router,
     reporter: HealthReporter,
+    /// The protocol of its client.
+    version: Version,
 }
 
 impl Site {
@@ -70,6 +73,7 @@ impl Site {
             node,
             router: super::router(services, key, languages, Some(address), quorate_core::model::IdEscaping::Minimal),
             reporter,
+            version: Version::HTTP_11,
         };
         let written = site.post("/v1/schema/write", &json!({ "schema": SCHEMA }).to_string()).await;
         assert_eq!(written.code, StatusCode::OK, "{written:?}");
@@ -86,7 +90,7 @@ impl Site {
     }
 
     async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
-        let mut request = Request::builder().method(method).uri(path);
+        let mut request = Request::builder().method(method).uri(path).version(self.version);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
@@ -290,4 +294,23 @@ async fn health_and_the_description_need_no_key() {
     let description = get("/openapi.json").await;
     assert_eq!(description.code, StatusCode::OK);
     assert!(description.json()["paths"]["/v1/permissions/check"]["post"].is_object());
+}
+
+#[tokio::test]
+async fn a_write_that_a_proxy_may_have_repeated_has_an_unknown_effect() {
+    let site = Site::start().await;
+    let write = json!({ "updates": [{ "operation": "OPERATION_TOUCH", "relationship": relationship("c") }] });
+    for (header, effect) in [
+        (("user-agent", "curl"), "none"),
+        (("x-envoy-attempt-count", "1"), "none"),
+        (("x-envoy-attempt-count", "2"), "unknown"),
+        (("l5d-client-id", "app"), "unknown"),
+        (("x-forwarded-for", "192.0.2.1"), "unknown"),
+    ] {
+        site.node.refuse_next_proposal();
+        let headers = [("authorization", "Bearer a key"), header];
+        let answer = site.send(Method::POST, "/v1/relationships/write", &headers, write.to_string()).await;
+        let stated = &answer.json()["details"][0]["metadata"][quorate_core::model::Effect::DETAIL];
+        assert_eq!(stated, effect, "{header:?}: {answer:?}");
+    }
 }
