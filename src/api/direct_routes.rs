@@ -5,7 +5,7 @@
 //! Their most frequent calls take the *short path*: they run on their connection's task, and a plain check goes to its handler
 //! without tonic's streams and buffers.
 //!
-//! Invariant: nothing is refused here. A body that is not one plain, valid message goes to tonic, which words the error.
+//! Invariant: nothing is refused here. A body that is not one plain, valid message takes the long path, which words the error.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -63,8 +63,8 @@ impl DirectRoutes {
         method: &Method,
         mut whole: Option<Bytes>,
     ) -> AnswerFuture<Infallible> {
-        // Only a body passes the middleware that claims memory.
-        if let Some(body) = whole.take_if(|whole| claims_memory(request.uri().path(), whole)) {
+        // Only a body passes the middleware that splits messages and claims memory.
+        if let Some(body) = whole.take_if(|whole| !is_small_message(request.uri().path(), whole)) {
             *request.body_mut() = Body::new(Full::new(body));
         }
         self.middleware.handle(request, |request| self.call_admitted(request, method, whole))
@@ -104,9 +104,12 @@ impl DirectRoutes {
     }
 }
 
-fn claims_memory(path: &str, body: &[u8]) -> bool {
-    let claim = || claim_for(RequestType::at(path).decoded_bytes(&body[HEAD_BYTES..], usize::MAX)?, usize::MAX);
-    body.len() > UNCOUNTED_BYTES && claim().is_ok_and(|claim| claim.is_some())
+/// Whether `body` is one valid message, which takes too little memory to claim any.
+fn is_small_message(path: &str, body: &[u8]) -> bool {
+    plain_message(body).is_some_and(|message| {
+        let claim = || claim_for(RequestType::at(path).decoded_bytes(message, usize::MAX)?, usize::MAX);
+        body.len() <= UNCOUNTED_BYTES || matches!(claim(), Ok(None))
+    })
 }
 
 fn accepts_gzip(headers: &HeaderMap) -> bool {
@@ -114,12 +117,15 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
     accepted.is_some_and(|accepted| accepted.split(',').any(|encoding| encoding.trim() == GZIP))
 }
 
-/// `None` unless `body` is exactly one valid message without compression.
-fn decode<M: Message + Default>(body: &[u8]) -> Option<M> {
+/// `None` unless `body` is exactly one message without compression.
+fn plain_message(body: &[u8]) -> Option<&[u8]> {
     let (head, message) = body.split_first_chunk::<HEAD_BYTES>()?;
     let [kind, length @ ..] = *head;
-    let is_plain = kind == UNCOMPRESSED && u32::from_be_bytes(length) as usize == message.len();
-    if is_plain { M::decode(message).ok() } else { None }
+    (kind == UNCOMPRESSED && u32::from_be_bytes(length) as usize == message.len()).then_some(message)
+}
+
+fn decode<M: Message + Default>(body: &[u8]) -> Option<M> {
+    M::decode(plain_message(body)?).ok()
 }
 
 /// The response that tonic would make, except that the message is never compressed. gRPC lets each message say whether it uses the

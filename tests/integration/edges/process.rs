@@ -35,9 +35,14 @@ impl Edge {
 
     /// An edge that follows `endpoint`, with these additional flags, once it can answer.
     pub(crate) async fn follow(endpoint: &str, key: &str, flags: &[&str]) -> Self {
+        Self::follow_with(endpoint, key, flags, &[]).await
+    }
+
+    /// The same with these environment variables.
+    pub(crate) async fn follow_with(endpoint: &str, key: &str, flags: &[&str], variables: &[(&str, String)]) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         fs::write(home.path().join("rules.toml"), RULES).expect("writable");
-        Self::in_directory(home, endpoint, key, flags).await.ready().await
+        Self::spawn(home, endpoint, key, flags, variables).await.ready().await
     }
 
     /// Gives the next edges in this directory a deliberate bug.
@@ -48,7 +53,12 @@ impl Edge {
 
     /// Like [`Self::follow`] in the directory of another edge, as soon as it listens.
     pub(crate) async fn in_directory(home: TempDir, endpoint: &str, key: &str, flags: &[&str]) -> Self {
+        Self::spawn(home, endpoint, key, flags, &[]).await
+    }
+
+    async fn spawn(home: TempDir, endpoint: &str, key: &str, flags: &[&str], variables: &[(&str, String)]) -> Self {
         let mut command = binary();
+        command.envs(variables.iter().cloned());
         command.args(["edge", "run", "--exit-with-parent", "--name", "beside", "--listen", "127.0.0.1:0"]);
         command.args(["--permission", "document#view", "--endpoint", endpoint, "--key", key]).args(flags);
         command.arg("--data-dir").arg(home.path().join("copy")).arg("--rules").arg(home.path().join("rules.toml"));

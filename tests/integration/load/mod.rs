@@ -8,5 +8,6 @@ mod idle_watchers;
 mod isolation;
 mod overload;
 mod quotas;
+mod request_memory;
 mod stream_memory;
 mod tenants;
