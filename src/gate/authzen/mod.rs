@@ -24,8 +24,6 @@ pub use router::{CONFIGURATION, description, router};
 
 use crate::decide::{Decide, DecisionError, Freshness, QueryContext};
 
-/// Over HTTP, a header with this prefix stands for the gRPC metadata with the rest of its name.
-pub const METADATA_PREFIX: &str = "grpc-metadata-";
 /// The header for the zookie: of the least state for a request, or of the state of an answer.
 pub const ZOOKIE: HeaderName = HeaderName::from_static(metadata::ZOOKIE);
 /// The header for the consistency: `full`, or `fast`, which is the default.
