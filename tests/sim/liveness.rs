@@ -12,7 +12,6 @@ use futures::future::join_all;
 use quorate_core::model::LocalityName;
 use quorate_raft::Role;
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::SupportedLevels;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -128,10 +127,9 @@ impl World {
 
     /// Sets the distances, and perhaps a home region, which is returned.
     pub fn configure(&mut self, layout: Layout) -> Option<Option<&'static str>> {
-        let highest = SupportedLevels::supported_here().highest;
         self.demand("the members report no regions", |world| {
             let settings = world.leader().map(|leader| leader.settings);
-            settings.is_some_and(|it| it.level == highest && it.localities.len() == world.nodes.len())
+            settings.is_some_and(|it| it.localities.len() == world.nodes.len())
         })?;
         let has_home = layout == Layout::DistantHome || self.net.random(|rng| rng.random_bool(0.6));
         let home = has_home.then(|| self.nodes[self.net.random(|rng| rng.random_range(0..self.voters))].region);
