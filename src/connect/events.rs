@@ -3,6 +3,9 @@
 
 use std::fmt;
 
+use quorate_core::model::StoreRef;
+use quorate_core::text_encoding::ShellCommand;
+
 /// Receives events. It must not block.
 pub type EventListener<'t> = &'t (dyn Fn(ConnectorEvent) + Sync);
 
@@ -43,13 +46,27 @@ pub enum ConnectorEvent {
         /// The number of rows that cannot be applied.
         dead: u64,
     },
+    /// An identity provider has to send everything again.
+    Incomplete { source: String },
     /// The connector cannot continue for now.
     Trouble(String),
 }
 
 impl fmt::Display for ConnectorEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, None)
+    }
+}
+
+impl ConnectorEvent {
+    /// The text for a person, whose commands name `store`.
+    pub fn in_store<'a>(&'a self, store: Option<&'a StoreRef>) -> impl fmt::Display + 'a {
+        fmt::from_fn(move |f| self.write(f, store))
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, store: Option<&StoreRef>) -> fmt::Result {
         match self {
+            Self::Incomplete { source } => f.write_str(&crate::scim::incomplete(source, store)),
             Self::Note(note) => f.write_str(note),
             Self::Reading { reason } => write!(f, "reading all rows: {reason}"),
             Self::Read { table, rows } => write!(f, "{table}: {rows} rows read"),
@@ -63,14 +80,12 @@ impl fmt::Display for ConnectorEvent {
                 if relationships.0 > 0 {
                     write!(f, ", and {} of {} relationships did not come from it", relationships.0, relationships.1)?;
                 }
-                write!(
-                    f,
-                    ", for example {}; to remove them: quorate connect sources confirm {source}",
-                    examples.join(", ")
-                )
+                let confirm = ShellCommand::new("connect sources confirm").arg(source).store(store);
+                write!(f, ", for example {}; to remove them: {confirm}", examples.join(", "))
             }
             Self::Unapplied { source, parked, dead } => {
-                write!(f, "{parked} rows wait, {dead} failed; see: quorate connect sources rows {source}")
+                let rows = ShellCommand::new("connect sources rows").arg(source).store(store);
+                write!(f, "{parked} rows wait, {dead} failed; see: {rows}")
             }
             Self::Trouble(message) => f.write_str(message),
         }

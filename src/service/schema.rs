@@ -208,7 +208,9 @@ impl SchemaService {
                 let message = format!("the schema was not changed: {}", refused.what);
                 return Ok(Precheck::Refused(in_use(message, refused.details)));
             }
-            if let Some(reason) = unmarked_value(views.key_values(), call.store, current.schema(), &new)? {
+            if let Some(reason) =
+                unmarked_value(views.key_values(), call.store, store.as_ref(), current.schema(), &new)?
+            {
                 return Ok(Precheck::Refused(in_use(format!("the schema was not changed: {reason}"), Vec::new())));
             }
             let guards = orphaning(current.schema(), &new);

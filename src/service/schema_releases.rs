@@ -88,9 +88,10 @@ impl ReleaseService {
             let text = self.versions.read_schema_version(call, id).await?;
             let to_keep = latest.kept(id).is_none().then(|| text.as_ref().to_owned());
             let views = Arc::clone(self.backend.views()?);
+            let store = self.backend.suggested_name(call.store);
             let find = move || {
                 let new = quorate_core::schema::read(call.language, &text)?;
-                unmarked_value(views.key_values(), call.store, latest.active_schema()?.schema(), &new)
+                unmarked_value(views.key_values(), call.store, store.as_ref(), latest.active_schema()?.schema(), &new)
             };
             if let Some(reason) = self.backend.pool.run(call.deadline, find).await? {
                 return Err(Error::new(ErrorCode::SchemaInUse, format!("the version was not released: {reason}")));

@@ -187,7 +187,7 @@ async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exi
     }
     let stop = CancellationToken::new();
     let listening = stop_when_asked(stop.clone())?;
-    let screen = ProgressDisplay::new();
+    let screen = ProgressDisplay::new(connection);
     let on_event = |news: ConnectorEvent| screen.show(&news);
     let ended = job.run(&store, &on_event, &metrics, &stop).await;
     listening.abort();

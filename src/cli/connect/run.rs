@@ -21,6 +21,7 @@ use quorate_connect::events::ConnectorEvent;
 use quorate_connect::metrics::{ConnectorMetrics, Metered};
 use quorate_connect::source_lease::SourceClaim;
 use quorate_connect::{json_lines, kafka, postgres, scim};
+use quorate_core::model::StoreRef;
 use quorate_validation::text_format::relationship_syntax::{NamingRules, parse_tuple};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -128,7 +129,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     };
     let Some(read) = stop.run_until_cancelled(reading).await else { return Ok(Exit::Done) };
     let (mapping, schema) = read?;
-    let screen = ProgressDisplay::new();
+    let screen = ProgressDisplay::new(connection);
     let on_event = |news: ConnectorEvent| {
         metrics.observe(&news);
         screen.show(&news);
@@ -229,6 +230,8 @@ pub(super) fn stop_when_asked(stop: CancellationToken) -> Result<tokio::task::Jo
 pub(super) struct ProgressDisplay {
     bar: Option<ProgressBar>,
     last: Mutex<ProgressState>,
+    /// The store that suggested commands name.
+    store: Option<StoreRef>,
 }
 
 #[derive(Default)]
@@ -246,10 +249,10 @@ const REPEAT_AFTER: Duration = Duration::from_secs(600);
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
 impl ProgressDisplay {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(connection: &ConnectionArgs) -> Self {
         let style = ProgressStyle::with_template("{spinner}  {wide_msg}").expect("the template is a constant");
         let bar = io::stderr().is_terminal().then(|| ProgressBar::new_spinner().with_style(style));
-        Self { bar, last: Mutex::default() }
+        Self { bar, last: Mutex::default(), store: connection.store().cloned() }
     }
 
     pub(super) fn show(&self, news: &ConnectorEvent) {
@@ -266,7 +269,8 @@ impl ProgressDisplay {
             | ConnectorEvent::Following { .. }
             | ConnectorEvent::Asks { .. }
             | ConnectorEvent::Unapplied { .. }
-            | ConnectorEvent::Trouble(_) => (news.to_string(), false),
+            | ConnectorEvent::Incomplete { .. }
+            | ConnectorEvent::Trouble(_) => (news.in_store(self.store.as_ref()).to_string(), false),
         };
         if is_progress {
             if let Some(bar) = &self.bar {

@@ -196,7 +196,8 @@ async fn list(connection: &ConnectionArgs, cluster: &Connection, address: &Addre
     }
     let mut output = Output::new();
     if json {
-        let documents = sources.iter().zip(&is_known).map(|(source, is_known)| to_json(source, *is_known));
+        let documents =
+            sources.iter().zip(&is_known).map(|(source, is_known)| to_json(source, *is_known, connection.store()));
         documents.into_iter().try_for_each(|document| output.json(&document))?;
     } else {
         let mut rows = table(&["NAME", "STATE", "POSITION", "BEHIND", "ROWS", "WAIT", "FAILED", "HOLDER"]);
@@ -247,7 +248,7 @@ fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
     let name = &source.name;
     let command = |words| ShellCommand::new(words).arg(name).store(store);
     let found = source.findings.unwrap_or_default();
-    let mut lines = scim::describe(source);
+    let mut lines = scim::describe(source, store);
     if let Some(at) = &found.compared_at {
         let SourceFindings { compared_rows, differences, .. } = found;
         lines.push(format!("source {name} was compared at {at}: {compared_rows} rows, {differences} repaired"));
@@ -325,7 +326,7 @@ fn relations(source: &Source) -> Vec<String> {
     source.relations.iter().map(|relation| format!("{}#{}", relation.object_type, relation.relation)).collect()
 }
 
-fn to_json(source: &Source, is_known: bool) -> serde_json::Value {
+fn to_json(source: &Source, is_known: bool, store: Option<&StoreRef>) -> serde_json::Value {
     let found = source.findings.unwrap_or_default();
     let counts = source.counts.unwrap_or_default();
     let progress = source.progress.clone().unwrap_or_default();
@@ -357,7 +358,7 @@ fn to_json(source: &Source, is_known: bool) -> serde_json::Value {
         "max_silence_ms": source.unavailable_at.is_some().then_some(source.max_silence_ms),
         "unavailable_at": source.unavailable_at.as_ref().map(ToString::to_string),
         "unavailable": source.unavailable,
-        "notes": scim::describe(source),
+        "notes": scim::describe(source, store),
         "zookie": source.zookie,
     })
 }

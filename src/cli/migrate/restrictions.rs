@@ -171,7 +171,7 @@ impl RestrictionCopy {
                     rollout.version
                 );
                 let hint = format!(
-                    "end it at the {name} with `quorate schema rollout finish` or `quorate schema rollout back`, and repeat the command"
+                    "end it in that store of the {name} with `schema rollout finish` or `back`, and repeat the command"
                 );
                 return Err(Failure::new(message).hint(hint));
             }

@@ -25,6 +25,7 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{confirm, note};
 use quorate_core::model::{Author, Language, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::StoreState::{Open, Paused, Receiving, Sealed};
 use quorate_wire::quorate::v1::{self as wire, ListPointsRequest, Store, TypeMode};
@@ -194,8 +195,9 @@ impl StoreMove {
                 return self.delete_copy().await.map(|()| "stays sealed");
             }
             (Sealed, Receiving) => {
+                let unseal = ShellCommand::new("store unseal").arg(&self.source.store.name);
                 return Err(Failure::new("the store was sealed during its copy")
-                    .hint("run `quorate store unseal` and repeat the command, or add --abandon to delete the copy"));
+                    .hint(format!("run `{unseal}` and repeat the command, or add --abandon to delete the copy")));
             }
             _ => {
                 let (source, target) = (state_name(&self.source.store), state_name(&self.target.store));

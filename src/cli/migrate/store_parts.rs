@@ -124,7 +124,7 @@ impl StorePart {
                 }
             })),
             Self::Rollout => Vec::from_iter(versions().await?.rollout.map(|it| {
-                format!("a rollout of the schema version {}: end it with `quorate schema rollout finish` or `back`", it.version)
+                format!("a rollout of the schema version {}: end it in that store with `schema rollout finish` or `back`", it.version)
             })),
             Self::Shadow => {
                 let found = store.read(async |node| node.schema_shadows().get_shadow(GetShadowRequest::default()).await);

@@ -26,7 +26,7 @@ use super::directory::{Directory, RowId, SubjectState};
 use super::leavers::{Leavers, RevocationApi};
 use super::message::{ScimError, ScimRequest, ScimResponse, shown};
 use super::operations::{Operations, check_version, is_write, split};
-use super::position::{LINEAGE, ScimPosition, incomplete};
+use super::position::{LINEAGE, ScimPosition};
 use super::server::{Job, ScimEndpoint, Server, StoredState};
 use super::tables::{ScimTables, restore, row_of, table_and_key};
 use crate::cluster_api::{ClusterError, ConnectorApi};
@@ -218,7 +218,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.underived.reverse();
         }
         if self.lease.findings.incomplete {
-            (self.listener)(ConnectorEvent::Note(incomplete(self.source())));
+            (self.listener)(ConnectorEvent::Incomplete { source: self.source().to_owned() });
         }
         self.maintain().await?;
         self.store(Batch::default()).await

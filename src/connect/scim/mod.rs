@@ -37,6 +37,7 @@ pub use adoption::AdoptionApi;
 pub use connector::ScimConnector;
 pub use leavers::RevocationApi;
 pub use position::describe;
+pub(crate) use position::incomplete;
 pub use preview::preview;
 pub use server::{BearerTokens, ScimEndpoint, TokenFileError};
 pub use tables::ScimTables;

@@ -1,6 +1,8 @@
 //! The checkpoint that a SCIM connector stores in the cluster with its rows: the row version and resync number
 //! (*round*) for the next connector, the active connector's address for standbys, and status for operators.
 
+use quorate_core::model::StoreRef;
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +52,7 @@ impl ScimPosition {
 }
 
 /// What people should know about a source, if SCIM fills it: a line for each thing.
-pub fn describe(source: &wire::Source) -> Vec<String> {
+pub fn describe(source: &wire::Source, store: Option<&StoreRef>) -> Vec<String> {
     if source.lineage != LINEAGE {
         return Vec::new();
     }
@@ -60,14 +62,15 @@ pub fn describe(source: &wire::Source) -> Vec<String> {
     let mut lines = vec![format!("source {name} {last}")];
     lines.extend(position.last_failure.map(|failure| format!("source {name} last had a problem at {failure}")));
     lines.extend(position.last_refusal.map(|time| format!("source {name} last refused a wrong token at {time}")));
-    lines.extend(source.findings.filter(|found| found.incomplete).map(|_| incomplete(name)));
+    lines.extend(source.findings.filter(|found| found.incomplete).map(|_| incomplete(name, store)));
     lines
 }
 
 /// What to do about an incomplete source.
-pub(super) fn incomplete(name: &str) -> String {
+pub(crate) fn incomplete(name: &str, store: Option<&StoreRef>) -> String {
+    let confirm = ShellCommand::new("connect sources confirm").arg(name).store(store);
     format!(
         "source {name} is incomplete until the provider has sent everything (Okta: Provisioning, To App, Force Sync, and \
-         Push Groups, Push now; Entra: Provisioning, Restart provisioning); then run: quorate connect sources confirm {name}"
+         Push Groups, Push now; Entra: Provisioning, Restart provisioning); then run: {confirm}"
     )
 }

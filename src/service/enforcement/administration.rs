@@ -18,6 +18,7 @@ use quorate_core::model::{
     millis,
 };
 use quorate_core::schema::{PointLimits, Question};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_raft::{Enforcement, EnforcementPoints, PointState};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{EnforcementLabels, METRICS, seconds};
@@ -204,8 +205,8 @@ impl EnforcementService {
                 .filter(|points| points.table().of(call.store).any(|(known, _)| known == instance));
             let Some(points) = points else {
                 self.backend.await_stable_state(call.deadline).await?;
-                let message =
-                    format!("there is no enforcement point {instance:016x} in this store; see `quorate edge status`");
+                let status = ShellCommand::new("edge status").store(self.backend.suggested_name(call.store));
+                let message = format!("there is no enforcement point {instance:016x} in this store; see `{status}`");
                 return Err(Error::new(ErrorCode::InvalidArgument, message));
             };
             points.remove(call.store, instance, call.deadline).await

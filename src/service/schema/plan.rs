@@ -37,7 +37,8 @@ impl SchemaService {
                     to_stored(text)?;
                 }
                 let current = read_context.active_schema()?;
-                let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version, store).message);
+                let rollout =
+                    read_context.rollout().map(|(rollout, _)| under_way(rollout.version, store.clone()).message);
                 let ReadContext { view, zookie, now, .. } = read_context;
                 let old = current.schema();
                 let changes = diff(old, &new)?.into_iter().map(|change| from_planned(change, call.language)).collect();
@@ -63,7 +64,7 @@ impl SchemaService {
                 let refused = never_allowed(old, &new)
                     .into_iter()
                     .map(|it| it.what)
-                    .chain(unmarked_value(views.key_values(), call.store, old, &new)?)
+                    .chain(unmarked_value(views.key_values(), call.store, store.as_ref(), old, &new)?)
                     .chain(rollout);
                 let refused = refused.map(|reason| obstacle(reason, GuardMatches::default()));
                 let obstacles = refused.chain(found.map(|(guard, found)| obstacle(guard.what, found))).collect();

@@ -8,9 +8,12 @@
 use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashSet};
-use quorate_core::model::{Error, ErrorCode, ObjectRef, RelationName, RowName, StoreId, Tuple, TypeRelation, limits};
+use quorate_core::model::{
+    Error, ErrorCode, ObjectRef, RelationName, RowName, StoreId, StoreName, Tuple, TypeRelation, limits,
+};
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AttributeType, Schema};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_storage::store::KeyValues;
 
 use super::{RowRemainder, RowState, RowUpdate};
@@ -140,6 +143,7 @@ pub(super) fn with_marks(state: RowUpdate, marks: &[Tuple]) -> RowUpdate {
 pub(crate) fn unmarked_value(
     key_values: &dyn KeyValues,
     store: StoreId,
+    suggested_name: Option<&StoreName>,
     active: &Schema,
     new: &Schema,
 ) -> Result<Option<String>, Error> {
@@ -160,9 +164,10 @@ pub(crate) fn unmarked_value(
         for name in quorate_state_machine::unapplied_rows(rows, None, max_rows)? {
             let Some(row) = quorate_state_machine::find_row(key_values, store, state.number, &name)? else { continue };
             if let Some(attribute) = owned.iter().find(|attribute| may_have_lost(&row.state, attribute)) {
+                let rows = ShellCommand::new("connect sources rows").arg(&source).store(suggested_name);
                 return Ok(Some(format!(
                     "the row {name} of the source {source} is not applied, and may have a value of `{attribute}` that would \
-                     count as not stored; first correct the rows that `quorate connect sources rows {source}` lists"
+                     count as not stored; first correct the rows that `{rows}` lists"
                 )));
             }
         }

@@ -7820,10 +7820,11 @@ pub struct UndoRelationshipsRequest {
     /// The zookie that the write returned. With `operation`: the zookie of the operation's last write, or a later one.
     #[prost(string, tag = "1")]
     pub zookie: ::prost::alloc::string::String,
-    /// Reverts all writes that had this `quorate-operation`, as if they were one write. Needs `since`.
+    /// Reverts all writes that had this `quorate-operation`, as if they were one write.
     #[prost(string, tag = "2")]
     pub operation: ::prost::alloc::string::String,
-    /// A zookie from before the first write of the operation.
+    /// A zookie from before the first write of the operation. If empty, the node searches the history for that write, and fails if
+    /// the write may have expired.
     #[prost(string, tag = "3")]
     pub since: ::prost::alloc::string::String,
     /// Only report what would be done.

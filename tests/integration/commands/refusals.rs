@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, KEY, Ran, binary, run_command};
+use crate::harness::{Cluster, KEY, Ran, Settings, binary, eventually, run_command};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const VIEWERS: &str = "model\n  schema 1.1\ntype user\ntype doc\n  relations\n    define viewer: [user]\n";
@@ -202,4 +202,32 @@ async fn an_operation_is_undone_by_its_id_alone() {
     operator.fails(&format!("relationship undo --operation {operation} --yes"), "no write of this operation").await;
     operator.done(&format!("relationship undo --operation {operation} --store wiki --yes")).await;
     assert_eq!(operator.users().await, ["ann"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_undo_of_an_operation_whose_beginning_has_left_history_fails() {
+    let flags = ["--history-retain-ms", "3000", "--history-retain-entries", "3"].map(str::to_owned).to_vec();
+    let operator = Operator::of(Cluster::form_with(1, Settings { flags, ..Settings::default() }).await);
+    operator.save("schema.zed", SHELVES);
+    operator.done("schema write schema.zed").await;
+    let mut permissions = operator.cluster.client(0).permissions.clone();
+    let mut write = async |user: &str| {
+        let updates = vec![crate::harness::touch(&format!("shelf:a#reader@user:{user}"))];
+        let message = crate::harness::wire::authzed::WriteRelationshipsRequest { updates, ..Default::default() };
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("quorate-operation", "7".parse().unwrap());
+        permissions.write_relationships(request).await.unwrap().into_inner().written_at.unwrap().token
+    };
+    let first = write("first").await;
+    let mut count = 0;
+    eventually("the first write leaves the history", LIMIT, async || {
+        count += 1;
+        write(&format!("u{count}")).await;
+        let undone = operator.run(&format!("relationship undo {first} --dry-run")).await;
+        if undone.err.contains("history no longer") { Ok(()) } else { Err(undone.err) }
+    })
+    .await;
+    write("last").await;
+    operator.fails("relationship undo --operation 7 --yes", "history").await;
+    operator.done("permission check shelf:a reader user:last").await;
 }

@@ -403,6 +403,39 @@ async fn a_store_of_openfga_moves_with_its_suspensions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_cannot_read_lift_no_ban_and_notice_an_impossible_deletion() {
+    let (site, keys) = Site::start(&["ci --scope schema", "hr --scope write"]).await;
+    let [ci, hr] = &keys[..] else { unreachable!("two keys") };
+    let code = async |key: &str, line: &str| site.run(key, line).await.code;
+    assert_eq!(code(hr, "relationship delete payment:1#clerk@user:tom").await, Some(0));
+    let impossible = site.run(hr, "relationship delete payment:1#clerk@receipt:1").await;
+    assert!(impossible.code == Some(1) && impossible.err.contains("not allowed"), "{impossible:?}");
+
+    let candidate = async |file: &str, store: &str| {
+        let kept =
+            site.done(&format!("schema write {} --candidate --json --store {store}", site.path(file))).await.json();
+        format!("schema rollout start {} --by subject --share 1% --store {store}", kept["version"].as_str().unwrap())
+    };
+    std::fs::write(site.path("next.zed"), format!("{SCHEMA}\ndefinition room {{}}")).unwrap();
+    assert_eq!(code(ci, &candidate("next.zed", "default").await).await, Some(0), "SpiceDB's language needs no search");
+
+    site.done("store create fga --language openfga").await;
+    let write = |banned: &str| {
+        let relations = format!("    define banned: [{banned}]\n    define view: [user] but not banned\n");
+        let model = format!("model\n  schema 1.1\ntype user\ntype bot\ntype doc\n  relations\n{relations}");
+        std::fs::write(site.path("model.fga"), model).unwrap();
+        format!("schema write {} --store fga", site.path("model.fga"))
+    };
+    assert_eq!(code(ci, &write("user")).await, Some(0));
+    site.done("relationship touch doc:1#banned@user:tom --store fga").await;
+    assert_eq!(code(ci, &write("user, bot")).await, Some(0));
+    for line in [write("bot"), candidate("model.fga", "fga").await] {
+        let refused = site.run(ci, &line).await;
+        assert!(refused.code == Some(1) && refused.err.contains("cannot tell whether"), "{refused:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_migration_and_its_verification_fail_during_a_rollout() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_cli_common::connection::Connection;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::output::note;
 use quorate_core::caveat::ValueType;
 use quorate_core::schema::{Schema, spicedb};
+use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::authzed::v1::{ObjectReference, ReadSchemaRequest, Relationship};
 use quorate_wire::quorate::v1::GetFloorsRequest;
 
@@ -44,15 +45,16 @@ impl ExportWarnings {
     }
 
     /// Never fails: the list is complete, and other products do not know these queries.
-    pub(super) async fn print(self, cluster: &Connection) {
+    pub(super) async fn print(self, connection: &ConnectionArgs, cluster: &Connection) {
         let floors = cluster.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await);
         if let Ok(Ok(floors)) = tokio::time::timeout(TIMEOUT, floors).await
             && floors.has_suspensions == Some(true)
         {
-            note(
-                "warning: subjects are suspended, which this list does not say; `quorate subject list` shows them, and \
-                 `quorate migrate from-spicedb` takes them along",
-            );
+            let list = ShellCommand::new("subject list").store(connection.store());
+            note(format_args!(
+                "warning: subjects are suspended, which this list does not say; `{list}` shows them, and `quorate migrate \
+                 from-spicedb` takes them along"
+            ));
         }
         if self.several_values.is_empty() {
             return;

@@ -147,7 +147,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     }
     listing.finish()?;
     if let Some(warnings) = warnings {
-        warnings.print(&cluster).await;
+        warnings.print(connection, &cluster).await;
     }
     if let Some(zookie) = zookie {
         note(format_args!("zookie: {zookie}"));
