@@ -25,7 +25,7 @@ use crate::headers::bearer;
 use crate::headers::needed_scope;
 use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
-use crate::quotas::{Quotas, RequestPermit, client_of, delayed_refusal};
+use crate::quotas::{MemoryBudget, Quotas, RequestPermit, client_of, delayed_refusal};
 use crate::request_body::{RequestBody, aborted_if_broken};
 use crate::store_selector::{presumed_store, read_store};
 use crate::write_outcome::WriteCall;
@@ -94,6 +94,11 @@ impl RequireKey {
     pub(crate) fn client_of(&self, headers: &HeaderMap, method: &Method) -> Option<Client> {
         let holder = self.keyring.admit(bearer(headers), self.scope_of(headers, Some(method))).ok()?;
         Some(client_of(&holder, presumed_store(headers, holder.stores.as_deref()), Some(method)))
+    }
+
+    /// The memory for the bodies of requests over HTTP.
+    pub(crate) fn json_memory(&self) -> MemoryBudget {
+        self.quotas.json_memory.clone()
     }
 
     pub(crate) fn admission_control(&self) -> Option<&AdmissionControl> {

@@ -58,7 +58,7 @@ pub(super) struct Gateway {
 impl Gateway {
     /// Creates a gateway to `services`, which check the key themselves. Nothing is read from a client without a key.
     pub(super) fn new(services: Services, key: RequireKey) -> Self {
-        Self { services, key, memory: MemoryBudget::default() }
+        Self { services, memory: key.json_memory(), key }
     }
 
     pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {

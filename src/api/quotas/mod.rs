@@ -57,6 +57,8 @@ pub(crate) struct Quotas {
     watches: FairLimit,
     max_watches: usize,
     memory: MemoryBudget,
+    /// For all protocols over HTTP together.
+    pub(crate) json_memory: MemoryBudget,
     /// For reads, and for changes: writes that wait for a quorum hold their memory for long, and must keep no read waiting.
     decoded_memory: [DecodedBudget; 2],
     /// The admission to the evaluation threads.
@@ -195,6 +197,7 @@ impl Quotas {
             watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::new(process_memory::bodies_limit()),
+            json_memory: MemoryBudget::default(),
             decoded_memory: [(); 2].map(|()| DecodedBudget::new()),
             admission_control: None,
         }

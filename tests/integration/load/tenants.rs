@@ -97,10 +97,10 @@ async fn large_requests_wait_for_memory_and_open_streams_keep_none_out() {
     let cluster = start(&["--memory-mib=256", "--request-timeout-ms=60000", "--evaluation-wait-ms=30000"]).await;
     let client = cluster.client(0);
     client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();
-    // Decoded, these watches together exceed the node's 32 MiB, and so do any three of the checks.
+    // Decoded, these watches together exceed the node's 32 MiB, and so do the checks.
     let long = RelationshipFilter { optional_resource_id: "x".repeat(1_000), ..filter("document") };
     let watch = WatchRequest { optional_relationship_filters: vec![long; 1_000], ..WatchRequest::default() };
-    let watches = (0..4).map(async |_| client.watches.clone().watch(watch.clone()).await);
+    let watches = (0..12).map(async |_| client.watches.clone().watch(watch.clone()).await);
     let _open = try_join_all(watches).await.unwrap();
     let item = check_item("document:plan#view@user:tom");
     let check = CheckPermissionRequest {

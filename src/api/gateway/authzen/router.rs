@@ -55,7 +55,7 @@ pub(in crate::gateway) fn add(
         services: services.clone(),
         key: key.clone(),
         languages,
-        memory: MemoryBudget::default(),
+        memory: key.json_memory(),
         parsed: DecodedBudget::new(),
         actions,
     };

@@ -360,7 +360,7 @@ async fn large_bulk_checks_wait_for_each_other_and_are_all_answered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_evaluations_for_a_subject_with_500_groups_take_little_memory() {
-    let (_cluster, _edge, fronts) = start(1_024).await;
+    let (cluster, _edge, fronts) = start(1_024).await;
     let batch = |count: usize, properties: Value| {
         let evaluation = |at: usize| {
             let group = if at.is_multiple_of(3) { "group-499" } else { "group-0" };
@@ -393,9 +393,19 @@ async fn a_thousand_evaluations_for_a_subject_with_500_groups_take_little_memory
         say(&format!("the {} took {growth} MiB more", front.name));
         assert!(growth <= 64, "the {} took {growth} MiB more", front.name);
     }
-    // With its copies, this batch is longer than a message, so the edge forwards it in parts.
-    let long = batch(20, json!({ "groups": groups, "token": "x".repeat(1 << 20) }));
-    is_answered(&fronts[1], "quorate-consistency: full\r\n", &long).await;
+    // With its copies, this batch is longer than a message, so the edge forwards it in parts. Writes come between them.
+    let mut groups = vec![json!(0); 499];
+    groups.push(json!({ "id": "group-499" }));
+    let long = batch(9, json!({ "groups": groups, "token": "x".repeat(1_900_000) }));
+    let writes = async {
+        for number in 0..u64::MAX {
+            cluster.client(0).write([touch(&format!("document:d{number}#viewer@user:ann"))]).await.expect("valid");
+        }
+    };
+    tokio::select! {
+        () = is_answered(&fronts[1], "quorate-consistency: full\r\n", &long) => {}
+        () = writes => unreachable!("the writes have no end"),
+    }
 }
 
 #[test]
