@@ -38,7 +38,7 @@ const MAX_NAME_BYTES: usize = 128;
 const MAX_STORES: usize = 100;
 /// The highest valid rate, in requests per second.
 const MAX_RATE: u32 = 1_000_000;
-const METRICS_ID_DIGITS: usize = 12;
+const METRICS_ID_DIGITS: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
