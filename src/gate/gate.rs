@@ -84,7 +84,7 @@ impl<D: Decide> Gate<D> {
         }
         let (mut explained, ids) = {
             let current = self.rules.current();
-            if let Some(alias) = alias(original.headers, current.rules.trusted_headers()) {
+            if let Some(alias) = alias(original.headers, current.rules.deciding_headers()) {
                 return GateDecision::Denied(format!("the application could take the header {alias} for another one"));
             }
             (explain(&current.rules, &current.tokens, original), current.rules.actions().ids(self.decider.language()))
@@ -214,16 +214,16 @@ pub fn explain(rules: &Rules, tokens: &Tokens, original: &OriginalRequest<'_>) -
     rules.map(method, target, host, headers, &Claims::new(&find))
 }
 
-/// A header that an application could take for one of ours, or for one that the gateway sets or removes. CGI, WSGI and PHP read
+/// A header that an application could take for one of ours, or for one on which the decision depends. CGI, WSGI and PHP read
 /// `X_Quorate_Subject` and `X.Quorate.Subject` as `X-Quorate-Subject`, but gateways replace only the last.
-fn alias<'h>(headers: &'h HeaderMap, trusted: &[HeaderName]) -> Option<&'h HeaderName> {
+fn alias<'h>(headers: &'h HeaderMap, deciding: &[HeaderName]) -> Option<&'h HeaderName> {
     let is_odd = |c: char| !c.is_ascii_alphanumeric() && c != '-';
     headers.keys().find(|name| {
         name.as_str().contains(is_odd) && {
             let read = name.as_str().replace(is_odd, "-");
             read.starts_with("x-quorate-")
                 || OVERRIDING_HEADERS.contains(&read.as_str())
-                || trusted.iter().any(|name| *name == read.as_str())
+                || deciding.iter().any(|name| *name == read.as_str())
         }
     })
 }

@@ -433,6 +433,21 @@ async fn a_header_that_applications_read_as_another_one_is_refused() {
 }
 
 #[tokio::test]
+async fn a_second_spelling_of_the_header_that_names_the_resource_is_refused() {
+    const TEXT: &str = r#"
+subject = "user:ann"
+rule = [{ path = "/**", resource = "order:{header:x-order}", permission = "view" }]
+"#;
+    let rules = Arc::new(Rules::read("rules.toml", TEXT).expect("valid"));
+    let decider = FixedDecider::allowing(&["order:7#view@user:ann"]);
+    let gate = Gate::new(decider, rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
+    for (name, passes) in [("x_order", false), ("x.order", false), ("x_other", true)] {
+        let decision = decide(&gate, "GET /", &[("x-order", "7"), (name, "8")]).await;
+        assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{name}: {decision:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_rule_can_be_for_one_host() {
     const TEXT: &str = r#"
 subject = "user:ann"

@@ -17,6 +17,7 @@
 //! expect = "order:7#view@user:alice"
 //! ```
 
+mod method_override;
 mod path_pattern;
 mod request_host;
 mod request_path;

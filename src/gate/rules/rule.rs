@@ -212,6 +212,14 @@ impl Rule {
         }
     }
 
+    /// The headers that name its resource.
+    pub(super) fn resource_headers(&self) -> Vec<&HeaderName> {
+        match &self.access {
+            Access::Open(_) => Vec::new(),
+            Access::Asked(asked) => asked.resource.headers().collect(),
+        }
+    }
+
     /// Whether it needs the claims of a token.
     pub(super) fn needs_claims(&self) -> bool {
         match &self.access {

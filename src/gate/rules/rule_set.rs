@@ -12,6 +12,7 @@ use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
 
+use super::method_override::named_method;
 use super::request_host::host_name;
 use super::request_path::{parts, without_parameters};
 use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, relation};
@@ -29,8 +30,8 @@ pub struct Rules {
     rules: Vec<Rule>,
     /// The line where each rule begins.
     lines: Vec<usize>,
-    /// The headers that the gateway sets or removes.
-    trusted: Vec<HeaderName>,
+    /// The headers that the gateway sets or removes, and those that name a resource.
+    deciding_headers: Vec<HeaderName>,
     allows_odd_paths: bool,
     actions: Actions,
     jwt: JwtSettings,
@@ -59,6 +60,16 @@ impl Explained {
     /// A request that no rule can decide, and that is refused in every mode.
     fn refused(why: String) -> Self {
         Self { mapped: RuleResult::Refused(why), rule: None, resource_type: None, resembled: Vec::new() }
+    }
+
+    /// Adds those of `others` that are a further condition.
+    fn require(&mut self, others: impl IntoIterator<Item = Self>) {
+        for other in others {
+            let is_known = self.all().any(|it| it.mapped == other.mapped && it.resource_type == other.resource_type);
+            if !is_known && other.mapped != RuleResult::Open {
+                self.resembled.push(other);
+            }
+        }
     }
 
     /// This result, and those of the resembled rules.
@@ -116,10 +127,16 @@ impl Rules {
         if let Some(at) = tokens_at.or(first_claim) {
             require_issuer_and_audience(&jwt, at)?;
         }
+        let mut deciding_headers = defaults.trusted;
+        for header in rules.iter().flat_map(Rule::resource_headers) {
+            if !deciding_headers.contains(header) {
+                deciding_headers.push(header.clone());
+            }
+        }
         let rules = Self {
             file: file.to_owned(),
             lines: rules.iter().map(|rule| line(rule.at)).collect(),
-            trusted: defaults.trusted,
+            deciding_headers,
             allows_odd_paths: table.odd_paths == OddPaths::Allow,
             first_claim: first_claim.map(line),
             action_lines: actions.iter().map(|(_, permission, line)| (permission.clone(), *line)).collect(),
@@ -132,8 +149,33 @@ impl Rules {
         Ok((rules, examples))
     }
 
-    /// Applies the rules to a request.
+    /// Applies the rules to a request, and to the method that its query names.
     pub(crate) fn map(
+        &self,
+        method: &str,
+        target: &str,
+        host: Option<&str>,
+        headers: &HeaderMap,
+        claims: &Claims<'_>,
+    ) -> Explained {
+        let named = match named_method(target) {
+            Ok(named) => named,
+            Err(why) => return Explained::refused(why.to_owned()),
+        };
+        let mut explained = self.map_spellings(method, target, host, headers, claims);
+        if let Some(named) = named {
+            let mut other = self.map_spellings(&named, target, host, headers, claims);
+            if let RuleResult::Refused(why) = &mut other.mapped {
+                *why = format!("for the method in _method, {why}");
+            }
+            let resembled = std::mem::take(&mut other.resembled);
+            explained.require(std::iter::once(other).chain(resembled));
+        }
+        explained
+    }
+
+    /// Applies the rule that a request matches, and those that it resembles.
+    fn map_spellings(
         &self,
         method: &str,
         target: &str,
@@ -162,13 +204,7 @@ impl Rules {
                 Err(why) => others.push(Explained::refused(format!("without the parameters after ;, {why}"))),
             }
         }
-        for other in others {
-            let is_known =
-                explained.all().any(|it| it.mapped == other.mapped && it.resource_type == other.resource_type);
-            if !is_known && other.mapped != RuleResult::Open {
-                explained.resembled.push(other);
-            }
-        }
+        explained.require(others);
         explained
     }
 
@@ -210,9 +246,9 @@ impl Rules {
         self.rules.iter().flat_map(Rule::asked).collect()
     }
 
-    /// The headers that the gateway sets or removes on every request.
-    pub(crate) fn trusted_headers(&self) -> &[HeaderName] {
-        &self.trusted
+    /// The headers that the application must read as the rules do.
+    pub(crate) fn deciding_headers(&self) -> &[HeaderName] {
+        &self.deciding_headers
     }
 
     /// What the rules ask for and none of `schemas`, has: everybody is refused there.

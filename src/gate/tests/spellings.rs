@@ -101,6 +101,31 @@ fn a_later_rule_counts_unless_the_matching_rule_names_the_spelling() {
 }
 
 #[test]
+fn a_request_needs_the_rule_for_the_method_that_its_query_names() {
+    let lines = ["DELETE /orders/* delete", "GET /admin admin", "GET,HEAD,POST /** shop"];
+    let needs_of = |queries: &[&str], expected: &str| {
+        for query in queries {
+            expect(&lines, &[(format!("POST /orders/7?{query}").as_str(), expected)]);
+        }
+    };
+    needs_of(
+        &[
+            "_method=DELETE",
+            "a=%zz&%5Fmethod=d%65lete",
+            "a=1;_METHOD=delete",
+            ".method=DELETE",
+            "+_method%00x=DELETE",
+            "_method[]=DELETE",
+            "_method=&_method=DELETE&_method=delete",
+        ],
+        "delete shop",
+    );
+    needs_of(&["method=DELETE", "payment_method=card", "q=_method=DELETE", "_method=", "_method=post"], "shop");
+    needs_of(&["_method=PUT", "_method=GET&_method=DELETE"], "refused");
+    expect(&lines, &[("POST /Admin/?_method=head", "admin shop"), ("PUT /orders/7?_method=GET", "refused")]);
+}
+
+#[test]
 fn ids_keep_their_spelling_but_a_parameter_hides_none() {
     expect(
         &["GET /orders/{id} {id}", "* /** shop"],
