@@ -12,7 +12,7 @@ use http::{HeaderValue, Response, StatusCode};
 use quorate_io::gauge_value;
 use quorate_runtime::clock::wall_clock;
 use quorate_runtime::telemetry::{
-    METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, seconds,
+    METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, WarningKind, seconds,
 };
 use quorate_service::{ClusterAdmin, NodeGauges, SourceHealth, SourceSummary};
 use quorate_wire::quorate::v1::{OverviewResponse, Problem, StatusResponse};
@@ -25,6 +25,8 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// The least time between two looks at the members: this port needs no key.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// In place of the warning about a refused file, whose reason can name the key or the store of a tenant.
+const REFUSED_FILE: &str = "a new file is not in use: `quorate cluster status` says why";
 const ROLES: [&str; 8] = ["waiting", "learner", "follower", "candidate", "leader", "faulted", "removed", "fenced"];
 
 /// The routes for monitoring `node`.
@@ -50,7 +52,9 @@ pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<boo
         let is_ready = *ready.borrow();
         async move {
             let (code, mut text) = readiness_answer(is_ready);
-            for warning in node.status().await.map(|status| status.warnings).unwrap_or_default() {
+            let StatusResponse { warnings, warning_codes, .. } = node.status().await.unwrap_or_default();
+            for (warning, kind) in warnings.iter().zip(&warning_codes) {
+                let warning = if kind == WarningKind::SecretRefused.code() { REFUSED_FILE } else { warning.as_str() };
                 text.push_str(&format!("warning: {warning}\n"));
             }
             respond(code, TEXT, text)

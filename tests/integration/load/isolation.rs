@@ -9,8 +9,8 @@ use tonic::{Code, Status};
 
 use crate::harness::wire::authzed::{CheckBulkPermissionsRequest, ReadRelationshipsRequest};
 use crate::harness::{
-    Client, Cluster, SCHEMA, Settings, check_item, delete, filter, fully, http, metric, minimize, run, run_at, touch,
-    within,
+    Client, Cluster, Fault, SCHEMA, SETTLE_LIMIT, Settings, check_item, delete, eventually, filter, fully, http,
+    metric, minimize, run, run_at, touch, within,
 };
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -22,7 +22,7 @@ struct Tenants {
     keys: Vec<String>,
     /// The labels of each tenant's store and key in metrics, by the tenant's name.
     labels: BTreeMap<&'static str, String>,
-    _home: TempDir,
+    home: TempDir,
 }
 
 impl Tenants {
@@ -53,7 +53,7 @@ impl Tenants {
         let labels = ["noisy", "quiet"].map(|name| {
             (name, format!("store={},key={}", field(&stores, name, "id"), field(&entries, name, "metrics_id")))
         });
-        Self { cluster, keys, labels: labels.into(), _home: home }
+        Self { cluster, keys, labels: labels.into(), home }
     }
 
     fn noisy(&self) -> Client {
@@ -170,4 +170,21 @@ async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
     assert_eq!(quiet["refusals"], 0);
     let table = run_at(&tenants.cluster, 0, &["cluster", "clients"]).await.out;
     assert!(table.contains("REFUSED") && table.contains("noisy"), "{table}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistake_in_the_key_file_names_no_tenant_at_the_metrics_port() {
+    let tenants = Tenants::start(&[]).await;
+    let file = tenants.home.path().join("keys.toml");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().repeat(2)).unwrap();
+    tenants.cluster.nodes[0].inflict(Fault::Hangup);
+    let address = tenants.cluster.nodes[0].metrics_address();
+    let probe = eventually("the node warns", SETTLE_LIMIT, async || {
+        let (_, probe) = http(&address, "", "/readyz", &serde_json::Value::Null);
+        if probe.contains("a new file is not in use") { Ok(probe) } else { Err(probe) }
+    })
+    .await;
+    assert!(!probe.contains("noisy"), "{probe}");
+    let status = run_at(&tenants.cluster, 0, &["cluster", "status"]).await;
+    assert!(status.out.contains("two keys named noisy"), "{status:?}");
 }
