@@ -129,6 +129,17 @@ mod tests {
         }
     }
 
+    /// Protobuf's libraries write the integers of a `Struct` with a fraction.
+    #[test]
+    fn a_number_never_becomes_its_neighbour() {
+        for (text, number) in
+            [("9007199254740991.0", 9_007_199_254_740_991.0), ("120.88995980580641", 120.889_959_805_806_41)]
+        {
+            let read = from_json_text(&format!(r#"{{"n":{text}}}"#)).expect("an object");
+            assert_eq!(read.fields["n"].kind, Some(Kind::NumberValue(number)), "{text}");
+        }
+    }
+
     #[test]
     fn values_that_json_cannot_represent_are_refused() {
         let object = Struct { fields: [("n".to_owned(), value(Kind::NumberValue(f64::NAN)))].into() };
