@@ -41,7 +41,8 @@ impl OperationSearch<'_> {
     }
 
     fn verify(&self, since: Revision) -> Result<(), Error> {
-        let Some((_, TimestampMs(time))) = self.first_write(self.latest.store, since)? else { return Ok(()) };
+        // If no write follows, there is no later run that `since` could mean, so every earlier write counts.
+        let time = self.first_write(self.latest.store, since)?.map_or(0, |(_, TimestampMs(time))| time);
         let Some(at) = self.earlier_write(since, TimestampMs(time.saturating_sub(LONGEST_PAUSE_MS)))? else {
             return Ok(());
         };

@@ -413,9 +413,12 @@ async fn the_undo_of_an_operation_finds_its_beginning_or_fails() {
     let undo = |operation, since: &str| Undo { operation: Some((operation, since.to_owned())), ..undo_of(last) };
     assert!(world.undo(undo(7, &first.encode())).await.is_err(), "the beginning is too late");
     assert!(world.undo(undo(8, "")).await.is_err(), "there is no such operation");
-    assert_eq!(world.approvers(call()).await.len(), 7);
+    let later = world.write([touch("hal")]).await;
+    let after_the_end = Undo { operation: Some((7, last.encode())), ..undo_of(later) };
+    assert!(world.undo(after_the_end).await.is_err(), "the beginning follows the last write");
+    assert_eq!(world.approvers(call()).await.len(), 8);
     assert_eq!(world.undo(undo(7, "")).await.expect("valid").len(), 5);
-    assert_eq!(world.approvers(call()).await, ["ada", "fay"]);
+    assert_eq!(world.approvers(call()).await, ["ada", "fay", "hal"]);
 }
 
 #[tokio::test]
