@@ -10,9 +10,9 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Contextual, DecidesNothing, Evaluates, Idempotency, Kind,
-    Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past, ReadOnly, Repeatable, Short,
-    TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Compiles, Contextual, DecidesNothing, Evaluates, Idempotency,
+    Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past, ReadOnly, Repeatable,
+    Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -56,6 +56,8 @@ pub(crate) enum Property {
     Page,
     /// A request may have contextual relationships.
     Contextual,
+    /// A request has the text of a schema, which takes far more memory once it is compiled.
+    Compiles,
     /// A request may name a schema version to use.
     Version,
     /// A request may be about the past.
@@ -134,10 +136,10 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("authzed.api.v1.SchemaService", &[
         ("ReadSchema", Read, Store, NoObjects, &[Past]),
         ("ReflectSchema", Read, Store, NoObjects, &[Version, Past]),
-        ("DiffSchema", Read, Store, NoObjects, &[Past]),
+        ("DiffSchema", Read, Store, NoObjects, &[Past, Compiles]),
         ("ComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
         ("DependentRelations", Read, Store, NoObjects, &[Version, Past]),
-        ("WriteSchema", Schema, Store, AllTypes, &[Await, Idempotency]),
+        ("WriteSchema", Schema, Store, AllTypes, &[Await, Idempotency, Compiles]),
     ]),
     ("authzed.api.v1.WatchService", &[
         ("Watch", Read, Store, Obeys, &[Kind(Watch), Unsampled]),
@@ -148,7 +150,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ExperimentalReflectSchema", Read, Store, NoObjects, &[Version, Past]),
         ("ExperimentalComputablePermissions", Read, Store, NoObjects, &[Version, Past]),
         ("ExperimentalDependentRelations", Read, Store, NoObjects, &[Version, Past]),
-        ("ExperimentalDiffSchema", Read, Store, NoObjects, &[Past]),
+        ("ExperimentalDiffSchema", Read, Store, NoObjects, &[Past, Compiles]),
         ("ExperimentalCountRelationships", Read, Store, AllTypes, &[]),
         ("BulkImportRelationships", Write, Store, Obeys, &[Kind(Import), Await]),
         ("ExperimentalRegisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
@@ -194,16 +196,16 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ReadTrail", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
     ]),
     ("quorate.v1.SchemaPlanService", &[
-        ("PlanSchema", Schema, Store, AllTypes, &[ReadOnly]),
-        ("ValidateFiles", Read, Store, NoObjects, &[NoSchema, AnyState]),
+        ("PlanSchema", Schema, Store, AllTypes, &[ReadOnly, Compiles]),
+        ("ValidateFiles", Read, Store, NoObjects, &[NoSchema, AnyState, Compiles]),
     ]),
     ("quorate.v1.SchemaVersionService", &[
         ("ListSchemaVersions", Read, Store, NoObjects, &[AnyState]),
         ("ReadSchemaVersion", Read, Store, NoObjects, &[AnyState]),
         ("DiffSchemaVersions", Read, Store, NoObjects, &[]),
         ("GetRollout", Read, Store, NoObjects, &[AnyState]),
-        ("ReplaceSchema", Schema, Store, AllTypes, &[Await, Idempotency]),
-        ("KeepSchema", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
+        ("ReplaceSchema", Schema, Store, AllTypes, &[Await, Idempotency, Compiles]),
+        ("KeepSchema", Schema, Store, AllTypes, &[DecidesNothing, Idempotency, Compiles]),
         ("ReleaseSchema", Schema, Store, AllTypes, &[Await]),
         ("RetireSchema", Schema, Store, AllTypes, &[Await]),
         ("StartRollout", Schema, Store, AllTypes, &[Await]),

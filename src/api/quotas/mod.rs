@@ -32,10 +32,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::BoxFuture;
 
-use crate::methods::{CallKind, Method};
+use crate::methods::{CallKind, Method, Property};
 
 /// The largest piece of an answer that is not counted as unread. A call has few of them waiting.
 const FREE_ANSWER_BYTES: usize = 1 << 10;
+/// A compiled schema takes up to this multiple of the memory that is counted for its text.
+const COMPILED_FACTOR: usize = 20;
 
 /// The limits of a node for requests.
 #[derive(Debug, Clone, Copy)]
@@ -78,6 +80,8 @@ struct ReservedPermits {
     share: Mutex<MemoryShare>,
     decoded_memory: DecodedBudget,
     decoded_share: Mutex<Option<Claim>>,
+    /// The multiple of a message's count that the request claims. That makes the request wait, but never refuses it.
+    claim_factor: usize,
     unread_memory: Option<UnreadMemory>,
     unread: OnceLock<UnreadAnswer>,
 }
@@ -151,6 +155,7 @@ impl RequestMemory for RequestPermit {
 
     fn reserve(&self, bytes: usize) -> BoxFuture<(), Status> {
         let permits = Arc::clone(&self.0);
+        let bytes = bytes.saturating_mul(permits.claim_factor);
         Box::pin(async move {
             let claim =
                 permits.decoded_memory.reserve(permits.client.clone(), bytes, limits::REQUEST_MEMORY_WAIT).await?;
@@ -262,6 +267,7 @@ impl Quotas {
             share: Mutex::new(self.memory.share_of(client.clone())),
             decoded_memory: self.decoded_memory[usize::from(is_change)].clone(),
             decoded_share: Mutex::default(),
+            claim_factor: if method.is_some_and(|it| it.has(Property::Compiles)) { COMPILED_FACTOR } else { 1 },
             unread_memory: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
             unread: OnceLock::new(),
             client,
@@ -408,6 +414,24 @@ mod tests {
             writes.push(write);
         }
         decode(BULK).await.expect("reads have memory of their own");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_largest_schemas_are_compiled_one_at_a_time_and_ordinary_ones_together() {
+        let (quotas, holder) = (Quotas::default(), holder(RateLimits::default()));
+        let compile = async |path, bytes| {
+            let permit = begin(&quotas, &holder, path).expect("room");
+            permit.reserve(bytes).await.map(|()| permit)
+        };
+        for path in ["/authzed.api.v1.SchemaService/DiffSchema", "/authzed.api.v1.SchemaService/WriteSchema"] {
+            let largest = compile(path, 3 * limits::SCHEMA_BYTES).await.expect("alone, it fits");
+            compile(path, 3 * limits::SCHEMA_BYTES).await.expect_err("no room for a second");
+            drop(largest);
+            let mut ordinary = Vec::new();
+            for _ in 0..4 {
+                ordinary.push(compile(path, 300_000).await.expect("room"));
+            }
+        }
     }
 
     #[tokio::test]
