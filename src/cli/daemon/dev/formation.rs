@@ -14,7 +14,9 @@ use quorate_cli_common::wait_notes::WaitNotes;
 use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
-use quorate_wire::quorate::v1::{InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse};
+use quorate_wire::quorate::v1::{
+    InitRequest, JoinRequest, RemoveRequest, StatusRequest, StatusResponse, UpgradeRequest,
+};
 
 use super::layout::NodeLayout;
 
@@ -51,6 +53,9 @@ pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, directory: &Pat
     let settled: Vec<_> =
         (0..node_layouts.len()).filter(|at| !to_join.contains(at)).map(|at| &node_layouts[at]).collect();
     let leader = wait_for_leader(&settled, key, directory).await?;
+    if let ([only], [_, ..]) = (settled.as_slice(), to_join.as_slice()) {
+        raise_level(only, key).await?;
+    }
     let mut peers: Vec<_> = settled.iter().map(|node_layout| node_layout.peer.to_string()).collect();
     for at in to_join {
         if node_status[at].state() == State::Waiting {
@@ -107,6 +112,17 @@ async fn init_cluster(node_layout: &NodeLayout, key: &str) -> Result<(), Failure
         }
     };
     print_line(format_args!("Formed cluster {lineage} on node {}", node_layout.number))
+}
+
+/// Gives a cluster that is still being formed the newest feature level. After an interrupted `init`, its node raises the level
+/// only to the oldest that serves data.
+async fn raise_level(node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
+    let found = status(node_layout, key).await?;
+    if found.feature_level < found.highest_feature_level {
+        let node = connect(node_layout, key, CALL_TIMEOUT)?;
+        node.write(async |node| node.cluster().upgrade(UpgradeRequest { to: 0 }).await).await?;
+    }
+    Ok(())
 }
 
 /// Removes the old id of a node that lost its data, for example because its directory was deleted. The node can join only
