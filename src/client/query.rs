@@ -27,13 +27,29 @@ impl Context {
     /// # Errors
     /// [`ErrorKind::InvalidInput`], if lists and objects are nested more than 32 levels deep.
     pub fn new(values: impl IntoIterator<Item = (impl Into<String>, impl Into<Value>)>) -> Result<Self, Error> {
-        let values = values.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let values = values.into_iter().map(|(name, value)| (name.into(), marked_exact(value.into(), 0))).collect();
         CaveatContext::from_map(values).map(Self).map_err(|error| Error::new(ErrorKind::InvalidInput, error))
     }
 
     /// The parameters with their values, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.0.iter()
+    }
+}
+
+/// Spells the integers ±2⁵³ as strings, as longer ones travel: a node refuses those numbers, since 2⁵³ + 1 rounds to them.
+fn marked_exact(value: Value, depth: usize) -> Value {
+    match value {
+        Value::Number(number) if number.as_i64().is_some_and(|integer| integer.unsigned_abs() == 1 << 53) => {
+            Value::String(format!("{number}."))
+        }
+        // Such a context is refused anyway.
+        _ if depth > CaveatContext::MAX_DEPTH => value,
+        Value::Array(elements) => elements.into_iter().map(|element| marked_exact(element, depth + 1)).collect(),
+        Value::Object(fields) => {
+            fields.into_iter().map(|(name, field)| (name, marked_exact(field, depth + 1))).collect()
+        }
+        other => other,
     }
 }
 

@@ -54,7 +54,7 @@ async fn mistakes_are_answered_with_the_right_command_and_never_with_a_decision(
     desk.done("k", "permission check page:p viewer user:ann").await;
     for (line, code, expected) in [
         ("permission check user:ann viewer page:p", 1, "quorate permission check page:p viewer user:ann"),
-        ("permission check page:p user:ann viewer", 2, "quorate permission check page:p viewer user:ann"),
+        ("permission check page:p user:ann viewer", 2, "did you mean the arguments `page:p viewer user:ann`"),
         ("permission check page:p veiwer user:ann", 1, "did you mean `viewer`? `quorate schema read` shows"),
         ("permission check page:p delete user:ann", 1, "hint: `quorate schema read` shows"),
         ("permission check pgae:p viewer user:ann", 1, "did you mean `page`?"),
