@@ -249,6 +249,16 @@ async fn the_trail_records_restores_and_recoveries_and_keeps_the_lost_changes() 
     cluster.nodes[0].kill();
     offline(&["recover", "--abandon-cluster", &lineage], &data).await;
     cluster.nodes[0].start().await;
+    // That change is a line too, and must not come after the first copy of the trail.
+    eventually("the recovered node has stored its address", SETTLE_LIMIT, async || {
+        let members = cluster.status(0).await.members;
+        if members.iter().any(|member| member.peer_address == cluster.nodes[0].peer_address) {
+            Ok(())
+        } else {
+            Err(members)
+        }
+    })
+    .await;
     grant(&cluster, "last").await;
     let old = whole(&cluster.nodes[0]).await;
     assert_eq!(story(&old), ["kept", "lost", "restore", "first", "restore", "second", "recover", "last"]);
