@@ -15,6 +15,7 @@ pub mod id_spelling;
 pub mod idempotency_key;
 pub mod input_file;
 pub mod interrupt;
+pub mod max_silence;
 pub mod output;
 pub mod past;
 pub mod shutdown;
