@@ -24,6 +24,7 @@ const SERVICES: &[&str] = &[
     "quorate/v1/consistency.proto",
     "quorate/v1/edge.proto",
     "quorate/v1/filter.proto",
+    "quorate/v1/job.proto",
     "quorate/v1/key.proto",
     "quorate/v1/history.proto",
     "quorate/v1/object.proto",

@@ -331,6 +331,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             confirmed,
             cursor: cursor.clone(),
             incomplete,
+            job_continues: false,
         };
         match self.cluster.sweep(request).await?.result {
             Some(sweep_response::Result::Swept(swept)) => {

@@ -46,6 +46,22 @@ pub const READ_LIMIT: usize = 1000;
 pub const IMPORT_ENTRY_TUPLES: usize = 20_000;
 /// See [`IMPORT_ENTRY_TUPLES`].
 pub const IMPORT_ENTRY_BYTES: usize = 3 << 20;
+/// Unfinished jobs of one store, beside those of its sources.
+pub const JOBS_PER_STORE: usize = 64;
+/// A job that no source owns is discarded after this long without a call.
+pub const JOB_IDLE_MS: u64 = 5 * 60_000;
+/// How long the outcome of such a job is known.
+pub const JOB_OUTCOME_MS: u64 = 10 * 60_000;
+
+/// Most changes in one log entry of a job: [`IMPORT_ENTRY_TUPLES`]. Builds with debug assertions take a lower number from
+/// `QUORATE_JOB_ENTRY_CHANGES`, so that a test's small jobs take many entries; release builds ignore the variable.
+pub fn job_entry_changes() -> usize {
+    static OF_TEST: std::sync::LazyLock<Option<usize>> =
+        std::sync::LazyLock::new(|| std::env::var("QUORATE_JOB_ENTRY_CHANGES").ok()?.parse().ok());
+    let lower = if cfg!(debug_assertions) { *OF_TEST } else { None };
+    lower.map_or(IMPORT_ENTRY_TUPLES, |changes| changes.clamp(1, IMPORT_ENTRY_TUPLES))
+}
+
 /// Imports that one node works on at the same time; each holds one entry in memory.
 pub const CONCURRENT_IMPORTS: usize = 16;
 /// Largest `optional_limit` of an export, and tuples in one of its pages where it gives none.

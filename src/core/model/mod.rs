@@ -12,6 +12,7 @@ mod filter;
 mod filter_index;
 mod id_escaping;
 mod ids;
+mod job_gate;
 mod key_binding;
 mod language;
 pub mod limits;
@@ -45,6 +46,7 @@ pub use id_escaping::{
     unescaped_object,
 };
 pub use ids::{Lineage, NodeId, NodeIdentity};
+pub use job_gate::JobGate;
 pub use key_binding::KeyBinding;
 pub use language::Language;
 pub use locality::Locality;

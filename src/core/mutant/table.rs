@@ -177,6 +177,18 @@ mutants! {
         SilenceIgnoresOtherTypes,
         /// An edge does not enforce a maximum silence.
         EdgeIgnoresSilence,
+        /// A job's deletions are written with its grants.
+        JobDeletesLast,
+        /// A job's restrictions are cut anywhere, as if between subjects.
+        JobSplitsSubjects,
+        /// A job's grants are written with its deletions.
+        JobGrantsFirst,
+        /// A job's restrictions fail no query, however they are cut.
+        JobWithoutGate,
+        /// Edges and outputs are not told of a job's gate.
+        FeedOmitsGate,
+        /// A job writes a relationship that a client has deleted since it was staged.
+        JobUndoesRevocations,
         /// A replication stream that hangs counts as current.
         ProbeNeedsNoStream,
         /// The health of a source ignores the check of the catalog.

@@ -17,6 +17,7 @@ mod error;
 mod fuzz;
 mod implication;
 mod ir;
+mod job_order;
 pub mod openfga;
 mod reflect;
 mod silent_sources;
@@ -39,6 +40,7 @@ pub use ir::{
     AllowedSubject, ArrowKind, Definition, DefinitionLayout, ExclusionCycle, InvalidTuples, Member, Permission,
     Relation, Rewrite, Schema, SchemaLayout, TypeRestriction, WildcardSubjects,
 };
+pub use job_order::{JobOrder, NetChange, Pass};
 pub use reflect::{
     CaveatShape, DefinitionShape, ParameterShape, PermissionShape, Reflection, ReflectionFilter, RelationShape, reflect,
 };

@@ -1,13 +1,19 @@
 //! Refuses queries that depend on a *silent source*: a database or topic that a connector reads, and that was not known
 //! to be current for longer than its limit (the *maximum silence*). Nodes and edges both use this module.
+//! The [gate of a job](JobGate) refuses queries in the same way.
 //!
 //! The schema alone says whether a query depends on a source: the missing changes could lead an evaluation anywhere.
 
 use std::time::Duration;
 
 use super::{Question, Schema, stored_for_known};
-use crate::model::{Error, ErrorCode, RelationName, Revision, SilenceLimit, TimestampMs, TypeName, TypeRelation};
+use crate::model::{
+    Error, ErrorCode, JobGate, RelationName, Revision, SilenceLimit, TimestampMs, TypeName, TypeRelation,
+};
 use crate::mutant::Mutant;
+
+/// The detail of an error that names a job.
+const JOB: &str = "job";
 
 /// The sources that one answer must not depend on. Almost always empty, and then free.
 #[derive(Debug, Clone, Default)]
@@ -18,6 +24,17 @@ impl SilentSources {
     /// silence may lack the revocations of all that time.
     pub fn among(limits: &[SilenceLimit], revision: Revision, now: TimestampMs) -> Self {
         Self(limits.iter().filter(|limit| limit.is_exceeded(now) || revision < limit.resumed_at).cloned().collect())
+    }
+
+    /// Adds the gates that cover the state at `revision`.
+    pub fn with_gates(mut self, gates: &[JobGate], revision: Revision) -> Self {
+        self.0.extend(gates.iter().filter(|gate| gate.covers(revision)).map(JobGate::as_limit));
+        self
+    }
+
+    /// Whether [`Self::refuse`] has given this error because of a gate.
+    pub fn is_of_gate(error: &Error) -> bool {
+        error.details.iter().any(|(name, _)| *name == JOB)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -36,6 +53,13 @@ impl SilentSources {
         }
         let is_read = |owned: &TypeRelation| read.contains(&(owned.object_type.clone(), owned.relation.clone()));
         let Some(limit) = self.0.iter().find(|limit| limit.relations.iter().any(is_read)) else { return Ok(()) };
+        if limit.is_gate() {
+            let message = format!(
+                "{object_type}#{permission} depends on a large job, of whose restrictions this state has only a part; ask \
+                 again in a few seconds, or about another state"
+            );
+            return Err(Error::new(ErrorCode::Unavailable, message).with(JOB, &limit.source));
+        }
         let message = format!(
             "{object_type}#{permission} depends on the source {}, which has exceeded its maximum silence of {:?}: revocations \
              may be missing; see `quorate connect sources list`",

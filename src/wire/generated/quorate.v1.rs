@@ -2959,6 +2959,732 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Job {
+    /// The index of the log entry that began the job.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(enumeration = "JobPhase", tag = "2")]
+    pub phase: i32,
+    /// The source whose rows the job changes; empty for a job of BeginJob.
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+    /// Net changes that are not published yet.
+    #[prost(uint64, tag = "4")]
+    pub staged_changes: u64,
+    /// Changes that are written, including early revocations.
+    #[prost(uint64, tag = "5")]
+    pub published_changes: u64,
+    /// Whether queries that depend on the job fail now.
+    #[prost(bool, tag = "6")]
+    pub fails_queries: bool,
+    /// Once the job is published: the first state with all of it.
+    #[prost(string, tag = "7")]
+    pub zookie: ::prost::alloc::string::String,
+    /// A state with nothing of the job.
+    #[prost(string, tag = "8")]
+    pub zookie_before: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "9")]
+    pub began_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginJobRequest {
+    /// The transaction metadata that watchers get with the job's writes: a JSON object, or empty.
+    #[prost(string, tag = "1")]
+    pub metadata_json: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginJobResponse {
+    #[prost(message, optional, tag = "1")]
+    pub job: ::core::option::Option<Job>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StageChangesRequest {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    /// 0 in the first call, and one more after each call that succeeded. A call with an earlier number has no effect.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// At most 20000, with about 3 MiB; each relationship once. They are validated like those of a write, and replace the job's
+    /// earlier changes of the same relationships. CREATE fails if the relationship is stored or staged.
+    #[prost(message, repeated, tag = "3")]
+    pub updates: ::prost::alloc::vec::Vec<
+        super::super::authzed::api::v1::RelationshipUpdate,
+    >,
+    /// Write at once what can only take access away: deletions in relations that never restrict, and new bans of single subjects.
+    #[prost(bool, tag = "4")]
+    pub revoke_early: bool,
+    /// End the job. The call waits up to 2 seconds for the publication.
+    #[prost(bool, tag = "5")]
+    pub ends: bool,
+    /// For a store with OpenFGA's models: when each relationship was written in another system, in the order of `updates`. Empty
+    /// for now; a time of 0 means now.
+    #[prost(message, repeated, tag = "6")]
+    pub written_at: ::prost::alloc::vec::Vec<::prost_types::Timestamp>,
+    /// For a store with OpenFGA's models: accept relationships that the latest model does not.
+    #[prost(bool, tag = "7")]
+    pub any_model: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StageChangesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub job: ::core::option::Option<Job>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForJobRequest {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForJobResponse {
+    #[prost(message, optional, tag = "1")]
+    pub job: ::core::option::Option<Job>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonJobRequest {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonJobResponse {
+    #[prost(message, optional, tag = "1")]
+    pub job: ::core::option::Option<Job>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListJobsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListJobsResponse {
+    /// The oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub jobs: ::prost::alloc::vec::Vec<Job>,
+    /// All gates that history still has, the oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub gates: ::prost::alloc::vec::Vec<JobGate>,
+}
+/// The states in which a job had written some of its restrictions, but not all. Queries that depend on the relations fail in
+/// these states. Each write of a job within a gate has `"quorate_gated": true` in its transaction metadata.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobGate {
+    /// The first such state.
+    #[prost(uint64, tag = "1")]
+    pub from_index: u64,
+    /// The first state after them; 0 while the gate lasts.
+    #[prost(uint64, tag = "2")]
+    pub until_index: u64,
+    /// Such as `document#banned`.
+    #[prost(string, repeated, tag = "3")]
+    pub relations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JobPhase {
+    Unspecified = 0,
+    /// More changes may follow.
+    Staging = 1,
+    /// The job has ended. The leader publishes it, with or without its client.
+    Publishing = 2,
+    Published = 3,
+    /// The job was abandoned, and its staged changes are dropped.
+    Discarded = 4,
+}
+impl JobPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOB_PHASE_UNSPECIFIED",
+            Self::Staging => "JOB_PHASE_STAGING",
+            Self::Publishing => "JOB_PHASE_PUBLISHING",
+            Self::Published => "JOB_PHASE_PUBLISHED",
+            Self::Discarded => "JOB_PHASE_DISCARDED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOB_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOB_PHASE_STAGING" => Some(Self::Staging),
+            "JOB_PHASE_PUBLISHING" => Some(Self::Publishing),
+            "JOB_PHASE_PUBLISHED" => Some(Self::Published),
+            "JOB_PHASE_DISCARDED" => Some(Self::Discarded),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod job_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct JobServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl JobServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> JobServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> JobServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            JobServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Begins a job. The caller's key, reason and operation are recorded with all its writes.
+        pub async fn begin_job(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BeginJobRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginJobResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.JobService/BeginJob",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.JobService", "BeginJob"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. A write or deletion that names a
+        /// staged relationship drops its staged change, so the job undoes no revocation.
+        pub async fn stage_changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StageChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StageChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.JobService/StageChanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.JobService", "StageChanges"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// Returns once the job is published or discarded, or else after 2 seconds. A finished job is known for 10 minutes.
+        pub async fn wait_for_job(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForJobRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForJobResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.JobService/WaitForJob",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.JobService", "WaitForJob"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// Discards a job that has not ended. Has no effect on a job that has.
+        pub async fn abandon_job(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbandonJobRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbandonJobResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.JobService/AbandonJob",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.JobService", "AbandonJob"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// Lists the store's unfinished jobs, and the states in which jobs made queries fail.
+        pub async fn list_jobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.JobService/ListJobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.JobService", "ListJobs"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod job_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with JobServiceServer.
+    
+    pub trait JobService: std::marker::Send + std::marker::Sync + 'static {
+        /// Begins a job. The caller's key, reason and operation are recorded with all its writes.
+        fn begin_job(
+            &self,
+            request: tonic::Request<super::BeginJobRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::BeginJobResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Stages changes, and may end the job. A job without a call for 5 minutes is discarded. A write or deletion that names a
+        /// staged relationship drops its staged change, so the job undoes no revocation.
+        fn stage_changes(
+            &self,
+            request: tonic::Request<super::StageChangesRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::StageChangesResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Returns once the job is published or discarded, or else after 2 seconds. A finished job is known for 10 minutes.
+        fn wait_for_job(
+            &self,
+            request: tonic::Request<super::WaitForJobRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::WaitForJobResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Discards a job that has not ended. Has no effect on a job that has.
+        fn abandon_job(
+            &self,
+            request: tonic::Request<super::AbandonJobRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::AbandonJobResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Lists the store's unfinished jobs, and the states in which jobs made queries fail.
+        fn list_jobs(
+            &self,
+            request: tonic::Request<super::ListJobsRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::ListJobsResponse>,
+            tonic::Status,
+        >> + Send;
+    }
+    #[derive(Debug)]
+    pub struct JobServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> JobServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for JobServiceServer<T>
+    where
+        T: JobService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quorate.v1.JobService/BeginJob" => {
+                    #[allow(non_camel_case_types)]
+                    struct BeginJobSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::BeginJobRequest>
+                    for BeginJobSvc<T> {
+                        type Response = super::BeginJobResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BeginJobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::begin_job(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BeginJobSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.JobService/StageChanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct StageChangesSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::StageChangesRequest>
+                    for StageChangesSvc<T> {
+                        type Response = super::StageChangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StageChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::stage_changes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StageChangesSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.JobService/WaitForJob" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForJobSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::WaitForJobRequest>
+                    for WaitForJobSvc<T> {
+                        type Response = super::WaitForJobResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForJobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::wait_for_job(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForJobSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.JobService/AbandonJob" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbandonJobSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::AbandonJobRequest>
+                    for AbandonJobSvc<T> {
+                        type Response = super::AbandonJobResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbandonJobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::abandon_job(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbandonJobSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.JobService/ListJobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListJobsSvc<T: JobService>(pub Arc<T>);
+                    impl<
+                        T: JobService,
+                    > tonic::server::UnaryService<super::ListJobsRequest>
+                    for ListJobsSvc<T> {
+                        type Response = super::ListJobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListJobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as JobService>::list_jobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListJobsSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for JobServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quorate.v1.JobService";
+    impl<T> tonic::server::NamedService for JobServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A relation of an object type, such as `folder` and `parent`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceRelation {
@@ -3092,6 +3818,9 @@ pub struct Source {
     /// Whether that time has passed.
     #[prost(bool, tag = "21")]
     pub unavailable: bool,
+    /// The source's job, while it is being staged or published.
+    #[prost(message, optional, tag = "22")]
+    pub job: ::core::option::Option<Job>,
 }
 /// The result of comparing a source with the cluster, for operators and alerts. A connector reports it in the field `findings`
 /// of its position, if the position is a JSON object:
@@ -3220,6 +3949,12 @@ pub struct SourceOpened {
     /// listed both grants and restricts.
     #[prost(message, repeated, tag = "6")]
     pub effects: ::prost::alloc::vec::Vec<RelationEffect>,
+    /// Whether the cluster obeys `JobMark`.
+    #[prost(bool, tag = "7")]
+    pub stages_jobs: bool,
+    /// A job that an earlier holder has left, while it is being staged or published.
+    #[prost(message, optional, tag = "8")]
+    pub job: ::core::option::Option<Job>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelationEffect {
@@ -3402,6 +4137,9 @@ pub struct IngestRequest {
     /// while a reconcile is due or running.
     #[prost(uint64, tag = "10")]
     pub current_at_ms: u64,
+    /// While a job is open, `complete_to` does not count yet, and `current_at_ms` is ignored.
+    #[prost(enumeration = "JobMark", tag = "11")]
+    pub job: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngestResponse {
@@ -3443,6 +4181,13 @@ pub struct IngestStored {
     /// The cluster's time in milliseconds since 1970, if the source has a maximum silence; otherwise 0. See `current_at_ms`.
     #[prost(uint64, tag = "5")]
     pub cluster_time_ms: u64,
+    /// The source's job, while it is being staged or published: `zookie` then lacks changes. To wait for the publication, repeat a
+    /// call without changes, with JOB_MARK_ENDS.
+    #[prost(message, optional, tag = "6")]
+    pub job: ::core::option::Option<Job>,
+    /// Whether the cluster obeys `JobMark`.
+    #[prost(bool, tag = "7")]
+    pub stages_jobs: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngestElsewhere {
@@ -3451,7 +4196,8 @@ pub struct IngestElsewhere {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngestPause {
-    /// Which limit is reached: `parked`, `dead` or `tombstones`.
+    /// Which limit is reached: `parked`, `dead` or `tombstones`. Or `publishing`: the source's job is still being published, so
+    /// repeat the request at once, without an alert.
     #[prost(string, tag = "1")]
     pub what: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
@@ -3522,6 +4268,10 @@ pub struct SweepRequest {
     /// the source owned the relation, requires a confirmation.
     #[prost(message, repeated, tag = "8")]
     pub incomplete: ::prost::alloc::vec::Vec<SourceRelation>,
+    /// A sweep is part of a job, as with JOB_MARK_RELOADS, and is done once that job is published. With this field, the job stays
+    /// open instead.
+    #[prost(bool, tag = "9")]
+    pub job_continues: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SweepResponse {
@@ -3740,6 +4490,50 @@ impl ReconcilePhase {
             "RECONCILE_PHASE_DUE" => Some(Self::Due),
             "RECONCILE_PHASE_SENDING" => Some(Self::Sending),
             "RECONCILE_PHASE_SWEEPING" => Some(Self::Sweeping),
+            _ => None,
+        }
+    }
+}
+/// The place of a call in a job: changes that belong together, but take several calls. The rows and the position of each call are
+/// stored at once, and their relationships are staged until the job ends. A job outlasts its connector, and BeginReconcile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JobMark {
+    /// If no job is open, the changes are written at once. Otherwise they end the job; a call without changes leaves the job open.
+    Unspecified = 0,
+    /// More follows. For the parts of a transaction.
+    Continues = 1,
+    /// More follows, but new bans of single subjects are written at once. So are a row's deletions in relations that never
+    /// restrict, if that row adds nothing. For loads and repairs.
+    Reloads = 2,
+    /// More follows, but each change that can only take access away is written at once. For later changes, while the job waits
+    /// for ConfirmSweep.
+    Beside = 3,
+    /// Ends the open job, also without changes. The call waits up to 2 seconds for the publication.
+    Ends = 4,
+}
+impl JobMark {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOB_MARK_UNSPECIFIED",
+            Self::Continues => "JOB_MARK_CONTINUES",
+            Self::Reloads => "JOB_MARK_RELOADS",
+            Self::Beside => "JOB_MARK_BESIDE",
+            Self::Ends => "JOB_MARK_ENDS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOB_MARK_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOB_MARK_CONTINUES" => Some(Self::Continues),
+            "JOB_MARK_RELOADS" => Some(Self::Reloads),
+            "JOB_MARK_BESIDE" => Some(Self::Beside),
+            "JOB_MARK_ENDS" => Some(Self::Ends),
             _ => None,
         }
     }
@@ -5837,7 +6631,8 @@ pub struct PointFloors {
     pub substitute_floors: u32,
 }
 /// A point must not answer a query that can depend on one of the relations, once `max_silence_ms` have passed since
-/// `counted_from_ms` by the cluster's time, nor from a state before the index `resumed_at`.
+/// `counted_from_ms` by the cluster's time, nor from a state before the index `resumed_at`. The gate of a job (see
+/// `JobGate`) comes as such a limit: `max_silence_ms` is 0 while the gate lasts, and the highest number afterwards.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PointSilenceLimit {
     #[prost(string, tag = "1")]

@@ -73,6 +73,8 @@ pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
             reasons: from_reasons(&reasons),
             counts: Some(from_counts(counts)),
             effects: effects.into_iter().map(from_effect).collect(),
+            stages_jobs: false,
+            job: None,
         }),
         OpenResult::HeldBy { holder, lapses_in } => {
             let lapses_in_ms = millis(lapses_in);
@@ -163,6 +165,7 @@ pub(super) fn from_source(source: ListedSource) -> wire::Source {
         max_silence_ms: silence_limit.as_ref().map_or(0, |limit| limit.max_silence_ms),
         unavailable_at: silence_limit.map(|limit| from_timestamp(limit.deadline())),
         unavailable: is_unavailable,
+        job: None,
     }
 }
 
@@ -307,7 +310,15 @@ pub(super) fn from_ingested(ingested: IngestResult, cluster_time: Option<Timesta
         IngestResult::Stored { zookie, repeated, outdated, counts } => {
             let counts = Some(from_counts(counts));
             let cluster_time_ms = cluster_time.map_or(0, |time| time.0);
-            Answer::Stored(wire::IngestStored { zookie: zookie.encode(), repeated, outdated, counts, cluster_time_ms })
+            Answer::Stored(wire::IngestStored {
+                zookie: zookie.encode(),
+                repeated,
+                outdated,
+                counts,
+                cluster_time_ms,
+                job: None,
+                stages_jobs: false,
+            })
         }
         IngestResult::Elsewhere(position) => Answer::Elsewhere(wire::IngestElsewhere { position }),
         IngestResult::Lost(session) => Answer::Lost(from_session(session)),
@@ -340,7 +351,7 @@ fn from_full(what: SourceBound, limit: u64) -> wire::IngestPause {
 }
 
 pub(super) fn to_sweep(source: SourceName, request: wire::SweepRequest) -> SweepRequest {
-    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor, incomplete } = request;
+    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor, incomplete, .. } = request;
     SweepRequest { source, session: to_session(epoch, holder), version, share, confirmed, cursor, incomplete }
 }
 
