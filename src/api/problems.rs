@@ -38,7 +38,7 @@ pub enum ProblemKind {
     TwoClusters,
     /// No majority of the voters answers.
     NoMajority,
-    /// The loss of one more voter would stop writes.
+    /// The loss of one more voter, or of any of the voters' regions, would stop writes.
     NoReserve,
     NoLeader,
     /// The leader reaches no majority.
@@ -205,7 +205,7 @@ pub fn find_problems(
     let voters = rows.iter().filter(|row| row.member.voter).count();
     let takes_part = |row: &Row<'_>| row.node_status.is_some_and(|node_status| node_status.state() != State::Fenced);
     let answering = rows.iter().filter(|row| row.member.voter && takes_part(row)).count();
-    found.extend(voter_problem(voters, answering));
+    found.extend(voter_problem(voters, answering).or_else(|| region_problem(&asked.members)));
     let has_leader = rows.iter().any(|row| row.member.node_id == asked.leader_id && takes_part(row));
     if !has_leader {
         let why = match asked.leader_id {
@@ -314,6 +314,21 @@ fn voter_problem(voters: usize, answering: usize) -> Option<Problem> {
         _ => &format!("{answering} of {voters} voters answer: the loss of one more stops writes"),
     };
     Some(ProblemKind::NoReserve.about_cluster(message))
+}
+
+/// Voters in several regions that survive the loss of none of them: two regions with half of the voters each.
+fn region_problem(members: &[Member]) -> Option<Problem> {
+    let mut regions = BTreeMap::<&str, usize>::new();
+    for voter in members.iter().filter(|member| member.voter) {
+        *regions.entry(&voter.region).or_default() += 1;
+    }
+    let [(first, here), (second, there)] = Vec::from_iter(regions)[..] else { return None };
+    (here == there && !first.is_empty()).then(|| {
+        ProblemKind::NoReserve.about_cluster(format!(
+            "the regions {first} and {second} have {here} voters each, so the loss of either region stops writes: add a \
+             voter in a third region, or make the voters of one region learners"
+        ))
+    })
 }
 
 /// The problem of one member. Unless the cluster `commits`, the state of every node becomes old.
@@ -431,6 +446,36 @@ mod tests {
         let asked = StatusResponse { members: members.collect(), ..node_status(1, State::Follower) };
         let reports = (1..).zip(each).map(|(node_id, status)| MemberReport { node_id, status, failure: String::new() });
         find_problems(&asked, &reports.collect::<Vec<_>>(), Observer::Client, confirmed_leader)
+    }
+
+    #[test]
+    fn voters_that_survive_the_loss_of_none_of_their_regions_are_a_problem() {
+        // A letter is the region of a voter, a capital that of a learner, and a dash is no region.
+        for (layout, is_problem) in [
+            ("nnnsss", true),
+            ("nnssW", true),
+            ("nnnSSS", false),
+            ("nnnss", false),
+            ("nnnsssw", false),
+            ("nn--", false),
+        ] {
+            let member = |(node_id, region): (u64, char)| Member {
+                node_id,
+                voter: !region.is_uppercase(),
+                region: region.to_lowercase().filter(|it| *it != '-').collect(),
+                ..Member::default()
+            };
+            let members: Vec<Member> = (1..).zip(layout.chars()).map(member).collect();
+            let report = |member: &Member| MemberReport {
+                node_id: member.node_id,
+                status: Some(node_status(member.node_id, State::Follower)),
+                failure: String::new(),
+            };
+            let reports: Vec<MemberReport> = members.iter().map(report).collect();
+            let asked = StatusResponse { members, ..node_status(1, State::Follower) };
+            let found = find_problems(&asked, &reports, Observer::Client, None);
+            assert_eq!(found.iter().any(|it| it.code == NoReserve.code()), is_problem, "{layout}: {found:?}");
+        }
     }
 
     #[test]
