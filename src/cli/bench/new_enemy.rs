@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use futures::future::select_all;
+use futures::future::{join_all, select_all};
 use parking_lot::Mutex;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{AWAIT_TIMEOUT, Connection, ConnectionArgs, DEFAULT_TIMEOUT};
@@ -18,7 +18,7 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{Output, note, table};
 use quorate_wire::authzed::v1::WriteSchemaRequest;
 use quorate_wire::metadata;
-use quorate_wire::quorate::v1::{CreateStoreRequest, DeleteStoreRequest};
+use quorate_wire::quorate::v1::{CreateStoreRequest, DeleteStoreRequest, Member, StatusRequest};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
@@ -227,8 +227,25 @@ impl Search {
         Some(Err(StaleAllow { guarantee, steps }))
     }
 
+    /// The members that none of the endpoints is known to be. An endpoint may be a proxy, so each is asked for its id.
+    async fn other_members(&self) -> Vec<Member> {
+        let nodes = || self.servers.iter().filter(|server| !server.is_edge);
+        let asked = nodes()
+            .map(|server| server.client.connection.read(async |node| node.cluster().status(StatusRequest {}).await));
+        let statuses: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let Some(newest) = statuses.iter().max_by_key(|status| status.applied_index) else {
+            note("warning: no endpoint has listed the members, so there may be some that are not tested");
+            return Vec::new();
+        };
+        let is_given = |member: &Member| {
+            statuses.iter().any(|status| status.node_id == member.node_id)
+                || nodes().any(|server| server.name.rsplit("://").next() == Some(member.client_address.as_str()))
+        };
+        newest.members.iter().filter(|member| !is_given(member)).cloned().collect()
+    }
+
     /// Prints the counts and the evidence, and warns of what was not tested.
-    fn report(&self, violation: Option<&StaleAllow>, as_json: bool) -> Result<(), Failure> {
+    fn report(&self, violation: Option<&StaleAllow>, others: &[Member], as_json: bool) -> Result<(), Failure> {
         let names = Guarantee::ALL.map(Guarantee::name);
         let headings = names.map(str::to_uppercase);
         let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
@@ -249,10 +266,20 @@ impl Search {
             }
             last_error.iter().for_each(|error| note(format_args!("the last error of {name}: {error}")));
         }
+        for Member { node_id, client_address, region, .. } in others {
+            let region = if region.is_empty() { String::new() } else { format!(" in the region {region}") };
+            note(format_args!(
+                "warning: node {node_id} at {client_address}{region} is not in --endpoint, so it was not tested"
+            ));
+        }
         let mut output = Output::new();
         if as_json {
             let stale_allow = violation.map(|it| json!({ "guarantee": it.guarantee.name(), "evidence": it.steps }));
-            output.json(&json!({ "workload": "new-enemy", "endpoints": endpoints, "stale_allow": stale_allow }))?;
+            let others: Vec<Value> =
+                others.iter().map(|it| json!({ "node_id": it.node_id, "client_address": it.client_address })).collect();
+            output.json(&json!({
+                "workload": "new-enemy", "endpoints": endpoints, "untested_members": others, "stale_allow": stale_allow,
+            }))?;
         } else {
             output.line("checks after a revocation that were rightly denied, and calls that failed:")?;
             output.table(&rows)?;
@@ -284,8 +311,11 @@ impl Search {
                 failure.hint("see its last error; all endpoints must belong to one cluster, and accept the key")
             );
         }
-        if self.servers.iter().all(|server| server.counts.lock().denied.is_empty()) {
-            return Err(Failure::new("no check was answered, so nothing was tested"));
+        let untested = self.servers.iter().filter(|server| server.counts.lock().denied.is_empty());
+        let untested: Vec<&str> = untested.map(|server| server.name.as_str()).collect();
+        if !untested.is_empty() {
+            let failure = Failure::new(format!("not tested, since no check was answered: {}", untested.join(", ")));
+            return Err(failure.because("UNTESTED").hint("end each fault before the test ends, or raise --seconds"));
         }
         Ok(Exit::Done)
     }
@@ -335,7 +365,9 @@ async fn search(
     interrupt: &mut Interrupt,
 ) -> Result<Exit, Failure> {
     let search = Search::new(args, store)?;
+    let mut others = Vec::new();
     let running = async {
+        others = search.other_members().await;
         let request = WriteSchemaRequest { schema: MODEL.to_owned() };
         cluster.in_store(store).write(async |node| node.schema().write_schema(request.clone()).await).await?;
         search.wait_for_edges(&store_name(&args.connection)).await?;
@@ -350,7 +382,7 @@ async fn search(
         Ok::<_, Failure>(found.ok().map(|(violation, ..)| violation))
     };
     let ended = interrupt.unless_interrupted(running).await.transpose()?;
-    search.report(ended.as_ref().and_then(Option::as_ref), args.connection.json)?;
+    search.report(ended.as_ref().and_then(Option::as_ref), &others, args.connection.json)?;
     match ended {
         Some(violation) => search.verdict(violation),
         None => {

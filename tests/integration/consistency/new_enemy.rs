@@ -123,6 +123,24 @@ async fn frozen_and_killed_nodes_raise_no_alarm_and_ctrl_c_removes_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_endpoint_fails_the_test_and_a_member_that_is_left_out_is_named() {
+    let mut cluster = Cluster::form(3).await;
+    let leader = cluster.leader().await;
+    let others = cluster.others(&[leader]);
+    let (silent, left_out) = (others[0], others[1]);
+    let left_out_id = cluster.status(left_out).await.node_id;
+    cluster.nodes[silent].kill();
+    let silent = &cluster.nodes[silent].client_address;
+    let endpoints = format!("{},{silent}", cluster.nodes[leader].client_address);
+    let mut command = binary();
+    command.args(["bench", "--workload", "new-enemy", "--json", "--seconds=2", "--key", KEY, "--endpoint", &endpoints]);
+    let ran = run_command(command, LIMIT).await;
+    assert!(ran.code == Some(1) && ran.err.contains("UNTESTED") && ran.err.contains(silent), "{ran:?}");
+    let untested = &ran.json()["untested_members"];
+    assert!(untested[0]["node_id"] == left_out_id && untested[1].is_null(), "{untested}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_users_and_stores_are_left_out_and_an_endpoint_that_only_refuses_fails_the_test() {
     let cluster = Cluster::form(1).await;
     let other = Cluster::form_beside(&cluster, 1).await;
