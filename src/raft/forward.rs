@@ -283,6 +283,7 @@ fn failed(error: &CallError) -> Attempt {
         | CallError::NobodyListens { .. }
         | CallError::Refused { .. }
         | CallError::NotUnderstood { .. }
+        | CallError::Abandoned { .. }
         | CallError::AddressTaken { .. } => Attempt::Rejected(Rejection::NotLeader { leader: None }),
     }
 }

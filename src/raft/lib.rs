@@ -82,7 +82,7 @@ pub use enforcement::{
     AwaitedRevisions, Enforcement, EnforcementPoints, PointConnection, PointSlots, PointState, RenewalResult,
     ReplicaAge, SharedDeliveryState,
 };
-pub use fencing::{Fence, Fencing};
+pub use fencing::{Abandonment, Fence, Fencing};
 pub use handover::{Handover, HandoverReason};
 pub use history_retention::{HistoryAges, HistoryOptions};
 pub use in_memory_log::InMemoryLog;
@@ -102,7 +102,7 @@ pub use read_index::ReadIndex;
 pub use read_leases::{HolderProgress, HolderStatus, LocalReadStatus, ReadLeases};
 pub use recovery::{
     BackupFiles, BackupInfo, BackupOverview, BackupState, HistoryPosition, LogExport, LogPiece, LogRead, LostMember,
-    PreviousCluster, Replay, RestoreError, RestorePoint, SurvivalReport, Survivor, SurvivorError, TimeGap,
+    OldCluster, PreviousCluster, Replay, RestoreError, RestorePoint, SurvivalReport, Survivor, SurvivorError, TimeGap,
     inspect_backup, previous_clusters,
 };
 pub use replica::Replica;

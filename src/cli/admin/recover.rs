@@ -8,7 +8,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::{note, print_line};
 use quorate_core::model::Lineage;
-use quorate_raft::SurvivalReport;
+use quorate_raft::{OldCluster, SurvivalReport};
 use quorate_state_machine::InitialAccess;
 use serde_json::{Value, json};
 
@@ -16,9 +16,10 @@ const EXAMPLES: &str = "\
 Examples:
   quorate recover --data-dir /var/lib/quorate            only shows the data; changes nothing
   quorate recover --data-dir /var/lib/quorate --abandon-cluster 8c814030c2050771
+  quorate recover --data-dir /var/lib/copy --clone
 
-Use this only if a majority of the voters is permanently lost: with a quorum, a cluster continues by itself. First make \
-sure that no lost voter can come back.
+Use --abandon-cluster only if a majority of the voters is permanently lost: with a quorum, a cluster continues by itself. \
+First make sure that no lost voter can come back. Those that do answer until one of them reaches the new cluster.
 
 Stop all remaining nodes. Run the command on each, as the user that the node runs as, to see where its data ends. Choose \
 the node with the highest term and, among those, the highest index. Create the new cluster there. On every other machine, \
@@ -27,9 +28,9 @@ move the data directory away, and join the node with an empty one. Delete nothin
 The new cluster starts closed, and answers no queries of applications: repeat the revocations that the node lacked, and then \
 run `quorate cluster open`.
 
-The command can also make a separate cluster from a copy of a node's data directory; the original is not affected.
+--clone makes a separate cluster from a copy of a node's data directory; the original is not affected.
 
-Without --abandon-cluster, the exit code is 2.
+Without either flag, the exit code is 2.
 
 The new cluster has all stores of the old one. Its other members must join again. Old zookies stay valid up to the last \
 index that the node knew to be committed, and later ones are refused. The old data is kept in the directory \
@@ -42,9 +43,12 @@ pub struct RecoverArgs {
     /// Data directory of the node
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Create the new cluster, and abandon the cluster with this id
+    /// Create the new cluster, and abandon the cluster with this id: its nodes are fenced when they reach the new one
     #[arg(long, value_name = "ID")]
     abandon_cluster: Option<String>,
+    /// Create the new cluster beside the old one, which goes on
+    #[arg(long, conflicts_with = "abandon_cluster")]
+    clone: bool,
     #[command(flatten)]
     access: AccessArgs,
     /// Print JSON
@@ -74,8 +78,9 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
     let print_result = |founded: Option<Lineage>| {
         if args.json { print_line(document(&report, founded)) } else { print_line(summary(&report)) }
     };
-    match args.abandon_cluster.as_deref() {
-        Some(named) if named == old => {}
+    let old_cluster = match args.abandon_cluster.as_deref() {
+        None if args.clone => OldCluster::Kept,
+        Some(named) if named == old => OldCluster::Abandoned,
         Some(named) => {
             let message = format!("nothing was changed: this node belongs to cluster {old}, not to {named}");
             return Err(Failure::usage(message));
@@ -91,12 +96,12 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
             let hint = format!(
                 "run this on every remaining node, and choose the one with the highest term and, among those, the highest \
                  index. If a majority of the voters is permanently lost, repeat the command there with --abandon-cluster \
-                 {old}"
+                 {old}. For a separate cluster from a copy of a directory, add --clone"
             );
             return Err(Failure::usage("nothing was changed: this needs --abandon-cluster").hint(hint));
         }
-    }
-    let founded = recovery.perform(args.access.initial_access()).await.map_err(|error| {
+    };
+    let founded = recovery.perform(args.access.initial_access(), old_cluster).await.map_err(|error| {
         Failure::new(error.to_string())
             .hint("start the node, or repeat the command, to see which cluster it belongs to")
     })?;
@@ -149,7 +154,7 @@ fn summary(report: &SurvivalReport) -> String {
     }
     for member in lost {
         let vote = if member.voter { "voter" } else { "learner" };
-        lines.push(format!("abandoned          node {} ({vote}) at {}", member.node_id, member.address.peer));
+        lines.push(format!("left out           node {} ({vote}) at {}", member.node_id, member.address.peer));
     }
     lines.join("\n")
 }

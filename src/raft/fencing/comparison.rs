@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use quorate_core::model::NodeId;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_error, log_warn};
@@ -81,6 +81,10 @@ pub(super) fn is_outvoted(own: [u8; 32], hashes: &BTreeMap<NodeId, [u8; 32]>, vo
 impl Fencing {
     /// Compares this node with the other members, for as long as the replica lives.
     pub(crate) async fn run_comparisons(self: Arc<Self>) {
+        join(self.compare_regularly(), self.follow_abandonment()).await;
+    }
+
+    async fn compare_regularly(&self) {
         loop {
             if self.peers.standing().obstacle(MessageKind::Compare).is_none() {
                 self.compare_with_members().await;

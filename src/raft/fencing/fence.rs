@@ -1,7 +1,7 @@
 //! The reasons for which a node is fenced (stops voting and answering), such as lost log entries, each with advice for
 //! the operator.
 
-use quorate_core::model::{Error, ErrorCode, NodeId};
+use quorate_core::model::{Error, ErrorCode, Lineage, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Why a node neither votes nor answers. Stored, so variants are appended.
@@ -10,7 +10,7 @@ pub enum Fence {
     /// Another process of the same member answered; or the member has moved, and gone on without this directory.
     #[error(
         "it is a copy of node {node_id}, which answered at {original}. To make a cluster of its own from it, stop it and \
-         run `quorate recover --data-dir DIR` on its directory; other copies join that cluster with empty directories"
+         run `quorate recover --clone --data-dir DIR` on its directory; other copies join that cluster with empty directories"
     )]
     Copy {
         node_id: NodeId,
@@ -45,6 +45,13 @@ pub enum Fence {
          before you replace the node"
     )]
     HashDiffers { node_id: NodeId, index: u64 },
+    /// `quorate recover --abandon-cluster` has replaced the whole cluster.
+    #[error(
+        "its cluster was abandoned for the cluster {successor:016x}, and lacks the revocations made there. Move its data \
+         directory away, and join that cluster with an empty one. Keep the directory until you have repeated the writes \
+         that the successor lacks"
+    )]
+    Abandoned { successor: Lineage },
 }
 
 impl Fence {
@@ -62,6 +69,10 @@ impl Fence {
             Self::LeaderLacksEntry { .. } | Self::HashDiffers { .. } => {
                 "this node answers from a state that the cluster does not have, and a snapshot may replace the only copy \
                  of acknowledged writes. If its state still differs, it is fenced again"
+            }
+            Self::Abandoned { .. } => {
+                "this node allows what the successor has revoked, and takes writes that the successor never gets. If it \
+                 reaches the successor, it is fenced again"
             }
         }
     }

@@ -59,6 +59,7 @@ impl Fencing {
         }
         self.log.write_fence(None).await.map_err(failed)?;
         standing.replaces_successor.fetch_or(matches!(fence, Fence::Copy { .. }), Ordering::SeqCst);
+        standing.overrules_abandonment.fetch_or(matches!(fence, Fence::Abandoned { .. }), Ordering::SeqCst);
         // The operator accepts that entries may be gone for good.
         *standing.known_commit.lock() = None;
         *standing.address_state.lock() = AddressState::Unchecked;

@@ -2,13 +2,15 @@
 //! process that still has everything it ever acknowledged. Examples: a *copy*, which is a second process started from a
 //! copy of a member's data directory; and a node whose disk was reset to an earlier state.
 //!
-//! Modules, from caller to callee: `old_address` (finds copies) and `comparison` (finds lost entries and different
+//! Modules, from caller to callee: `old_address` (finds copies), `abandonment` (learns that the whole cluster was
+//! replaced) and `comparison` (finds lost entries and different
 //! states) → `fence_record` (raises and lifts a fence) → `standing` (what this node may send and accept now) → `fence`
 //! (the reasons). `quorum_guard` holds back a process that may be a copy, while a partition may hide the original.
 //!
 //! Invariant: no crash, power cut, pause or partition fences a node. A node is fenced only because of a message from
 //! another node, never because of silence.
 
+pub(crate) mod abandonment;
 pub(crate) mod comparison;
 mod fence;
 mod fence_record;
@@ -20,6 +22,7 @@ mod tests;
 
 use std::sync::Arc;
 
+pub use abandonment::Abandonment;
 pub use fence::Fence;
 pub(crate) use standing::Standing;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
-use quorate_core::model::NodeId;
+use quorate_core::model::{Lineage, NodeId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 use quorate_state_machine::entry::LogPosition;
@@ -57,6 +57,10 @@ pub(crate) struct Standing {
     pub(super) successor: Mutex<Option<(LogPosition, String)>>,
     /// Whether an operator has lifted a fence for a copy, and so said that this process is the member.
     pub(super) replaces_successor: AtomicBool,
+    /// The successor of this node's cluster, once another node has said that there is one.
+    pub(super) abandoned_for: watch::Sender<Option<Lineage>>,
+    /// Whether an operator has lifted a fence for an abandoned cluster.
+    pub(super) overrules_abandonment: AtomicBool,
     /// The members whose hash differed when last compared, each with the index.
     pub(super) differences: Mutex<BTreeMap<NodeId, u64>>,
     /// Cancelled when the first comparison has ended.
@@ -79,6 +83,8 @@ impl Standing {
             accepts_loss: AtomicBool::new(false),
             successor: Mutex::default(),
             replaces_successor: AtomicBool::new(false),
+            abandoned_for: watch::Sender::new(None),
+            overrules_abandonment: AtomicBool::new(false),
             differences: Mutex::default(),
             first_comparison: CancellationToken::new(),
             started: monotonic(),

@@ -119,6 +119,7 @@ impl MemberChanges {
                 CallError::NotSent { .. }
                 | CallError::NobodyListens { .. }
                 | CallError::Refused { .. }
+                | CallError::Abandoned { .. }
                 | CallError::AddressTaken { .. },
             ) => Err(MemberChangeError::NotLeader { leader: None }),
         }

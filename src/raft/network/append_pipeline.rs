@@ -369,6 +369,7 @@ fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
         | CallError::NobodyListens { .. }
         | CallError::Refused { .. }
         | CallError::NotUnderstood { .. }
+        | CallError::Abandoned { .. }
         | CallError::AddressTaken { .. }
         | CallError::Removed { .. } => RPCError::Unreachable(Unreachable::new(error)),
     }

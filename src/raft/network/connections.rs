@@ -344,6 +344,9 @@ impl CallError {
         if let Some(removal) = NodeRemoval::from_status(status) {
             return Self::Removed { address, removal };
         }
+        if let Some(abandonment) = crate::Abandonment::from_status(status) {
+            return Self::Abandoned { address, reason, abandonment };
+        }
         match status.code() {
             // The other node's code returns these only before it acts.
             Code::FailedPrecondition | Code::OutOfRange => Self::Refused { address, reason },

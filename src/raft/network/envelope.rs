@@ -112,7 +112,7 @@ pub(super) fn check_receiver(me: NodeIdentity, envelope: &Envelope, kind: Messag
 }
 
 /// The error details in [`NodeRemoval::to_status`], which only a node writes.
-const DOMAIN: &str = "quorate.peer";
+pub(crate) const ERROR_DOMAIN: &str = "quorate.peer";
 const REMOVED: &str = "NODE_REMOVED";
 const LINEAGE: &str = "lineage";
 const NODE_ID: &str = "node_id";
@@ -139,7 +139,7 @@ impl NodeRemoval {
         let NodeIdentity { lineage, node_id } = self.0;
         let who =
             HashMap::from([(LINEAGE.to_owned(), format!("{lineage:016x}")), (NODE_ID.to_owned(), node_id.to_string())]);
-        let details = ErrorDetails::with_error_info(REMOVED, DOMAIN, who);
+        let details = ErrorDetails::with_error_info(REMOVED, ERROR_DOMAIN, who);
         let message = format!("node {node_id} was removed from the cluster");
         Status::with_error_details(Code::PermissionDenied, message, details)
     }
@@ -147,7 +147,7 @@ impl NodeRemoval {
     /// Reads it from `status`, if it is there.
     pub(super) fn from_status(status: &Status) -> Option<Self> {
         let info = status.get_details_error_info().filter(|_| status.code() == Code::PermissionDenied)?;
-        if (info.domain.as_str(), info.reason.as_str()) != (DOMAIN, REMOVED) {
+        if (info.domain.as_str(), info.reason.as_str()) != (ERROR_DOMAIN, REMOVED) {
             return None;
         }
         let lineage = u64::from_str_radix(info.metadata.get(LINEAGE)?, 16).ok()?;
@@ -236,8 +236,8 @@ mod tests {
         for other in [
             Status::permission_denied("by a proxy"),
             with(Code::PermissionDenied, "elsewhere", REMOVED),
-            with(Code::PermissionDenied, DOMAIN, "FORBIDDEN"),
-            with(Code::Unavailable, DOMAIN, REMOVED),
+            with(Code::PermissionDenied, ERROR_DOMAIN, "FORBIDDEN"),
+            with(Code::Unavailable, ERROR_DOMAIN, REMOVED),
         ] {
             assert_eq!(NodeRemoval::from_status(&other), None, "{other:?}");
         }

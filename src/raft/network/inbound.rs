@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use openraft::raft::VoteRequest;
 use openraft::storage::Snapshot as RaftSnapshot;
-use quorate_core::model::NodeId;
+use quorate_core::model::{Lineage, NodeId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_error;
 use quorate_runtime::telemetry::{EventKind, TRACE, continue_trace};
@@ -48,7 +48,7 @@ use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFiles;
 use crate::state_machine::metrics_of;
-use crate::{MemberChange, MemberChangeError, blocking};
+use crate::{Abandonment, MemberChange, MemberChangeError, blocking};
 
 /// Time limit for the first message of a stream, which decides whether the stream is accepted.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -251,6 +251,9 @@ impl PeerServer {
         let replica = self.replica()?;
         let kind = MessageKind::of(envelope)?;
         replica.peers.foreign_calls().observe(replica.lineage(), envelope, kind);
+        if let Some(abandonment) = Abandonment::of_sender(replica, Lineage(envelope.lineage), kind) {
+            return Err(abandonment.to_status());
+        }
         check_receiver(replica.peers.me(), envelope, kind)?;
         let from = NodeId(envelope.from);
         // Not even a vote request: the removal is known here, so it was committed, and no majority needs the sender any

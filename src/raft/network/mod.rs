@@ -35,7 +35,7 @@ pub(super) use commit_demand::announce_demand;
 pub use commit_demand::{CommitDemand, CommitWaiter};
 pub use connections::Connections;
 pub use envelope::NodeRemoval;
-pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};
+pub(super) use envelope::{AdmitReply, AdmitRequest, ERROR_DOMAIN, MessageKind, PromoteRequest, Rejection};
 pub use inbound::PeerServer;
 pub use introduction::EmptyNode;
 pub(super) use introduction::{Introduction, ask_introduction};

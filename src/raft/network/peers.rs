@@ -433,7 +433,14 @@ impl Peers {
         let envelope = self.envelope(to, kind, payload);
         let asked = tokio::time::timeout(timeout, self.transport.call(rpc, address, envelope)).await;
         let late = || CallError::Lost { address: address.into(), reason: format!("no reply within {timeout:?}") };
-        asked.unwrap_or_else(|_| Err(late())).inspect_err(|error| self.reconnect_if_refused(rpc, address, error))
+        asked.unwrap_or_else(|_| Err(late())).inspect_err(|error| self.act_on_refusal(rpc, address, error))
+    }
+
+    fn act_on_refusal(&self, rpc: Rpc, address: &str, error: &CallError) {
+        if let CallError::Abandoned { abandonment, .. } = error {
+            self.standing.note_abandonment(self.me.lineage, *abandonment);
+        }
+        self.reconnect_if_refused(rpc, address, error);
     }
 
     /// Every message names its cluster and its node, and any other node refuses it. Such a connection would never break by
@@ -442,7 +449,7 @@ impl Peers {
         if Mutant::KeepsWrongConnection.is_on() {
             return;
         }
-        if matches!(error, CallError::Refused { .. }) {
+        if matches!(error, CallError::Refused { .. } | CallError::Abandoned { .. }) {
             self.reconnect(rpc, address);
         }
     }
@@ -530,7 +537,7 @@ impl Peers {
             }
             Err(error) => self.ignore_foreign_removal(error),
         };
-        self.reconnect_if_refused(rpc, address, &error);
+        self.act_on_refusal(rpc, address, &error);
         self.note(address, Some(&error));
         self.note_removal(&error);
         Err(error)

@@ -10,6 +10,7 @@ use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::envelope::NodeRemoval;
+use crate::fencing::Abandonment;
 
 /// Which of the peer service's calls to make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +68,9 @@ pub enum CallError {
         /// Its statement of the removal.
         removal: NodeRemoval,
     },
+    /// The other node knows that the cluster of this one was abandoned, and did nothing.
+    #[error("{address} refused: {reason}")]
+    Abandoned { address: String, reason: String, abandonment: Abandonment },
     /// The message may have arrived and may still take effect.
     #[error("no answer from {address}: {reason}")]
     Lost { address: String, reason: String },
@@ -76,9 +80,11 @@ impl CallError {
     /// Whether the other node answered with a refusal.
     pub fn is_refusal(&self) -> bool {
         match self {
-            Self::Refused { .. } | Self::NotUnderstood { .. } | Self::AddressTaken { .. } | Self::Removed { .. } => {
-                true
-            }
+            Self::Refused { .. }
+            | Self::NotUnderstood { .. }
+            | Self::AddressTaken { .. }
+            | Self::Removed { .. }
+            | Self::Abandoned { .. } => true,
             Self::NotSent { .. } | Self::NobodyListens { .. } | Self::Lost { .. } => false,
         }
     }

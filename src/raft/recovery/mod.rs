@@ -16,6 +16,6 @@ mod time_gaps;
 pub use backup::{BackupFiles, BackupInfo, BackupState, RestoreError, inspect_backup};
 pub use log_export::{BackupOverview, HistoryPosition, LogExport, LogPiece, LogRead};
 pub use new_cluster::{PreviousCluster, previous_clusters};
-pub use quorum_loss::{LostMember, SurvivalReport, Survivor, SurvivorError};
+pub use quorum_loss::{LostMember, OldCluster, SurvivalReport, Survivor, SurvivorError};
 pub use replay::{Replay, RestorePoint};
 pub use time_gaps::TimeGap;

@@ -24,6 +24,7 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::TimeGap;
+use crate::fencing::abandonment::write_abandoned;
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{Vote, log_id_at};
 use crate::replica_error::ReplicaError;
@@ -49,6 +50,8 @@ pub(super) struct NewCluster {
     /// The lineage of the old cluster.
     pub(super) from: Lineage,
     pub(super) access: InitialAccess,
+    /// The clusters whose members are fenced when they reach the new one.
+    pub(super) abandoned: Vec<Lineage>,
 }
 
 /// Turns `state`, whose applied record is `applied`, and the empty `log` into those of a new cluster. The caller syncs
@@ -95,6 +98,7 @@ pub(super) async fn found<S: StateStore>(
     }
     let access = if Mutant::RestoredClusterIsOpen.is_on() { InitialAccess::Open } else { founding.access };
     access.write(&mut batch)?;
+    write_abandoned(&mut batch, &founding.abandoned)?;
     batch.commit(applied.revision())?;
     // The raise and the first election are in later terms: no log id of the old cluster is used again.
     let term = (*term).max(last.term);

@@ -19,6 +19,7 @@ use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptio
 
 use super::new_cluster;
 use super::new_cluster::{NewCluster, PreviousCluster, found, previous_clusters};
+use crate::fencing::abandonment::abandoned_clusters;
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{LogId, StoredMembership, log_id_at, meta_of, to_apply};
 use crate::replica::{log_dir, state_dir};
@@ -112,11 +113,20 @@ impl SurvivalReport {
     /// The last index at which zookies of the old cluster are known to name this node's history.
     pub fn zookies_kept_through(&self) -> Revision {
         match self.fence {
-            None | Some(Fence::Copy { .. } | Fence::LostEntries { .. }) => self.committed,
+            None | Some(Fence::Copy { .. } | Fence::LostEntries { .. } | Fence::Abandoned { .. }) => self.committed,
             // Other voters have committed other entries, from an unknown index on.
             Some(Fence::LeaderLacksEntry { .. } | Fence::HashDiffers { .. }) => Revision::ZERO,
         }
     }
+}
+
+/// What becomes of the cluster that a node is recovered from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OldCluster {
+    /// Its members are fenced as soon as one of them reaches the new cluster.
+    Abandoned,
+    /// It goes on, and the new cluster is a clone.
+    Kept,
 }
 
 /// The open databases of a stopped node.
@@ -187,6 +197,7 @@ impl Survivor {
         lineage: Lineage,
         into: &Path,
         access: InitialAccess,
+        old_cluster: OldCluster,
     ) -> Result<NodeIdentity, SurvivorError> {
         let node_id = self.report.membership.node_id;
         let membership = NodeIdentity { lineage, node_id };
@@ -211,6 +222,10 @@ impl Survivor {
         let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;
         let old =
             PreviousCluster { lineage: self.report.membership.lineage, through: self.report.zookies_kept_through() };
+        let abandoned = match old_cluster {
+            OldCluster::Abandoned => [abandoned_clusters(&*state)?, vec![old.lineage]].concat(),
+            OldCluster::Kept => Vec::new(),
+        };
         let founding = NewCluster {
             membership,
             address,
@@ -220,6 +235,7 @@ impl Survivor {
             kind: FoundingKind::Recovery,
             from: old.lineage,
             access,
+            abandoned,
         };
         found(&state, &log, applier.state().clone(), &founding).await?;
         state.sync()?;

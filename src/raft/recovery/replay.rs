@@ -185,6 +185,7 @@ impl Replay {
             kind: FoundingKind::Restore,
             from: self.lineage,
             access,
+            abandoned: Vec::new(),
         };
         found(&self.state, &log, applied, &founding).await?;
         self.state.sync()?;

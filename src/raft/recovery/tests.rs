@@ -91,7 +91,7 @@ async fn a_recovery_keeps_zookies_only_through_the_last_known_commit() {
     let fence = Some(Fence::HashDiffers { node_id: OLD.node_id, index: 4 });
     let diverged = SurvivalReport { fence, ..survivor.report().clone() };
     assert_eq!(diverged.zookies_kept_through(), Revision::ZERO);
-    survivor.found(NEW, into.path(), Open).await.unwrap();
+    survivor.found(NEW, into.path(), Open, OldCluster::Abandoned).await.unwrap();
     assert_eq!(previous_in(into.path()), [previous(OLD.lineage, 5)]);
 }
 
@@ -106,7 +106,7 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
     assert_eq!((report.committed, report.applied), (Revision::new(5), Revision::new(5)));
     assert_eq!(report.lost.iter().map(|member| member.node_id).collect::<Vec<_>>(), [1, 2].map(NodeId));
     assert_eq!(
-        survivor.found(NEW, into.path(), Open).await.unwrap(),
+        survivor.found(NEW, into.path(), Open, OldCluster::Abandoned).await.unwrap(),
         NodeIdentity { lineage: NEW, node_id: NodeId(3) }
     );
 
@@ -137,7 +137,7 @@ async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
         Entry { log_id: log_id(4, index), payload }
     }));
     node(dir.path(), &log, log.len()).await;
-    survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open).await.unwrap();
+    survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open, OldCluster::Abandoned).await.unwrap();
     let table =
         |dir: &Path| HolderTable::read(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap();
     assert_eq!(table(dir.path()).holders.len(), 1);
@@ -149,7 +149,8 @@ async fn a_recovered_cluster_elects_its_node_in_a_later_term() {
     let dir = tempfile::tempdir().unwrap();
     let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
-    let membership = survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open).await.unwrap();
+    let membership =
+        survivor(dir.path()).await.unwrap().found(NEW, into.path(), Open, OldCluster::Abandoned).await.unwrap();
     let announcement = Announcement { levels: SupportedLevels::supported_here(), ..Announcement::none() };
     let options = ReplicaOptions { announcement, ..quick_replica(into.path(), membership) };
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
@@ -180,7 +181,7 @@ async fn entries_that_contradict_what_was_committed_are_left_out() {
     }
     let survivor = survivor(dir.path()).await.unwrap();
     assert_eq!((survivor.report().last, survivor.report().contradicted), (Revision::new(5), 4));
-    survivor.found(NEW, into.path(), Open).await.unwrap();
+    survivor.found(NEW, into.path(), Open, OldCluster::Abandoned).await.unwrap();
     assert_eq!(state_in(into.path()).last, Some(position_of(log_id(6, 5))));
 }
 
@@ -267,10 +268,10 @@ async fn only_a_closed_cluster_gets_the_level_that_earlier_versions_refuse() {
     let settings = |dir: &Path| ClusterSettings::read(&open_state(dir)).map(|it| (it.level, it.is_closed)).unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
     let open = tempfile::tempdir().unwrap();
-    survivor(dir.path()).await.unwrap().found(NEW, open.path(), Open).await.unwrap();
+    survivor(dir.path()).await.unwrap().found(NEW, open.path(), Open, OldCluster::Abandoned).await.unwrap();
     assert_eq!(settings(open.path()), (FeatureLevel::FIRST, false));
 
-    survivor(dir.path()).await.unwrap().found(NEW, closed.path(), Closed).await.unwrap();
+    survivor(dir.path()).await.unwrap().found(NEW, closed.path(), Closed, OldCluster::Abandoned).await.unwrap();
     assert_eq!(settings(closed.path()), (FeatureLevel::CLOSED_CLUSTERS, true));
     assert_eq!(state_in(closed.path()).last, Some(position_of(log_id(10, 11))), "above the term of its vote");
     assert_eq!(previous_in(closed.path()), [previous(OLD.lineage, 10)], "the old cluster had another entry 11");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::future::BoxFuture;
 use quorate_core::model::{Lineage, NodeIdentity};
-use quorate_raft::{SurvivalReport, Survivor, SurvivorError};
+use quorate_raft::{OldCluster, SurvivalReport, Survivor, SurvivorError};
 use quorate_state_machine::InitialAccess;
 use quorate_storage::store::StoreOptions;
 
@@ -58,17 +58,21 @@ impl Recovery {
     /// Founds the new cluster in place of the old data, which is set aside. If interrupted, the node stays as it was,
     /// or its next start finishes the founding.
     #[inline(never)]
-    pub fn perform(self, access: InitialAccess) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
-        Box::pin(self.found(access))
+    pub fn perform(
+        self,
+        access: InitialAccess,
+        old: OldCluster,
+    ) -> BoxFuture<'static, Result<NodeIdentity, RecoverError>> {
+        Box::pin(self.found(access, old))
     }
 
     /// Creates the new cluster, with a random lineage, and installs its data in the directory.
-    async fn found(self, access: InitialAccess) -> Result<NodeIdentity, RecoverError> {
+    async fn found(self, access: InitialAccess, old: OldCluster) -> Result<NodeIdentity, RecoverError> {
         let Self { data, survivor } = self;
         // Never 0, which stands for "none" between nodes.
         let lineage = Lineage(rand::random::<u64>().max(1));
         let into = data.begin_founding()?;
-        let membership = survivor.found(lineage, &into, access).await?;
+        let membership = survivor.found(lineage, &into, access, old).await?;
         data.decide_founding(Identity { membership, origin: Origin::Recover })?;
         Ok(membership)
     }

@@ -40,6 +40,11 @@ async fn restart(cluster: &mut Cluster, index: usize) {
     assert_eq!(cluster.nodes[index].start().await, "member");
 }
 
+/// Makes a separate cluster from the directory of a stopped node.
+async fn clone_cluster(data: &Path) -> Ran {
+    run(&["recover", "--data-dir", data.to_str().unwrap(), "--clone", "--open"], SETTLE_LIMIT).await
+}
+
 /// Makes a new cluster from the directory of a stopped node.
 async fn recover(data: &Path, lineage: &str) -> Ran {
     run(&["recover", "--data-dir", data.to_str().unwrap(), "--abandon-cluster", lineage, "--open"], SETTLE_LIMIT).await
@@ -83,7 +88,6 @@ impl Revocation {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_of_all_volumes_leave_their_originals_alone() {
     let mut cluster = Cluster::form(3).await;
-    let lineage = cluster.status(0).await.lineage;
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -111,7 +115,7 @@ async fn copies_of_all_volumes_leave_their_originals_alone() {
     assert_eq!(cluster.nodes[0].start().await, "member");
 
     cluster.nodes[copies[0]].kill();
-    let recovered = recover(&cluster.nodes[copies[0]].data, &lineage).await;
+    let recovered = clone_cluster(&cluster.nodes[copies[0]].data).await;
     assert!(recovered.code == Some(0) && recovered.out.contains("is a copy"), "{recovered:?}");
     assert_eq!(cluster.nodes[copies[0]].start().await, "member");
     eventually("a cluster of its own", SETTLE_LIMIT, async || cluster.client(copies[0]).write([touch(GRANT)]).await)
@@ -336,7 +340,7 @@ async fn two_clusters_behind_one_list_of_addresses_are_named() {
     cluster.assert_same_state().await;
     let old = cluster.status(0).await.lineage;
     assert!(cluster.nodes[0].stop().await.success());
-    assert_eq!(recover(&cluster.nodes[0].data, &old).await.code, Some(0));
+    assert_eq!(clone_cluster(&cluster.nodes[0].data).await.code, Some(0));
     assert_eq!(cluster.nodes[0].start().await, "member");
     let new = eventually("the node warns of the old cluster", SETTLE_LIMIT, async || {
         let status = cluster.status(0).await;
@@ -351,6 +355,39 @@ async fn two_clusters_behind_one_list_of_addresses_are_named() {
     let problem = said["problems"].as_array().unwrap().iter().find(|problem| problem["code"] == "TWO_CLUSTERS");
     let message = problem.and_then(|problem| problem["message"].as_str()).unwrap_or_default();
     assert!(ran.code == Some(1) && message.contains(&old) && message.contains(&new), "{ran:?}");
+    eventually("a clone fences nobody", SETTLE_LIMIT, async || cluster.client(1).write([touch(GRANT)]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_cluster_is_fenced_by_its_successor_and_by_its_own_members() {
+    let mut cluster = Cluster::form(3).await;
+    cluster.client(0).write([touch(GRANT)]).await.unwrap();
+    cluster.assert_same_state().await;
+    let old = cluster.status(0).await.lineage;
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    assert_eq!(recover(&cluster.nodes[0].data, &old).await.code, Some(0));
+    for index in [0, 1] {
+        assert_eq!(cluster.nodes[index].start().await, "member");
+    }
+    fenced(&cluster, 1).await;
+    eventually("the successor serves", SETTLE_LIMIT, async || cluster.client(0).write([touch(GRANT)]).await).await;
+
+    // The last member hears of the successor only from the fenced one, which has kept its fence over a restart.
+    cluster.nodes[0].kill();
+    restart(&mut cluster, 1).await;
+    assert_eq!(cluster.nodes[2].start().await, "member");
+    fenced(&cluster, 2).await;
+    let warnings = cluster.status(2).await.warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("was abandoned")), "{warnings:?}");
+    cluster.client(2).write([touch(GRANT)]).await.expect_err("it is fenced");
+
+    for index in [1, 2] {
+        let lifted = run_at(&cluster, index, &["cluster", "unfence", "--accept-risk"]).await;
+        assert_eq!(lifted.code, Some(0), "{lifted:?}");
+    }
+    eventually("an operator can go back", SETTLE_LIMIT, async || cluster.client(1).write([touch(GRANT)]).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
