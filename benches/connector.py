@@ -208,7 +208,7 @@ class Bench:
 
     def connect(self) -> None:
         with open(self.folder / "connector.log", "w") as log:
-            self.connector = subprocess.Popen(self.words("run", *self.source()), stdout=log, stderr=log)
+            self.connector = subprocess.Popen(self.words("run", "--max-silence=24h", *self.source()), stdout=log, stderr=log)
 
     def listed(self) -> dict[str, Any]:
         """What the cluster says of the source."""

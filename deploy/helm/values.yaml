@@ -164,11 +164,12 @@ backup:
 # An edge needs a certificate that is not of the nodes' CA, or `plaintext: true`:
 #   documents: { keySecret: edge-key, clientKeySecret: edge-clients, questions: [document#view], tlsSecret: edge-tls }
 edges: {}
-# `file` is the text of the mapping (helm --set-file); the Secret has QUORATE_SOURCE and PGPASSWORD:
-#   crm: { keySecret: crm-key, file: "…", envFromSecret: crm-database }
+# `file` is the text of the mapping (helm --set-file); the Secret has QUORATE_SOURCE and PGPASSWORD. `maxSilence` is
+# required: how long the source may be out of date before queries on it fail, from 5s to 24h, or off.
+#   crm: { keySecret: crm-key, file: "…", envFromSecret: crm-database, maxSilence: 15m }
 connectors: {}
 # `file` is the text of the output's configuration; the Secret has QUORATE_TARGET and PGPASSWORD. Pods keep no files, so the target
-# must be a database.
+# must be a database. Permission tables need `maxSilence`, as connectors do.
 outputs: {}
 
 metrics:

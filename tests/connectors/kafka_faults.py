@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from harness.processes import Processes, wait_for
-from rule import NAME, NEW, OLD, PATIENCE, BanWatch, Site, Subject, await_healthy, check_rule
+from rule import NAME, NEW, OLD, PATIENCE, USUAL_LIMIT, BanWatch, Site, Subject, await_healthy, check_rule
 
 # The type checker runs without this package.
 kafka, admin = import_module("confluent_kafka"), import_module("confluent_kafka.admin")
@@ -119,7 +119,7 @@ class Broker:
         site = self.site
         site.command("schema", "write", site.write("schema.zed", SCHEMA))
         bans = BanWatch(site)
-        site.start(TOPIC, "run", *self.source_flags())
+        site.start(TOPIC, "run", *self.source_flags(), f"--max-silence={USUAL_LIMIT}")
         return [Subject(TOPIC, lambda: site.allows(TOPIC), lambda: site.trouble(TOPIC))], bans
 
     def revoke(self, who: str, partition: int, seconds_ago: int = 0) -> None:

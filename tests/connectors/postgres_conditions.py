@@ -16,7 +16,7 @@ import poolers
 from harness.postgres import Postgres
 from harness.processes import wait_for
 from postgres_faults import DELETE, OUTPUTS, SETTINGS, Database, lock
-from rule import MAX_SILENCE, NEW, OLD, PATIENCE, BrokenRule, Site, Subject, await_healthy
+from rule import MAX_SILENCE, NEW, OLD, PATIENCE, USUAL_LIMIT, BrokenRule, Site, Subject, await_healthy
 
 # In seconds: longer than the deadline of any duty, and less than the time after which another host gets a slot.
 DURATION = 45
@@ -26,6 +26,7 @@ SOURCES = {
     "limited": ((NEW, OLD), "&target_session_attrs=primary"),
     "on_standby": ((OLD, NEW), "&target_session_attrs=prefer-standby"),
 }
+LIMITS = {"on_primary": USUAL_LIMIT, "limited": f"{MAX_SILENCE}s", "on_standby": "off"}
 MORE_SETTINGS = ("max_connections=20", "hot_standby_feedback=on", "log_replication_commands=on")
 
 
@@ -40,14 +41,13 @@ class Deployment:
         standby = Postgres(*SETTINGS, *MORE_SETTINGS, f"listen_addresses=127.0.0.2,{NEW}", primary=self.primary)
         self.standby = site.stack.enter_context(standby)
         # A busy machine must not end a lease.
-        self.sources = [site.follow(name, self.url(*SOURCES[name]), "--takeover=60s") for name in condition.sources]
+        self.sources = [
+            site.follow(name, self.url(*SOURCES[name]), "--takeover=60s", max_silence=LIMITS[name]) for name in condition.sources
+        ]
         target = condition.target(self.database)
         self.outputs = [self.database.output(name, target) for name in condition.outputs]
         self.subjects = self.sources + self.outputs
         self.await_healthy(True)
-        if "limited" in condition.sources:
-            site.command("connect", "sources", "limit", "limited", f"--max-silence={MAX_SILENCE}s")
-            self.await_healthy(True)
 
     def url(self, hosts: Sequence[str], options: str) -> str:
         return f"postgresql://quorate@{','.join(hosts)}/postgres?port={self.primary.port}&sslmode=disable{options}"

@@ -37,7 +37,7 @@ class ThreeHosts:
         self.source = self.follow(allows=True)
 
     def follow(self, allows: bool) -> Subject:
-        source = self.site.follow("stream", self.url, "--takeover=60s")
+        source = self.site.follow("stream", self.url, "--takeover=60s", max_silence="off")
         with standby_snapshots(self.site, self.database.primary):
             await_healthy([source], allows)
         return source

@@ -21,6 +21,8 @@ from harness.processes import wait_for
 
 # In seconds. The first is what docs/integrate/connectors.md states.
 STATED_TIME, MAX_SILENCE, PATIENCE = 60, 15, 150
+# The manual's choice. A source on a standby takes none.
+USUAL_LIMIT = "15m"
 # How long the rule must go on holding once it holds everywhere: a retry must not make a status healthy again.
 STEADY = 12
 NAME, OLD, NEW = "server.test", "10.9.0.1", "10.9.0.2"
@@ -95,8 +97,8 @@ class Site:
         mapping = f'source = "{name}"\n[tables.{name}]\nrelationships = ["{name}:plan#viewer@user:{{who}}"]\n'
         return [self.write(f"{name}.toml", mapping), "--source", address, "--password-file", self.password]
 
-    def follow(self, name: str, address: str, *flags: str) -> Subject:
-        self.start(name, "run", *self.source_flags(name, address), *flags)
+    def follow(self, name: str, address: str, *flags: str, max_silence: str = USUAL_LIMIT) -> Subject:
+        self.start(name, "run", *self.source_flags(name, address), f"--max-silence={max_silence}", *flags)
         return Subject(name, lambda: self.allows(name), lambda: self.trouble(name))
 
     def allows(self, name: str, who: str = "tom") -> bool | None:

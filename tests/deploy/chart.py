@@ -19,6 +19,7 @@ Values = dict[str, Any]
 Objects = dict[tuple[str, str], Any]
 
 CLIENT = {"keySecret": "key", "replicas": 1, "args": ["--timeout=5s"], "envFromSecret": "more"}
+CONNECTOR = CLIENT | {"file": "a", "maxSilence": "15m"}
 EVERYTHING: Values = {
     "image": {"tag": "1.1", "pullSecrets": [{"name": "registry"}]},
     "voters": {"replicas": 5, "region": "north", "storageClass": "fast", "memoryMiB": 2048},
@@ -30,7 +31,7 @@ EVERYTHING: Values = {
                "replaceCluster": "1234567890123456"},
     "edges": {"docs": CLIENT | {"questions": ["doc#view"], "tlsSecret": "edge", "metricsKeySecret": "scrape"},
               "plain": CLIENT | {"plaintext": True}},
-    "connectors": {"crm": CLIENT | {"file": "a"}},
+    "connectors": {"crm": CONNECTOR},
     "outputs": {"db": CLIENT | {"file": "a"}},
     "metrics": {"podMonitor": True, "rules": True, "labels": {"release": "prometheus"}},
 }
@@ -185,7 +186,20 @@ def check_numbers_are_rendered_as_written_or_refused(_: Product) -> None:
     for number in (10, 42, 5359702, 20261231235959):
         assert f'"quorate:{number}"' in template({"image": {"tag": number}})[1], number
     assert '"quorate:5359702"' in template({}, "quorate", "--set=image.tag=5359702")[1]
-    assert '- "1000000"' in template({"connectors": {"crm": CLIENT | {"file": "a", "args": ["--rows", 1_000_000]}}})[1]
+    assert '- "1000000"' in template({"connectors": {"crm": CONNECTOR | {"args": ["--rows", 1_000_000]}}})[1]
+
+
+def check_chart_needs_a_maximum_silence(product: Product) -> None:
+    unchosen: Values = CLIENT | {"file": 'name = "a"\npermissions = ["doc#view"]'}
+    for kind in ("connectors", "outputs"):
+        assert "a needs maxSilence" in template({kind: {"a": unchosen}})[2], kind
+        # False is what YAML makes of an unquoted `off`.
+        for value, expected in (("15m", "15m"), ("off", "off"), (False, "off")):
+            text = template({kind: {"a": unchosen | {"maxSilence": value}}})[1]
+            assert f'{{ name: QUORATE_MAX_SILENCE, value: "{expected}" }}' in text, value
+        render({kind: {"a": unchosen | {"args": ["--max-silence=1h"]}}})
+        render({kind: {"a": unchosen}, "pod": {"extraEnv": [{"name": "QUORATE_MAX_SILENCE", "value": "1h"}]}})
+        assert "schema" in template({kind: {"a": unchosen | {"maxSilence": 15}}})[2], kind
 
 
 def check_chart_listens_on_ipv6(product: Product) -> None:
@@ -283,4 +297,4 @@ def check_values_have_types(_: Product) -> None:
         render({"voters": {"tolerations": empty, "nodeSelector": empty, "region": empty}, "tls": {"issuer": empty, "secret": "own"},
                 "learners": {"south": unset, "west": empty},
                 "edges": {"docs": CLIENT | unset | {"tlsSecret": "edge", "plaintext": empty, "clientKeySecret": "clients"}},
-                "connectors": {"crm": CLIENT | unset | {"file": "a"}}, "outputs": {"db": CLIENT | unset | {"file": "a"}}})
+                "connectors": {"crm": CONNECTOR | unset}, "outputs": {"db": CLIENT | unset | {"file": "a"}}})

@@ -417,7 +417,8 @@ def check_chart_is_valid_and_like_the_kustomization(product):
     need("helm")
     values = {"backup": {"to": "s3://bucket/quorate"}, "learners": {"south": {}},
               "edges": {"docs": {"keySecret": "key", "clientKeySecret": "clients", "questions": ["doc#view"], "plaintext": True}},
-              "connectors": {"crm": {"keySecret": "key", "file": "a"}}, "outputs": {"db": {"keySecret": "key", "file": "a"}}}
+              "connectors": {"crm": {"keySecret": "key", "file": "a", "maxSilence": "15m"}},
+              "outputs": {"db": {"keySecret": "key", "file": "a"}}}
     settings = [f"--set-json={name}={json.dumps(value)}" for name, value in values.items()]
     text = succeed("helm", "template", "quorate", str(CHART), "--namespace", "quorate", *settings)
     rendered = {(d["kind"], d["metadata"]["name"]): d for d in yaml.safe_load_all(text) if d}

@@ -54,6 +54,7 @@ class Processes:
         self.log_starts: dict[Key, int] = {}
         inherited = {name: value for name, value in os.environ.items() if name in PASSED_ON or not name.startswith(SETTINGS)}
         self.environment = {"MALLOC_ARENA_MAX": "2"} | inherited  # as in deploy/
+        self.environment["QUORATE_MAX_SILENCE"] = "off"  # tests of a limit choose their own
 
     def __enter__(self) -> Self:
         return self

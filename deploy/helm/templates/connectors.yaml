@@ -2,6 +2,14 @@
 {{- range $key, $own := $all }}
 {{- $name := printf "%s-%s-%s" (include "quorate.name" $) $component $key }}
 {{- $labels := include "quorate.labels" (list $ $component $key) }}
+{{- $extraEnv := include "quorate.extra" (list $ "extraEnv" $own) }}
+{{- /* YAML reads an unquoted `off` as false. */}}
+{{- $maxSilence := eq (toString $own.maxSilence) "false" | ternary "off" $own.maxSilence }}
+{{- $needsChoice := or (eq $component "connect") (regexMatch `(?m)^\s*["']?permissions["']?\s*=` (toString $own.file)) }}
+{{- $hasChoice := or $maxSilence (contains "--max-silence" (toJson $own.args)) (contains `"QUORATE_MAX_SILENCE"` $extraEnv) }}
+{{- if and $needsChoice (not $hasChoice) }}
+{{- fail (printf "%s needs maxSilence: how long its data may be out of date before queries on it fail, such as 15m. With off, queries never fail for that reason, and revoked access lasts as long as an outage does" $key) }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -39,7 +47,10 @@ spec:
             - --metrics={{ include "quorate.anyAddress" $ }}:9464
             {{- include "quorate.args" $own.args | indent 12 }}
           env: {{- include "quorate.client" (list $ (required (printf "%s needs keySecret" $key) $own.keySecret)) | nindent 12 }}
-            {{- include "quorate.extra" (list $ "extraEnv" $own) | indent 12 }}
+            {{- with $maxSilence }}
+            - { name: QUORATE_MAX_SILENCE, value: {{ quote . }} }
+            {{- end }}
+            {{- indent 12 $extraEnv }}
           ports: [{ name: metrics, containerPort: 9464 }]
           volumeMounts:
             - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }

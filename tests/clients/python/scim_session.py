@@ -31,6 +31,7 @@ def main(binary: str, home: Path) -> int:
     subprocess.run([binary, "store", "create", "scim"], check=True, stdout=subprocess.DEVNULL)
     os.environ["QUORATE_STORE"] = "scim"
     subprocess.run([binary, "schema", "write", home / "schema.zed"], check=True, stdout=subprocess.DEVNULL)
+    os.environ["QUORATE_MAX_SILENCE"] = "15m"
     command = [binary, "connect", "run", str(home / "idp.toml"), "--listen", "127.0.0.1:0", "--exit-with-parent"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as connector:
         assert connector.stderr is not None
