@@ -29,6 +29,7 @@ const SERVICES: &[&str] = &[
     "quorate/v1/history.proto",
     "quorate/v1/object.proto",
     "quorate/v1/proof.proto",
+    "quorate/v1/relation.proto",
     "quorate/v1/schema.proto",
     "quorate/v1/shadow.proto",
     "quorate/v1/store.proto",

@@ -26,6 +26,7 @@ use quorate_wire::quorate::v1::filter_service_server::FilterServiceServer;
 use quorate_wire::quorate::v1::history_service_server::HistoryServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
 use quorate_wire::quorate::v1::object_service_server::ObjectServiceServer;
+use quorate_wire::quorate::v1::relation_service_server::RelationServiceServer;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanServiceServer;
 use quorate_wire::quorate::v1::schema_shadow_service_server::SchemaShadowServiceServer;
 use quorate_wire::quorate::v1::schema_version_service_server::SchemaVersionServiceServer;
@@ -258,6 +259,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
     let stores = StoreServiceServer::new(handlers.clone());
     let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)));
     let filters = FilterServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
+    let relations = RelationServiceServer::new(handlers.clone());
     let objects = ObjectServiceServer::new(handlers.clone());
     let history = HistoryServiceServer::new(handlers);
     let cluster = Cluster::new(Arc::clone(&api.cluster), Arc::clone(&api.services));
@@ -279,6 +281,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded_up_to!(stores, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(filters, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(objects, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(relations, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(history, OPEN_MESSAGE_BYTES))
         .add_service(guarded_up_to!(connectors, limits::MESSAGE_BYTES))
         .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
@@ -367,6 +370,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.FilterService")
         .with_service_name("quorate.v1.KeyService")
         .with_service_name("quorate.v1.ObjectService")
+        .with_service_name("quorate.v1.RelationService")
         .with_service_name("quorate.v1.HistoryService")
         .with_service_name("quorate.v1.SuspensionService")
         .with_service_name("quorate.v1.StoreService")

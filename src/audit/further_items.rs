@@ -64,9 +64,13 @@ impl FurtherItems {
 fn continuation(first: &Line, bare: &Line, items: Vec<String>) -> Option<Line> {
     let size = ListSize::new(items.len() as u64, items.len());
     let what = match first.what.as_ref()? {
-        RequestSummary::Write { .. } => {
-            RequestSummary::Write { relationships: items, size, preconditions: 0, idempotency_key: None }
-        }
+        RequestSummary::Write { .. } => RequestSummary::Write {
+            set_relation: None,
+            relationships: items,
+            size,
+            preconditions: 0,
+            idempotency_key: None,
+        },
         RequestSummary::Suspension { all_stores, origin, terms, .. } => {
             let (origin, terms) = (origin.clone(), terms.clone());
             RequestSummary::Suspension { subjects: items, size, all_stores: *all_stores, origin, terms }

@@ -43,6 +43,9 @@ pub enum RequestSummary {
     },
     /// A write or an import. Each of its `relationships` begins with `create`, `touch` or `delete`.
     Write {
+        /// The relation whose other subjects the write deletes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        set_relation: Option<FilterSummary>,
         relationships: Vec<String>,
         #[serde(flatten)]
         size: ListSize,
@@ -67,6 +70,13 @@ pub enum RequestSummary {
         dry_run: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         idempotency_key: Option<String>,
+    },
+    /// One page of a move of relationships to other relations.
+    MoveRelation {
+        move_relation: FilterSummary,
+        to: Vec<String>,
+        #[serde(default)]
+        dry_run: bool,
     },
     Read {
         read: FilterSummary,
@@ -377,7 +387,7 @@ impl RequestSummary {
     /// A write of these updates, without conditions.
     pub fn write(updates: &TruncatedList) -> Self {
         let relationships = updates.shown().to_vec();
-        Self::Write { relationships, size: updates.size(), preconditions: 0, idempotency_key: None }
+        Self::Write { set_relation: None, relationships, size: updates.size(), preconditions: 0, idempotency_key: None }
     }
 
     /// What stands for the parts of a change beyond the last line that it may have.

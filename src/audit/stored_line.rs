@@ -128,6 +128,7 @@ impl StoredCall {
                 | Request::Lookup { .. }
                 | Request::Delete { .. }
                 | Request::DeleteObject { .. }
+                | Request::MoveRelation { .. }
                 | Request::Read { .. }
                 | Request::Export { .. }
                 | Request::Undo { .. }
@@ -162,6 +163,8 @@ mod tests {
         {"export":"everything"}
         {"export":{"resource_id_prefix":"a","traits":{"caveat":"c","expires":true}}}
         {"delete_object":"u:t","dry_run":false,"idempotency_key":"k"}
+        {"count":1,"relationships":["touch d:1#r@u:t"],"set_relation":{"relation":"r","resource_id":"1","resource_type":"d"}}
+        {"dry_run":false,"move_relation":{"relation":"r","resource_type":"d"},"to":["s"]}
         {"dry_run":false,"undo":"zookie"}
         {"all_stores":false,"count":1,"origin":null,"reason":"","subjects":["u:t"],"until":null}
         {"all_stores":true,"count":1,"origin":"scim","subjects":["u:t"]}

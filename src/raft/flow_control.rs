@@ -264,7 +264,7 @@ pub(crate) fn bulk_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::Prescanned(prescanned) => match &prescanned.change {
             TupleChange::Write(write) => write.updates.len(),
             TupleChange::DeleteStep(step) => of_step(step.delete.limit),
-            TupleChange::Delete(_) => 0,
+            TupleChange::Delete(_) | TupleChange::Set(_) => 0,
         },
         other => named_tuples(other).unwrap_or(0),
     })

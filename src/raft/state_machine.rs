@@ -417,6 +417,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::Modelled(change) => Some(change.tuples()),
         CommandBody::Authored(authored) => named_tuples(&authored.change),
         CommandBody::UndoTuples(undo) => Some(2 * undo.write.updates.len()),
+        CommandBody::MoveTuples(step) => Some(2 * step.write.updates.len()),
         // It reads the intents since its plan.
         CommandBody::GuardedUndo(_) => None,
         CommandBody::AlterStore(alter) if alter.change.request().is_some() => None,
@@ -437,6 +438,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
         | CommandBody::DeleteObject(_)
+        | CommandBody::SetTuples(_)
         | CommandBody::Prescanned(_)
         | CommandBody::ChangeReleases(_)
         | CommandBody::ChangeSource(_)

@@ -112,7 +112,7 @@ pub use stream_sender::StreamReceiver;
 pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};
 pub use trail::TrailReader;
 pub use tuples::{
-    DeleteAnswer, DeleteTuples, DeletedObject, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples,
-    TupleService, TupleStream, TupleWithCursor, WriteTuples,
+    DeleteAnswer, DeleteTuples, DeletedObject, ExportPage, ExportStream, ExportTuples, ImportAnswer, MoveRelation,
+    MovedPage, ReadTuples, SetRelation, TupleService, TupleStream, TupleWithCursor, WriteTuples,
 };
 pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

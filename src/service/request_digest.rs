@@ -23,6 +23,13 @@ pub(crate) enum RepeatableWrite<'a> {
         preconditions: &'a [model::Precondition],
         metadata_json: &'a str,
     },
+    /// A write that also deletes the other tuples that match the filter.
+    Set {
+        filter: &'a TupleFilter,
+        updates: &'a [model::TupleUpdate],
+        preconditions: &'a [model::Precondition],
+        metadata_json: &'a str,
+    },
     /// Deletion by filter. With a cursor, it continues an earlier one.
     Deletion {
         filter: &'a TupleFilter,
@@ -105,6 +112,13 @@ impl RepeatableWrite<'_> {
             Self::Tuples { updates, preconditions, metadata_json } => {
                 let updates: Vec<_> = updates.iter().map(Update::from).collect();
                 json(&("write", (updates, conditions(preconditions), metadata_json)))
+            }
+            Self::Set { filter, updates, preconditions, metadata_json } => {
+                // A client may keep the subjects in a set, whose order differs from one attempt to the next.
+                let mut updates: Vec<_> = updates.iter().collect();
+                updates.sort_by(|a, b| a.tuple.key.cmp(&b.tuple.key));
+                let updates: Vec<_> = updates.into_iter().map(Update::from).collect();
+                json(&("set", (Filter::from(filter), updates, conditions(preconditions), metadata_json)))
             }
             Self::Deletion { filter, preconditions, limit, allow_partial, metadata_json, cursor } => {
                 let conditions = conditions(preconditions);

@@ -103,6 +103,8 @@ impl FeatureLevel {
     pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
     /// A restored or recovered cluster is closed to queries until an operator opens it.
     pub const CLOSED_CLUSTERS: Self = Self(17);
+    /// The commands that set the subjects of a relation, and that move relationships to other relations.
+    pub const RELATION_COMMANDS: Self = Self(17);
     /// In OpenFGA's `Write`, other content under a remembered idempotency key is a new write.
     pub const REUSABLE_IDEMPOTENCY_KEYS: Self = Self(17);
 

@@ -35,6 +35,7 @@ pub use commands::objects::DeleteObject;
 pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
 pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};
 pub use commands::read_leases::ChangeReadLeases;
+pub use commands::relations::{MoveTuples, SetTuples, TupleWrite};
 pub use commands::results::{
     Applied, CommandError, CounterRefusal, CreateStoreRefusal, DeleteRefusal, Deletion, DeletionResult, FloorRefusal,
     Proposal, ProposalResult, RaiseRefusal, SchemaRefusal, WriteRefusal,

@@ -323,6 +323,8 @@ impl State {
             | CommandBody::RepairTime(_)
             | CommandBody::OpenCluster
             | CommandBody::DeleteObject(_)
+            | CommandBody::SetTuples(_)
+            | CommandBody::MoveTuples(_)
             | CommandBody::AnnounceMemberChange
             | CommandBody::ChangeBackups(_)
             | CommandBody::AlterStore(_)
@@ -362,6 +364,7 @@ impl State {
         let plain = match change {
             TupleChange::Write(write) => CommandBody::WriteTuples(write.clone()),
             TupleChange::Delete(delete) => CommandBody::DeleteTuples(delete.clone()),
+            TupleChange::Set(set) => CommandBody::SetTuples(set.clone()),
             TupleChange::DeleteStep(step) => {
                 let end = found.removed.as_ref().filter(|found| !found.all).and_then(|found| found.keys.last());
                 return CommandResult::removal(&step.delete, self.removes_some(step, end));

@@ -11,6 +11,7 @@ mod history;
 mod keys;
 mod objects;
 mod playground;
+mod relations;
 mod schema;
 mod shadow;
 mod stores;

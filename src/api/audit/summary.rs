@@ -13,7 +13,7 @@ use quorate_core::model::{
     Floor, IdempotencyKey, RolloutShare, SchemaVersionId, Tuple, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
 use quorate_runtime::request_attributes::{note_further_item, recording_policy};
-use quorate_service::{CheckItem, DeleteTuples, Watch, WriteTuples};
+use quorate_service::{CheckItem, DeleteTuples, SetRelation, Watch, WriteTuples};
 
 /// The maximum length of the address of a peer, which the client chose.
 const MAX_PEER_CHARACTERS: usize = 256;
@@ -45,6 +45,14 @@ fn key_text(key: Option<&IdempotencyKey>) -> Option<String> {
 }
 
 pub(crate) fn write(request: &WriteTuples) -> RequestSummary {
+    write_or_set(request, None)
+}
+
+pub(crate) fn set(request: &SetRelation) -> RequestSummary {
+    write_or_set(&request.write, Some(FilterSummary::from(&request.filter())))
+}
+
+fn write_or_set(request: &WriteTuples, set_relation: Option<FilterSummary>) -> RequestSummary {
     let update = |TupleUpdate { kind, tuple: updated }: &TupleUpdate| {
         let kind = match kind {
             UpdateKind::Create | UpdateKind::CreateValue => "create",
@@ -55,6 +63,7 @@ pub(crate) fn write(request: &WriteTuples) -> RequestSummary {
     };
     let updates = changed(&request.updates, update);
     RequestSummary::Write {
+        set_relation,
         relationships: updates.shown().to_vec(),
         size: updates.size(),
         preconditions: request.preconditions.len(),

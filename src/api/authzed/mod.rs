@@ -9,7 +9,9 @@ mod watch;
 
 use std::time::Instant;
 
-pub(super) use convert::{from_answered, from_content_change, from_update, to_consistency, to_filter, to_zed_token};
+pub(super) use convert::{
+    from_answered, from_content_change, from_update, to_consistency, to_filter, to_preconditions, to_zed_token,
+};
 pub(super) use experimental::Experimental;
 use http::Extensions;
 pub(super) use permissions::Permissions;

@@ -189,6 +189,11 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         // The object can be a subject of any resource type.
         ("DeleteObject", Write, Store, AllTypes, &[TupleWrite, Await, Idempotency]),
     ]),
+    ("quorate.v1.RelationService", &[
+        ("SetRelation", Write, Store, Obeys, &[TupleWrite, Await, Idempotency]),
+        // A step moves only what is in the source at that moment, and changes no permission.
+        ("MoveRelation", Write, Store, AllTypes, &[AlsoReads, DecidesNothing, Repeatable]),
+    ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled, AnyState]),

@@ -36,7 +36,7 @@ fn checks_writes_and_lists_of_every_protocol_count_in_the_latencies_of_the_last_
         [LatencyGroup::Checks, LatencyGroup::Writes, LatencyGroup::Lists].map(names),
         [
             "BatchCheck BulkCheckPermission Check CheckBulkPermissions CheckPermission ContentChangeCheck",
-            "DeleteObject DeleteRelationships Write WriteRelationships",
+            "DeleteObject DeleteRelationships SetRelation Write WriteRelationships",
             "ListObjects ListUsers LookupResources LookupSubjects StreamedListObjects",
         ]
     );
@@ -148,7 +148,7 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
     }
     for (of, name) in calls(Scope::Write) {
         let writes = (of.starts_with("authzed.") && name.ends_with("Relationships"))
-            || ["UndoRelationships", "DeleteObject"].contains(&name)
+            || ["UndoRelationships", "SetRelation", "MoveRelation", "DeleteObject"].contains(&name)
             || (of, name) == (OPENFGA, "Write");
         assert!(writes, "{of}/{name}");
     }

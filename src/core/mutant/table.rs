@@ -231,6 +231,12 @@ mutants! {
         UndoIgnoresDefaults,
         /// The deletion of an object leaves the relationships whose subject is a userset of that object.
         ObjectKeepsUsersets,
+        /// Setting a relation leaves the subjects that are usersets.
+        SetKeepsUsersets,
+        /// A step of a move takes its tuples as they were read, although a later write has changed them.
+        MoveIgnoresLaterWrites,
+        /// A move is accepted whatever the schema uses.
+        MoveIgnoresSchema,
     }
 
     /// Lookups and their circuits. The tests in `engine/lookup/tests/` must catch each.

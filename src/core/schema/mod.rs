@@ -20,6 +20,7 @@ mod ir;
 mod job_order;
 pub mod openfga;
 mod reflect;
+mod relation_move;
 mod silent_sources;
 mod spelling;
 pub mod spicedb;
@@ -44,6 +45,7 @@ pub use job_order::{JobOrder, NetChange, Pass};
 pub use reflect::{
     CaveatShape, DefinitionShape, ParameterShape, PermissionShape, Reflection, ReflectionFilter, RelationShape, reflect,
 };
+pub use relation_move::RelationMove;
 pub use silent_sources::SilentSources;
 pub use warnings::{MAX_WARNINGS, SchemaPart, SchemaWarning};
 

@@ -7,9 +7,11 @@ mod export;
 #[cfg(test)]
 mod fuzz;
 mod import;
+mod move_relation;
 mod pages;
 pub(super) mod prescan;
 mod read;
+mod set_relation;
 #[cfg(test)]
 mod tests;
 pub(super) mod validation;
@@ -21,10 +23,12 @@ pub use delete::{DeleteAnswer, DeleteTuples};
 pub use delete_object::DeletedObject;
 pub use export::{ExportPage, ExportStream, ExportTuples};
 pub use import::ImportAnswer;
+pub use move_relation::{MoveRelation, MovedPage};
 use quorate_core::model::limits;
 use quorate_runtime::sharing::FairLimit;
 pub(super) use read::scope;
 pub use read::{ReadTuples, TupleStream, TupleWithCursor};
+pub use set_relation::SetRelation;
 pub use write::WriteTuples;
 
 use crate::backend::Backend;

@@ -11,15 +11,15 @@ use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{
-    Effect, Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind,
-    limits,
+    Effect, Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleFilter, TupleKey, TupleUpdate,
+    UpdateKind, limits,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
-use quorate_state_machine::{Prescanned, ProposalResult, StoreState, StoreStatus, WriteRefusal};
+use quorate_state_machine::{Prescanned, ProposalResult, SetTuples, StoreState, StoreStatus, TupleWrite, WriteRefusal};
 use quorate_storage::store::metadata_of;
 
-use super::{TupleService, attributes, validation};
+use super::{TupleService, attributes, set_relation, validation};
 use crate::backend::{Precheck, ReadContext, keyed};
 use crate::request_digest::RepeatableWrite;
 use crate::schema_cache::ReadySchema;
@@ -73,9 +73,28 @@ impl TupleService {
     }
 
     /// Validates and proposes a write whose shape was checked.
-    pub(super) async fn propose_write(&self, call: Call, request: WriteTuples) -> Result<WriteReceipt, Error> {
+    pub(super) fn propose_write(
+        &self,
+        call: Call,
+        request: WriteTuples,
+    ) -> impl Future<Output = Result<WriteReceipt, Error>> {
+        self.propose_replacing(call, request, None)
+    }
+
+    /// The same for a write that also deletes the other tuples of the relation that `replaced` matches, if there is one.
+    pub(super) async fn propose_replacing(
+        &self,
+        call: Call,
+        request: WriteTuples,
+        replaced: Option<TupleFilter>,
+    ) -> Result<WriteReceipt, Error> {
         let WriteTuples { updates, preconditions, metadata_json, key } = &request;
-        let keyed = keyed(key.clone(), RepeatableWrite::Tuples { updates, preconditions, metadata_json });
+        let replaced = replaced.as_ref();
+        let asked = match replaced {
+            None => RepeatableWrite::Tuples { updates, preconditions, metadata_json },
+            Some(filter) => RepeatableWrite::Set { filter, updates, preconditions, metadata_json },
+        };
+        let keyed = keyed(key.clone(), asked);
         // Clients of OpenFGA read when a relationship was written. A repeated write has another time, but the same
         // digest.
         let metadata_json = if call.language == Language::Openfga && metadata_json.is_empty() {
@@ -88,21 +107,29 @@ impl TupleService {
         for _ in 0..ATTEMPTS {
             // An earlier attempt with the same key may have taken effect.
             let explain = |error| if request.key.is_some() { error } else { before_proposal(error) };
-            let validated = self.validate(call, requirement, &request).await.map_err(explain)?;
+            let validated = self.validate(call, requirement, &request, replaced).await.map_err(explain)?;
             let found = match &validated {
-                Precheck::Valid(_) => self.prescan(call, requirement, &request.preconditions, None).await?,
+                Precheck::Valid(_) => {
+                    self.prescan(call, requirement, &request.preconditions, replaced.map(set_relation::removal)).await?
+                }
                 Precheck::Refused(_) => None,
             };
             let write = |ValidatedWrite { schema_revision, ready }| {
                 let preconditions =
                     if Mutant::ValidatedAtPropose.is_on() { Vec::new() } else { request.preconditions.clone() };
-                let change = quorate_state_machine::WriteTuples {
+                let write = quorate_state_machine::WriteTuples {
                     store: call.store,
                     schema_revision,
                     preconditions,
                     updates: attributes::marked(ready.schema(), &request.updates),
                     metadata_json: metadata_json.clone(),
                     request: keyed.clone(),
+                };
+                let change = match replaced.cloned() {
+                    None => TupleWrite::Updates(write),
+                    Some(filter) => {
+                        TupleWrite::Set(SetTuples { write, filter, limit: set_relation::MAX_SUBJECTS as u64 })
+                    }
                 };
                 Prescanned { change, found }
             };
@@ -117,6 +144,7 @@ impl TupleService {
                 Err(WriteRefusal::PreconditionFailed { position }) => {
                     return Err(validation::precondition_failed(position, &request.preconditions));
                 }
+                Err(WriteRefusal::TooManySubjects) => return Err(set_relation::too_many_subjects()),
                 Err(WriteRefusal::AlreadyExists { key }) => return Err(validation::already_exists(&key)),
                 Err(WriteRefusal::Owned { relation, source }) => return Err(validation::owned(&relation, &source)),
             }
@@ -134,10 +162,11 @@ impl TupleService {
         call: Call,
         first: Requirement,
         request: &Arc<WriteTuples>,
+        replaced: Option<&TupleFilter>,
     ) -> Result<Precheck<ValidatedWrite>, Error> {
-        match self.validate_at(call, first, request).await? {
+        match self.validate_at(call, first, request, replaced).await? {
             Precheck::Valid(write) => Ok(Precheck::Valid(write)),
-            Precheck::Refused(_) => self.validate_at(call, Requirement::FullyConsistent, request).await,
+            Precheck::Refused(_) => self.validate_at(call, Requirement::FullyConsistent, request, replaced).await,
         }
     }
 
@@ -146,12 +175,14 @@ impl TupleService {
         call: Call,
         requirement: Requirement,
         request: &Arc<WriteTuples>,
+        replaced: Option<&TupleFilter>,
     ) -> Result<Precheck<ValidatedWrite>, Error> {
         let read_context = self.backend.read_context(call, requirement).await?;
         // Comparing the names of a few tuples takes less time than handing them to the pool. Refusals are left to the pool.
         let is_small = request.updates.len() + request.preconditions.len() <= INLINE_UPDATES;
         let is_small = if Mutant::ValidatedAtPropose.is_on() { false } else { is_small };
         if is_small
+            && replaced.is_none()
             && self.backend.pool.has_threads()
             && let Some(ready) = read_context.sole_cached_schema()
             && let Some(schema_revision) = read_context.validation_revision(ready.revision)
@@ -160,7 +191,7 @@ impl TupleService {
         {
             return Ok(Precheck::Valid(ValidatedWrite { schema_revision, ready }));
         }
-        let request = Arc::clone(request);
+        let (request, replaced) = (Arc::clone(request), replaced.cloned());
         // A connector may have filled a set beyond the limit for clients, and the store must be able to move.
         let is_moving =
             StoreStatus::read(self.backend.views()?.key_values(), call.store)?.state == StoreState::Receiving;
@@ -183,9 +214,11 @@ impl TupleService {
                 }
                 let others = others(&read_context)?;
                 let validated = check_names(ready.schema(), &request).and_then(|()| check_beside(&others, &request));
-                let limited = if is_moving { &[][..] } else { &request.updates[..] };
-                let validated =
-                    validated.and(attributes::check_sets(ready.schema(), limited, read_context.view.as_ref())?);
+                let validated = validated.and(match &replaced {
+                    Some(replaced) => set_relation::check_replaced(ready.schema(), replaced, request.updates.len()),
+                    None if is_moving => Ok(()),
+                    None => attributes::check_sets(ready.schema(), &request.updates, read_context.view.as_ref())?,
+                });
                 Ok(validated.map(|()| ValidatedWrite { schema_revision, ready }).into())
             })
             .await
@@ -229,7 +262,7 @@ fn check_names(schema: &Schema, request: &WriteTuples) -> Result<(), Error> {
 }
 
 /// Checks everything that needs no state, in SpiceDB's order, which decides the error for a request with two faults.
-fn check_shape(request: &WriteTuples) -> Result<(), Error> {
+pub(super) fn check_shape(request: &WriteTuples) -> Result<(), Error> {
     validation::check_subjects(request.preconditions.iter().map(|precondition| &precondition.filter))?;
     validation::check_metadata(&request.metadata_json)?;
     let count = request.updates.len();

@@ -6,7 +6,7 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError};
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
 use super::{
-    backups, closure, cluster_settings, counters, enforcement_points, floors, history, openfga, read_leases,
+    backups, closure, cluster_settings, counters, enforcement_points, floors, history, openfga, read_leases, relations,
     schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
 };
 use crate::{CommandBody, Outcome};
@@ -56,6 +56,8 @@ pub(super) fn execute<S: StateStore>(
         CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
         CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),
         CommandBody::DeleteObject(delete) => tuples::delete_object(store, batch, context, delete),
+        CommandBody::SetTuples(set) => relations::set(store, batch, context, set, None),
+        CommandBody::MoveTuples(step) => relations::move_step(store, batch, context, step),
         CommandBody::Prescanned(change) => tuples::apply_prescanned(store, batch, context, change),
         CommandBody::CreateStore(create) => stores::create(store, batch, context, create, ""),
         CommandBody::DeleteStore(delete) => stores::delete(store, batch, state, context, *delete),

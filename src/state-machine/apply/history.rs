@@ -18,7 +18,7 @@ use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, St
 use super::command_context::CommandContext;
 use super::intents::IntentSearch;
 use super::tuples;
-use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, codec};
+use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, WriteTuples, codec};
 
 const TIMES: u8 = b'w';
 
@@ -137,25 +137,38 @@ pub(super) fn undo<S: StateStore>(
     context: CommandContext<'_>,
     UndoTuples { of: _, planned_at, write }: &UndoTuples,
 ) -> Result<Outcome, StoreError> {
+    if has_changed_since(store, batch, *planned_at, write)? {
+        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+    }
+    Ok(match tuples::write(store, batch, context, write, None)? {
+        Outcome::Done if write.request.is_some() => Outcome::Undone { planned_at: *planned_at, time: context.now },
+        outcome => outcome,
+    })
+}
+
+/// Whether a tuple that `write` updates may have changed after `planned_at`, in the committed state.
+pub(super) fn has_changed_since<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    planned_at: Revision,
+    write: &WriteTuples,
+) -> Result<bool, StoreError> {
     // A deletion below the oldest readable revision has left a tombstone on some nodes and none on others, so nodes
     // would disagree on whether a tuple has changed since.
-    if *planned_at < store.oldest() {
-        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+    if planned_at < store.oldest() {
+        return Ok(true);
     }
     let view = store.view(write.store, store.applied())?;
     for update in &write.updates {
         let key = &update.tuple.key;
         let replaced = batch.other_values(write.store, &mut update.kind.replaces().then_some(key).into_iter())?;
         for key in replaced.iter().chain([key]) {
-            if view.metadata().last_change(key, view.revision())?.is_some_and(|(at, _)| at > *planned_at) {
-                return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+            if view.metadata().last_change(key, view.revision())?.is_some_and(|(at, _)| at > planned_at) {
+                return Ok(true);
             }
         }
     }
-    Ok(match tuples::write(store, batch, context, write, None)? {
-        Outcome::Done if write.request.is_some() => Outcome::Undone { planned_at: *planned_at, time: context.now },
-        outcome => outcome,
-    })
+    Ok(false)
 }
 
 /// Like [`undo`], unless a write since the plan has spoken against it.

@@ -30,6 +30,7 @@ mod read_leases;
 mod read_only_stores;
 mod received;
 mod recent_hashes;
+mod relations;
 mod restored_stores;
 mod schema_versions;
 mod shadows;

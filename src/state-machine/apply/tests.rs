@@ -467,6 +467,8 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::Authored(_)
         | CommandBody::UndoTuples(_)
         | CommandBody::GuardedUndo(_)
+        | CommandBody::SetTuples(_)
+        | CommandBody::MoveTuples(_)
         | CommandBody::Prescanned(_) => {}
     }
     body

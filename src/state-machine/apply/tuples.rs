@@ -15,6 +15,7 @@ use super::intents::{self, IdleUpdates};
 use super::preconditions;
 use super::preconditions::{DeletionBatch, OrphanGuards};
 use super::prescan::{DeletionMatches, PrescanDelta};
+use super::relations;
 use crate::{
     DeleteObject, DeleteStep, DeleteTuples, FeatureLevel, Outcome, PrescannedChange, Refusal, RemoveExpired,
     TupleChange, WriteSchema, WriteTuples,
@@ -117,8 +118,25 @@ pub(super) fn delete<S: StateStore>(
         intents::record_refused_filter(batch, context, delete, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
+    let DeletionBatch { tuples, count, partial } = match matches(&*view, context, delete, since)? {
+        Ok(taken) => taken,
+        Err(refusal) => return Ok(Outcome::Refused(refusal)),
+    };
+    if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    Ok(Outcome::Deleted { count, partial })
+}
+
+/// The tuples that `delete` removes from `view`.
+pub(super) fn matches(
+    view: &dyn ReadView,
+    context: CommandContext<'_>,
+    delete: &DeleteTuples,
+    since: Option<&PrescanDelta<'_>>,
+) -> Result<Result<DeletionBatch, Refusal>, StoreError> {
     let known = match since.filter(|_| !delete.allow_partial) {
-        Some(since) => since.removed(&*view, &delete.filter, None)?,
+        Some(since) => since.removed(view, &delete.filter, None)?,
         None => None,
     };
     let taken = match known {
@@ -126,21 +144,15 @@ pub(super) fn delete<S: StateStore>(
             let expired: Vec<_> = tuples.extract_if(.., |tuple| tuple.qualifiers.expired(context.now)).collect();
             let count = tuples.len() as u64;
             if count <= delete.limit && end.is_some() {
-                return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+                return Ok(Err(Refusal::ValidationOutdated));
             }
             tuples.extend(expired);
             (count <= delete.limit).then_some(DeletionBatch { tuples, count, partial: false })
         }
-        None if context.level < FeatureLevel::EXPIRATION => preconditions::deletions(&*view, delete, context.now)?,
-        None => preconditions::unexpired_deletions(&*view, delete, context.now)?,
+        None if context.level < FeatureLevel::EXPIRATION => preconditions::deletions(view, delete, context.now)?,
+        None => preconditions::unexpired_deletions(view, delete, context.now)?,
     };
-    let Some(DeletionBatch { tuples, count, partial }) = taken else {
-        return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
-    };
-    if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
-        return Ok(Outcome::Refused(refusal));
-    }
-    Ok(Outcome::Deleted { count, partial })
+    Ok(taken.ok_or(Refusal::TooManyDeletes { limit: delete.limit }))
 }
 
 /// Removes some of the tuples that match a filter.
@@ -205,6 +217,7 @@ pub(super) fn apply_prescanned<S: StateStore>(
         TupleChange::Write(change) => write(store, batch, context, change, Some(&since)),
         TupleChange::Delete(change) => delete(store, batch, context, change, Some(&since)),
         TupleChange::DeleteStep(change) => delete_step(store, batch, context, change, Some(&since)),
+        TupleChange::Set(change) => relations::set(store, batch, context, change, Some(&since)),
     }
 }
 

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::entry::KeptRecord;
 use crate::{
     AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, OpenfgaChange, PrescannedChange, RepairTime,
-    SetShadow, SourceRefusal, SourceReport, UndoTuples,
+    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, MoveTuples, OpenfgaChange, PrescannedChange,
+    RepairTime, SetShadow, SetTuples, SourceRefusal, SourceReport, UndoTuples,
 };
 
 /// One entry of the log.
@@ -121,6 +121,10 @@ pub enum CommandBody {
     KeyedSuspensions { change: ChangeSuspensions, request: KeyedRequest },
     /// Let a restored or recovered cluster answer queries.
     OpenCluster,
+    /// Make these tuples the only ones in their relation of their resource.
+    SetTuples(SetTuples),
+    /// Move some tuples to other relations.
+    MoveTuples(MoveTuples),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.

@@ -9,6 +9,7 @@ pub(crate) mod objects;
 pub(crate) mod openfga;
 pub(crate) mod prescan;
 pub(crate) mod read_leases;
+pub(crate) mod relations;
 pub(crate) mod results;
 pub(crate) mod schema_versions;
 pub(crate) mod stores;

@@ -5,7 +5,7 @@
 use quorate_core::model::{Precondition, Revision, StoreId, TupleFilter, TupleKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, Outcome, Proposal, WriteTuples};
+use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, Outcome, Proposal, SetTuples, WriteTuples};
 
 /// A change, and the matches of its wide filters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub enum TupleChange {
     Delete(DeleteTuples),
     /// Remove some of the tuples that match a filter.
     DeleteStep(DeleteStep),
+    /// Make these tuples the only ones in their relation of their resource.
+    Set(SetTuples),
 }
 
 /// The matches of wide filters in one state.
@@ -46,14 +48,14 @@ pub struct FilterMatches {
 impl TupleChange {
     pub fn store(&self) -> StoreId {
         match self {
-            Self::Write(write) => write.store,
+            Self::Write(write) | Self::Set(SetTuples { write, .. }) => write.store,
             Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => delete.store,
         }
     }
 
     pub fn preconditions(&self) -> &[Precondition] {
         match self {
-            Self::Write(write) => &write.preconditions,
+            Self::Write(write) | Self::Set(SetTuples { write, .. }) => &write.preconditions,
             Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => &delete.preconditions,
         }
     }
@@ -62,6 +64,7 @@ impl TupleChange {
     pub fn removed(&self) -> Option<&TupleFilter> {
         match self {
             Self::Write(_) => None,
+            Self::Set(set) => Some(&set.filter),
             Self::Delete(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => Some(&delete.filter),
         }
     }

@@ -98,6 +98,8 @@ pub enum WriteRefusal {
     AlreadyExists { key: TupleKey },
     /// The matches of the change's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
+    /// The relation that is set has too many other subjects.
+    TooManySubjects,
     /// A source owns a relation that it would write in.
     Owned { relation: TypeRelation, source: SourceName },
 }
@@ -115,6 +117,7 @@ impl Proposal for WriteTuples {
             }
             Outcome::Refused(Refusal::AlreadyExists { key }) => WriteRefusal::AlreadyExists { key: key.clone() },
             Outcome::Refused(Refusal::ValidationOutdated) => WriteRefusal::Outdated,
+            Outcome::Refused(Refusal::TooManyDeletes { .. }) => WriteRefusal::TooManySubjects,
             Outcome::Refused(Refusal::OwnedBySource { relation, source }) => {
                 WriteRefusal::Owned { relation: relation.clone(), source: source.clone() }
             }

@@ -9817,6 +9817,464 @@ impl CaveatResult {
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetRelationRequest {
+    #[prost(message, optional, tag = "1")]
+    pub resource: ::core::option::Option<
+        super::super::authzed::api::v1::ObjectReference,
+    >,
+    #[prost(string, tag = "2")]
+    pub relation: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub subjects: ::prost::alloc::vec::Vec<RelationSubject>,
+    /// Required if `subjects` is empty, and refused otherwise: a forgotten list must not delete all subjects.
+    #[prost(bool, tag = "4")]
+    pub clear: bool,
+    /// As in WriteRelationships.
+    #[prost(message, repeated, tag = "5")]
+    pub preconditions: ::prost::alloc::vec::Vec<
+        super::super::authzed::api::v1::Precondition,
+    >,
+    /// As in WriteRelationships.
+    #[prost(message, optional, tag = "6")]
+    pub transaction_metadata: ::core::option::Option<::prost_types::Struct>,
+}
+/// A relationship without its resource and relation.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RelationSubject {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<
+        super::super::authzed::api::v1::SubjectReference,
+    >,
+    #[prost(message, optional, tag = "2")]
+    pub caveat: ::core::option::Option<
+        super::super::authzed::api::v1::ContextualizedCaveat,
+    >,
+    #[prost(message, optional, tag = "3")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRelationResponse {
+    /// A state in which the relation has exactly these subjects.
+    #[prost(string, tag = "1")]
+    pub zookie: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveRelationRequest {
+    #[prost(string, tag = "1")]
+    pub resource_type: ::prost::alloc::string::String,
+    /// The relation that loses its relationships.
+    #[prost(string, tag = "2")]
+    pub relation: ::prost::alloc::string::String,
+    /// The relations that each get all of them; at most 10.
+    #[prost(string, repeated, tag = "3")]
+    pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// From the previous response, to continue.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Only report what would be moved.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MoveRelationResponse {
+    /// The number of relationships that this call moved. Expired relationships are not moved.
+    #[prost(uint64, tag = "1")]
+    pub moved: u64,
+    /// The number of relationships that were not moved because of a concurrent write. Start again to move them.
+    #[prost(uint64, tag = "2")]
+    pub deferred: u64,
+    /// The relationships that cannot move.
+    #[prost(message, repeated, tag = "3")]
+    pub unmoved: ::prost::alloc::vec::Vec<UnmovedRelationship>,
+    /// Empty at the end of the relation.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+    /// A state that includes the effect of this call.
+    #[prost(string, tag = "5")]
+    pub zookie: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UnmovedRelationship {
+    #[prost(message, optional, tag = "1")]
+    pub relationship: ::core::option::Option<
+        super::super::authzed::api::v1::Relationship,
+    >,
+    /// For example, that a target has the same subject with another caveat or expiration.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod relation_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct RelationServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl RelationServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> RelationServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RelationServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RelationServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Makes the given subjects the only ones in one relation of one resource, in one atomic write. Of two concurrent calls, one
+        /// wins whole. Changes nothing if the relation has more than 1,000 subjects, before or after.
+        pub async fn set_relation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetRelationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetRelationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.RelationService/SetRelation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.RelationService", "SetRelation"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// Moves the next relationships of a relation to one or more other relations of the same type, with their caveats, expirations
+        /// and write records. Each relationship moves atomically, as it is at that moment. The call is refused unless the move changes no
+        /// permission under any schema version in use. Repeat the call with its cursor, and then start again until nothing moves. Any
+        /// call can be retried. The API key needs the scopes `read` and `write`, for all types.
+        pub async fn move_relation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveRelationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveRelationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.RelationService/MoveRelation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.RelationService", "MoveRelation"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod relation_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RelationServiceServer.
+    
+    pub trait RelationService: std::marker::Send + std::marker::Sync + 'static {
+        /// Makes the given subjects the only ones in one relation of one resource, in one atomic write. Of two concurrent calls, one
+        /// wins whole. Changes nothing if the relation has more than 1,000 subjects, before or after.
+        fn set_relation(
+            &self,
+            request: tonic::Request<super::SetRelationRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::SetRelationResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Moves the next relationships of a relation to one or more other relations of the same type, with their caveats, expirations
+        /// and write records. Each relationship moves atomically, as it is at that moment. The call is refused unless the move changes no
+        /// permission under any schema version in use. Repeat the call with its cursor, and then start again until nothing moves. Any
+        /// call can be retried. The API key needs the scopes `read` and `write`, for all types.
+        fn move_relation(
+            &self,
+            request: tonic::Request<super::MoveRelationRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::MoveRelationResponse>,
+            tonic::Status,
+        >> + Send;
+    }
+    #[derive(Debug)]
+    pub struct RelationServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RelationServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RelationServiceServer<T>
+    where
+        T: RelationService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quorate.v1.RelationService/SetRelation" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetRelationSvc<T: RelationService>(pub Arc<T>);
+                    impl<
+                        T: RelationService,
+                    > tonic::server::UnaryService<super::SetRelationRequest>
+                    for SetRelationSvc<T> {
+                        type Response = super::SetRelationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetRelationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RelationService>::set_relation(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetRelationSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.RelationService/MoveRelation" => {
+                    #[allow(non_camel_case_types)]
+                    struct MoveRelationSvc<T: RelationService>(pub Arc<T>);
+                    impl<
+                        T: RelationService,
+                    > tonic::server::UnaryService<super::MoveRelationRequest>
+                    for MoveRelationSvc<T> {
+                        type Response = super::MoveRelationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MoveRelationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RelationService>::move_relation(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MoveRelationSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RelationServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quorate.v1.RelationService";
+    impl<T> tonic::server::NamedService for RelationServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ValidateFilesRequest {
     /// The file to validate, then the files that it refers to. A path that matches no file exactly is matched by its last
     /// component. At most 100 files, with 1 MiB together.

@@ -52,7 +52,7 @@ fn to_subject_filter(language: Language, filter: wire::SubjectFilter) -> Result<
 }
 
 /// The preconditions of a write or a delete.
-pub(super) fn to_preconditions(
+pub(crate) fn to_preconditions(
     language: Language,
     preconditions: Vec<wire::Precondition>,
 ) -> Result<Vec<Precondition>, Error> {

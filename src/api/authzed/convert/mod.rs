@@ -10,7 +10,7 @@ mod watch;
 
 pub(crate) use checks::{from_answered, from_content_change};
 pub(super) use checks::{from_bulk_check, from_check};
-pub(crate) use filters::to_filter;
+pub(crate) use filters::{to_filter, to_preconditions};
 pub(super) use lookups::{from_expand, to_expand, to_lookup_resources, to_lookup_subjects};
 pub(crate) use quorate_convert::to_consistency;
 pub(super) use reflection::{from_computable, from_dependent, from_diff, from_reflection, to_reflection_filters};

@@ -358,8 +358,13 @@ impl Query {
                 };
                 vec![fact(self.matches_relationship(asked), format!("{name} {asked}"), None)]
             }
-            Some(RequestSummary::Write { relationships, .. }) => {
-                relationships.iter().map(|update| update_fact(update, "")).collect()
+            Some(RequestSummary::Write { set_relation, relationships, .. }) => {
+                let deletion = set_relation.iter().map(|filter| filter_fact("set_relation", Some(filter)));
+                deletion.chain(relationships.iter().map(|update| update_fact(update, ""))).collect()
+            }
+            Some(RequestSummary::MoveRelation { move_relation, to, dry_run: false }) => {
+                let text = format!("move_relation {} to {}", what["move_relation"], to.join(", "));
+                vec![fact(self.matches_filter(move_relation), text, None)]
             }
             Some(RequestSummary::Undo { dry_run: false, .. }) => {
                 undone.iter().map(|update| update_fact(update, "")).collect()
@@ -395,6 +400,7 @@ impl Query {
                 RequestSummary::Gateway(_)
                 | RequestSummary::Undo { dry_run: true, .. }
                 | RequestSummary::DeleteObject { dry_run: true, .. }
+                | RequestSummary::MoveRelation { dry_run: true, .. }
                 | RequestSummary::Source { .. }
                 | RequestSummary::Admin(_)
                 | RequestSummary::PartsLeftOut { .. }

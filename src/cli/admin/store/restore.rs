@@ -304,7 +304,7 @@ mod tests {
         use CommandBody::*;
         Some(match command {
             WriteTuples(_) | DeleteTuples(_) | DeleteStep(_) | DeleteObject(_) | Prescanned(_) | RemoveExpired(_)
-            | UndoTuples(_) | GuardedUndo(_) => StorePart::Relationships,
+            | UndoTuples(_) | GuardedUndo(_) | SetTuples(_) | MoveTuples(_) => StorePart::Relationships,
             WriteSchema(_) | Modelled(_) => StorePart::Schema,
             ChangeCounter(_) => StorePart::Counters,
             SetFloors(_) => StorePart::Floors,

@@ -16,6 +16,7 @@ use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use quorate_wire::quorate::v1::history_service_client::HistoryServiceClient;
 use quorate_wire::quorate::v1::key_service_client::KeyServiceClient;
 use quorate_wire::quorate::v1::object_service_client::ObjectServiceClient;
+use quorate_wire::quorate::v1::relation_service_client::RelationServiceClient;
 use quorate_wire::quorate::v1::schema_plan_service_client::SchemaPlanServiceClient;
 use quorate_wire::quorate::v1::schema_shadow_service_client::SchemaShadowServiceClient;
 use quorate_wire::quorate::v1::schema_version_service_client::SchemaVersionServiceClient;
@@ -100,6 +101,10 @@ impl NodeClient {
 
     pub fn objects(self) -> ObjectServiceClient<NodeChannel> {
         ObjectServiceClient::new(self.0)
+    }
+
+    pub fn relations(self) -> RelationServiceClient<NodeChannel> {
+        RelationServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
     pub fn suspensions(self) -> SuspensionServiceClient<NodeChannel> {

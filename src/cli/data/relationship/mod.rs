@@ -14,9 +14,11 @@ mod import_check;
 mod import_conflicts;
 mod import_stats;
 mod log;
+mod move_relation;
 mod narrow;
 mod owned;
 mod read;
+mod set;
 mod undo;
 mod write;
 mod written_range;
@@ -57,6 +59,8 @@ enum RelationshipCommand {
     /// Write relationships, whether or not they exist
     #[command(after_help = write::TOUCH_EXAMPLES, aliases = ["add", "write"])]
     Touch(write::WriteArgs),
+    /// Make these subjects the only ones in a relation of a resource
+    Set(set::SetArgs),
     /// Delete the given relationships, or all that match a filter
     Delete(delete::DeleteArgs),
     /// Delete an object wherever it is the resource or the subject
@@ -66,6 +70,8 @@ enum RelationshipCommand {
     Read(read::ReadArgs),
     /// Write all relationships in a file, whether or not they exist
     Import(import::ImportArgs),
+    /// Move all relationships of a relation to other relations
+    Move(move_relation::MoveArgs),
     /// Show who wrote each relationship, when, with which key and why
     Log(log::LogArgs),
     /// Revert a write, a deletion or an import
@@ -77,6 +83,8 @@ pub(super) async fn run(args: RelationshipArgs) -> Result<Exit, Failure> {
     let outcome = match args.command {
         RelationshipCommand::Create(write) => write::run(connection, write, Operation::Create).await,
         RelationshipCommand::Touch(write) => write::run(connection, write, Operation::Touch).await,
+        RelationshipCommand::Set(set) => set::run(connection, set).await,
+        RelationshipCommand::Move(moved) => move_relation::run(connection, moved).await,
         RelationshipCommand::Delete(delete) => delete::run(connection, delete).await,
         RelationshipCommand::DeleteObject(delete) => delete_object::run(connection, delete).await,
         RelationshipCommand::Read(read) => read::run(connection, read).await,

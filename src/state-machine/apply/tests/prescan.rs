@@ -55,6 +55,7 @@ fn plain(change: TupleChange) -> CommandBody {
         TupleChange::Write(write) => CommandBody::WriteTuples(write),
         TupleChange::Delete(delete) => CommandBody::DeleteTuples(delete),
         TupleChange::DeleteStep(step) => CommandBody::DeleteStep(step),
+        TupleChange::Set(set) => CommandBody::SetTuples(set),
     }
 }
 

@@ -10,9 +10,9 @@ use super::{Batching, Descriptor, Exemption, IntentRule, Prefetch, TrailRule, Tu
 use crate::{
     AlterStore, ChangeBackups, ChangeCounter, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
     ChangeSuspensions, CommandBody, CreateStore, DeleteObject, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel,
-    GuardedUndo, Ingest, OpenfgaChange, OpenfgaWrite, PointChange, PrescannedChange, ReleaseChange, RemoveExpired,
-    SetFloors, SetShadow, SourceChange, StoreAlteration, SuspensionChange, TupleChange, UndoTuples, WriteModel,
-    WriteSchema, WriteTuples,
+    GuardedUndo, Ingest, MoveTuples, OpenfgaChange, OpenfgaWrite, PointChange, PrescannedChange, ReleaseChange,
+    RemoveExpired, SetFloors, SetShadow, SetTuples, SourceChange, StoreAlteration, SuspensionChange, TupleChange,
+    UndoTuples, WriteModel, WriteSchema, WriteTuples,
 };
 
 impl CommandBody {
@@ -27,6 +27,8 @@ impl CommandBody {
             Self::DeleteTuples(delete) => delete_tuples(delete, None),
             Self::DeleteStep(step) => delete_step(step),
             Self::DeleteObject(delete) => delete_object(delete),
+            Self::SetTuples(set) => set_tuples(set),
+            Self::MoveTuples(step) => move_tuples(step),
             Self::Prescanned(change) => prescanned(change),
             Self::RemoveExpired(remove) => remove_expired(remove),
             Self::UndoTuples(undo) => undo_tuples(undo),
@@ -127,11 +129,32 @@ fn delete_object(delete: &DeleteObject) -> Descriptor<'_> {
     }
 }
 
+fn set_tuples(set: &SetTuples) -> Descriptor<'_> {
+    Descriptor {
+        name: "set a relation",
+        level: FeatureLevel::RELATION_COMMANDS,
+        batching: Batching::First,
+        // Otherwise the undo of an earlier deletion would restore a subject that this command excludes.
+        intent: IntentRule::Filter { filter: &set.filter, after: None },
+        ..write_tuples(&set.write)
+    }
+}
+
+fn move_tuples(step: &MoveTuples) -> Descriptor<'_> {
+    Descriptor {
+        name: "move tuples to other relations",
+        level: FeatureLevel::RELATION_COMMANDS,
+        batching: Batching::First,
+        ..write_tuples(&step.write)
+    }
+}
+
 fn prescanned(prescanned: &PrescannedChange) -> Descriptor<'_> {
     let change = match &prescanned.change {
         TupleChange::Write(write) => write_tuples(write),
         TupleChange::Delete(delete) => delete_tuples(delete, None),
         TupleChange::DeleteStep(step) => delete_step(step),
+        TupleChange::Set(set) => set_tuples(set),
     };
     Descriptor {
         name: "change tuples, prescanned",
