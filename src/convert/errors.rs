@@ -149,6 +149,8 @@ fn code_and_reason(code: ErrorCode) -> (Code, Reason) {
         ErrorCode::StoreGone => (Code::Unavailable, Own("UNAVAILABLE")),
         ErrorCode::StoreExists => (Code::AlreadyExists, Own("STORE_EXISTS")),
         ErrorCode::RelationOwned => (Code::FailedPrecondition, Own("RELATION_OWNED")),
+        ErrorCode::KeyExists => (Code::AlreadyExists, Own("KEY_EXISTS")),
+        ErrorCode::UnknownKey => (Code::NotFound, Own("UNKNOWN_KEY")),
         ErrorCode::UnknownSource => (Code::NotFound, Own("UNKNOWN_SOURCE")),
     }
 }

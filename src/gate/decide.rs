@@ -314,6 +314,8 @@ impl Cause {
             | ErrorCode::StoreExists
             | ErrorCode::RelationOwned
             | ErrorCode::NotEnforced
+            | ErrorCode::KeyExists
+            | ErrorCode::UnknownKey
             | ErrorCode::UnknownSource => Self::Malformed,
             ErrorCode::UnknownStore => Self::NoStore,
             ErrorCode::Unauthenticated => Self::Unauthenticated,

@@ -27,9 +27,14 @@ pub fn current_author() -> Option<Author> {
     AUTHOR.try_with(Option::clone).ok().flatten()
 }
 
+/// The author of the call that this task serves, in a form that every node of a cluster at `level` can read.
+pub fn current_author_at(level: FeatureLevel) -> Option<Author> {
+    current_author().map(|author| if level >= FeatureLevel::EXTENDED_AUTHORS { author } else { author.for_any_level() })
+}
+
 /// The author of this task as an envelope has it; empty for none.
 pub(crate) fn encode_current() -> Vec<u8> {
-    current_author().map(|author| codec::encode(&author)).unwrap_or_default()
+    current_author().map(|author| codec::encode(&author.for_any_level())).unwrap_or_default()
 }
 
 /// The author that an envelope names. A change is not refused because its author cannot be read.
@@ -40,7 +45,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Author> {
 /// Adds the author of this task to a change of the cluster, if its `level` has authors. That is the level before the trail, so
 /// that the raise which begins the trail has its author.
 pub(crate) fn authored(level: FeatureLevel, body: CommandBody) -> CommandBody {
-    match current_author().filter(|_| level >= FeatureLevel::PROVENANCE) {
+    match current_author_at(level).filter(|_| level >= FeatureLevel::PROVENANCE) {
         Some(author) => CommandBody::Authored(AuthoredChange { author, change: Box::new(body) }),
         None => body,
     }

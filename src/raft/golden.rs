@@ -381,7 +381,7 @@ fn history(golden: &mut Golden) {
     golden.record("delete_object", &CommandBody::DeleteObject(delete));
     golden.record("time_gap", &super::TimeGap { after: TimestampMs(5), before: TimestampMs(7) });
     let change = Box::new(undo.into());
-    let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };
+    let author = quorate_core::model::Author::new("hr".into(), "why".into(), 9);
     golden.record("authored_undo", &CommandBody::Authored(quorate_state_machine::AuthoredChange { author, change }));
 }
 
@@ -430,7 +430,7 @@ fn trail(golden: &mut Golden) {
     };
 
     let (since, newest, time) = (Revision::new(5), Revision::new(6), TimestampMs(7));
-    let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };
+    let author = quorate_core::model::Author::new("hr".into(), "why".into(), 9);
     golden.record("announce_member_change", &CommandBody::AnnounceMemberChange);
     golden.record("author_in_envelope", &author);
     let announcement = Some(MemberAnnouncement { author: author.clone(), term: 3 });

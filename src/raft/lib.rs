@@ -75,7 +75,7 @@ mod tasks;
 pub mod testing;
 mod time_repair;
 
-pub use authors::{current_author, spawn_for_call, with_author};
+pub use authors::{current_author, current_author_at, spawn_for_call, with_author};
 pub use disk::{DiskOptions, DiskShortage, disk_warning_bytes};
 pub use disk_fault::{Cause, DiskFault};
 pub use enforcement::{

@@ -428,12 +428,12 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::OpenCluster
+        | CommandBody::ChangeKeys(_)
         | CommandBody::AnnounceMemberChange
         | CommandBody::ChangeBackups(_)
         | CommandBody::AlterStore(_)
         | CommandBody::ChangeReadLeases(_)
         | CommandBody::CreateStore(_)
-        | CommandBody::DeleteStore(_)
         | CommandBody::ChangePoints(_) => Some(0),
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
@@ -447,6 +447,8 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::ChangeSuspensions(_)
         | CommandBody::KeyedSuspensions { .. }
         | CommandBody::AdvanceWatermark { .. }
+        // It changes each key of the store.
+        | CommandBody::DeleteStore(_)
         | CommandBody::RaiseLevel(_) => None,
     }
 }

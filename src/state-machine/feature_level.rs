@@ -103,6 +103,10 @@ impl FeatureLevel {
     pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
     /// A restored or recovered cluster is closed to queries until an operator opens it.
     pub const CLOSED_CLUSTERS: Self = Self(17);
+    /// The state has API keys, and the names of deleted stores.
+    pub const CLUSTER_KEYS: Self = Self(17);
+    /// The author of a command can name its cluster key, and an actor.
+    pub const EXTENDED_AUTHORS: Self = Self(17);
     /// The commands that set the subjects of a relation, and that move relationships to other relations.
     pub const RELATION_COMMANDS: Self = Self(17);
     /// In OpenFGA's `Write`, other content under a remembered idempotency key is a new write.

@@ -18,13 +18,15 @@ mod testing;
 mod trail;
 
 pub use apply::{
-    BackupRecord, BackupTable, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, HolderRecord, HolderTable,
-    InitialAccess, IntentSearch, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow,
-    ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted,
-    log_time, long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
+    BackupRecord, BackupTable, ClusterKeys, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, FormerStore,
+    HolderRecord, HolderTable, InitialAccess, IntentSearch, KeySelection, KeySummary, MigrationTarget, PointRecord,
+    PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState,
+    StoreStatus, UndoIntent, is_row_data, last_noted, log_time, long_paused_stores, read_backups, read_full_backups,
+    recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};
+pub use commands::cluster_keys::{ChangeKeys, KeyChange, KeyRefusal};
 pub use commands::command::{
     ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
     Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, WriteSchema, WriteTuples,

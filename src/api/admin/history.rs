@@ -159,7 +159,7 @@ fn to_undo(request: wire::UndoRelationshipsRequest, key: Option<IdempotencyKey>)
 
 /// Converts the record of a write to its message.
 pub(super) fn from_record(WriteRecord { time, author }: WriteRecord) -> wire::WriteRecord {
-    let Author { key, reason, operation } = author;
+    let Author { key, reason, operation, .. } = author;
     let operation = if operation == 0 { String::new() } else { format!("{operation:016x}") };
     wire::WriteRecord { time: Some(from_timestamp(time)), key, reason, operation }
 }

@@ -85,7 +85,7 @@ impl StoreService for Handlers {
         let call = cluster_call(&self.services, &request);
         idempotency_key(request.metadata())?;
         let id = crate::openfga::new_store_id(&request)?;
-        let wire::CreateStoreRequest { name, language, incomplete, display_name } = request.into_inner();
+        let wire::CreateStoreRequest { name, language, incomplete, display_name, reuse_name: _ } = request.into_inner();
         if incomplete && !name.is_empty() {
             return Err(to_status(Error::new(
                 ErrorCode::InvalidArgument,
@@ -137,7 +137,7 @@ impl StoreService for Handlers {
         request: Request<wire::CompleteStoreRequest>,
     ) -> Result<Response<wire::CompleteStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CompleteStoreRequest { store, name, original } = request.into_inner();
+        let wire::CompleteStoreRequest { store, name, original, reuse_name: _ } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         let name = to_name(&name).map_err(to_status)?;
         note_request(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });

@@ -170,6 +170,8 @@ fn number_of_error(code: ErrorCode) -> ErrorNumber {
         | ErrorCode::UnknownNode
         | ErrorCode::NodeBehind
         | ErrorCode::QuorumAtRisk
+        | ErrorCode::KeyExists
+        | ErrorCode::UnknownKey
         | ErrorCode::UnknownSource
         | ErrorCode::StoreExists => Input::ValidationError.into(),
         ErrorCode::SchemaParse | ErrorCode::SchemaType | ErrorCode::SchemaInUse => {

@@ -146,7 +146,7 @@ impl MoveArgs {
         // Fails if the key lacks the scope `admin`.
         source.set(Open, "").await?;
         if found.is_none() {
-            let request = wire::CreateStoreRequest { name, language, display_name, incomplete: false };
+            let request = wire::CreateStoreRequest { name, language, display_name, ..Default::default() };
             let calls = cluster.with_metadata(metadata::NEW_ID, &id).open(DEFAULT_TIMEOUT)?;
             let created = calls.write(async |node| node.stores().create_store(request.clone()).await).await;
             created.map_err(|error| Failure::from(error).at("the target"))?;

@@ -125,6 +125,10 @@ pub enum ErrorCode {
     /// A source owns the relation, so nobody else can write or own it. Nothing was changed.
     RelationOwned,
     UnknownSource,
+    /// Another API key has the name or the secret.
+    KeyExists,
+    /// The cluster has no API key of this name.
+    UnknownKey,
 }
 
 /// What a failed call has changed.

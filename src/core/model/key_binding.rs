@@ -1,14 +1,16 @@
-//! Enforces the *binding* of an API key: the resource types and the API calls that the key is limited to in one of its
+//! Enforces the *binding* of an API key: the resource types, relations and API calls that the key is limited to in one of its
 //! scopes, such as `read` or `write`.
 //!
 //! Invariant: a request that exceeds the binding is refused as a whole. It is never narrowed, since a part of an export
 //! or of a deletion would look like all of it. Subjects can have any type.
+//!
+//! Invariant: a binding to relations refuses every request that is checked by its type alone.
 
 use std::sync::Arc;
 
-use super::{Error, ErrorCode, Precondition, TypeName};
+use super::{Error, ErrorCode, Precondition, RelationName, TupleFilter, TupleKey, TypeName, TypeRelation};
 
-/// The most types that a message lists.
+/// The most types or relations that a message lists.
 const TYPES_SHOWN: usize = 10;
 
 /// What a key is limited to in one scope. Cheap to clone.
@@ -22,6 +24,7 @@ struct Limits {
     holder: String,
     scope: String,
     types: Option<Vec<TypeName>>,
+    relations: Option<Vec<TypeRelation>>,
     calls: Option<Vec<String>>,
 }
 
@@ -33,8 +36,26 @@ impl KeyBinding {
 
     /// Binds `holder`, such as `the key billing`, in `scope`. `None` stands for all types, or all calls.
     pub fn new(holder: &str, scope: &str, types: Option<Vec<TypeName>>, calls: Option<Vec<String>>) -> Self {
-        let limits = Limits { holder: holder.to_owned(), scope: scope.to_owned(), types, calls };
+        let limits = Limits { holder: holder.to_owned(), scope: scope.to_owned(), types, relations: None, calls };
         Self(Some(limits).filter(|limits| limits.types.is_some() || limits.calls.is_some()).map(Arc::new))
+    }
+
+    /// Binds `holder` to `relations`. Without `types`, preconditions may be about the types of these relations.
+    pub fn with_relations(
+        holder: &str,
+        scope: &str,
+        types: Option<Vec<TypeName>>,
+        relations: Vec<TypeRelation>,
+        calls: Option<Vec<String>>,
+    ) -> Self {
+        let types = types.or_else(|| {
+            let mut own: Vec<TypeName> = relations.iter().map(|it| it.object_type.clone()).collect();
+            own.sort();
+            own.dedup();
+            Some(own)
+        });
+        let relations = Some(relations);
+        Self(Some(Arc::new(Limits { holder: holder.to_owned(), scope: scope.to_owned(), types, relations, calls })))
     }
 
     pub fn is_bound(&self) -> bool {
@@ -51,7 +72,48 @@ impl KeyBinding {
         self.types().is_none_or(|types| types.iter().any(|own| own.as_str() == resource_type))
     }
 
+    /// Refuses a request that may concern any relation of `resource_type`.
     pub fn require(&self, resource_type: &TypeName) -> Result<(), Error> {
+        self.require_type(resource_type)?;
+        self.beyond_relations(|| format!("this request is about all of {resource_type}; name a relation in it"))
+    }
+
+    /// Refuses a request that changes `relation` of `resource_type`, and nothing else.
+    pub fn require_relation(&self, resource_type: &TypeName, relation: &RelationName) -> Result<(), Error> {
+        let is_own = |own: &TypeRelation| own.object_type == *resource_type && own.relation == *relation;
+        let relations = self.0.as_ref().and_then(|limits| limits.relations.as_ref());
+        if relations.is_none_or(|relations| relations.iter().any(is_own)) {
+            return self.require_type(resource_type);
+        }
+        let refused =
+            self.beyond_relations(|| format!("this request is about {resource_type}#{relation}; use another key"));
+        refused.map_err(|error| error.with("resource_type", resource_type).with("relation", relation))
+    }
+
+    /// Refuses a write unless the binding admits all of its relationships.
+    pub fn require_tuples<'t>(&self, keys: impl IntoIterator<Item = &'t TupleKey>) -> Result<(), Error> {
+        match self.types() {
+            None => Ok(()),
+            Some(_) => {
+                keys.into_iter().try_for_each(|key| self.require_relation(&key.resource.object_type, &key.relation))
+            }
+        }
+    }
+
+    /// Refuses a deletion unless the binding admits all that its filter can match.
+    pub fn require_filter(&self, filter: &TupleFilter) -> Result<(), Error> {
+        match (&filter.resource_type, &filter.relation) {
+            (Some(resource_type), Some(relation)) => self.require_relation(resource_type, relation),
+            (resource_type, _) => self.require_named(resource_type.as_ref()),
+        }
+    }
+
+    /// Refuses a call that cannot be limited to relations, if there are any.
+    pub fn require_all_relations(&self, call: &str) -> Result<(), Error> {
+        self.beyond_relations(|| format!("{call} cannot be limited to relations; use another key"))
+    }
+
+    fn require_type(&self, resource_type: &TypeName) -> Result<(), Error> {
         if self.covers(resource_type.as_str()) {
             return Ok(());
         }
@@ -76,7 +138,10 @@ impl KeyBinding {
 
     /// Refuses preconditions about other types: they would show which relationships exist there.
     pub fn require_preconditions(&self, preconditions: &[Precondition]) -> Result<(), Error> {
-        preconditions.iter().try_for_each(|one| self.require_named(one.filter.resource_type.as_ref()))
+        preconditions.iter().try_for_each(|one| match &one.filter.resource_type {
+            Some(resource_type) => self.require_type(resource_type),
+            None => self.require_named(None),
+        })
     }
 
     /// Refuses a call that cannot be limited to types, if there are any.
@@ -109,12 +174,22 @@ impl KeyBinding {
     /// Fails with `problem` if the binding has types.
     fn beyond_types(&self, problem: &str) -> Result<(), Error> {
         let Some(Limits { holder, scope, types: Some(types), .. }) = self.0.as_deref() else { return Ok(()) };
-        let shown: Vec<&str> = types.iter().take(TYPES_SHOWN).map(TypeName::as_str).collect();
-        let shown = shown.join(", ");
-        let more = if types.len() > TYPES_SHOWN { " and more" } else { "" };
-        let message = format!("{holder} has the scope {scope} only for {shown}{more}, but {problem}");
-        Err(Error::new(ErrorCode::ScopeMissing, message).with("scope", scope).with("bound_to", "types"))
+        Err(beyond(holder, scope, types, problem).with("bound_to", "types"))
     }
+
+    /// Fails with `problem` if the binding has relations.
+    fn beyond_relations(&self, problem: impl FnOnce() -> String) -> Result<(), Error> {
+        let Some(Limits { holder, scope, relations: Some(relations), .. }) = self.0.as_deref() else { return Ok(()) };
+        Err(beyond(holder, scope, relations, &problem()).with("bound_to", "relations"))
+    }
+}
+
+fn beyond<T: ToString>(holder: &str, scope: &str, admitted: &[T], problem: &str) -> Error {
+    let shown: Vec<String> = admitted.iter().take(TYPES_SHOWN).map(T::to_string).collect();
+    let shown = shown.join(", ");
+    let more = if admitted.len() > TYPES_SHOWN { " and more" } else { "" };
+    let message = format!("{holder} has the scope {scope} only for {shown}{more}, but {problem}");
+    Error::new(ErrorCode::ScopeMissing, message).with("scope", scope)
 }
 
 #[cfg(test)]
@@ -139,6 +214,23 @@ mod tests {
         }
         assert!(binding.require_named(None).is_err() && binding.require_all_types("WriteSchema").is_err());
         assert_eq!(binding.require_call("any.Service/Call"), Ok(()));
+    }
+
+    #[test]
+    fn a_binding_to_relations_admits_only_what_names_one_of_them() {
+        let relation = |text: &str| RelationName::new(text).expect("valid");
+        let member = TypeRelation { object_type: name("org"), relation: relation("member") };
+        let binding = KeyBinding::with_relations("the key hr", "write", None, vec![member], None);
+        assert_eq!(binding.require_relation(&name("org"), &relation("member")), Ok(()));
+        let refused = binding.require_relation(&name("org"), &relation("admin")).expect_err("another relation");
+        let expected = "the key hr has the scope write only for org#member, but this request is about org#admin";
+        assert!(refused.message.starts_with(expected), "{refused}");
+        assert!(binding.require_relation(&name("team"), &relation("member")).is_err());
+        assert!(binding.require(&name("org")).is_err() && binding.require_all([&name("org")]).is_err());
+        let of_type = TupleFilter { resource_type: Some(name("org")), ..TupleFilter::default() };
+        let of_relation = TupleFilter { relation: Some(relation("member")), ..TupleFilter::default() };
+        assert!(binding.require_filter(&of_type).is_err() && binding.require_filter(&of_relation).is_err());
+        assert_eq!(binding.require_filter(&TupleFilter { relation: of_relation.relation, ..of_type }), Ok(()));
     }
 
     #[test]

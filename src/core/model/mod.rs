@@ -3,6 +3,7 @@
 
 mod backoff;
 mod clock_guard;
+mod cluster_key;
 mod consistency_floor;
 pub mod data_directory;
 mod decision;
@@ -34,6 +35,7 @@ mod write_record;
 
 pub use backoff::Backoff;
 pub use clock_guard::{ClockGuard, ClockJump, ClockReading};
+pub use cluster_key::{ClusterKey, ClusterKeyRecord, ClusterKeyScope};
 pub use consistency_floor::{Floor, Floors};
 pub use decision::Decision;
 pub use enforcement_mode::{EnforcementMode, EnforcementModes, TypeEnforcementMode};
@@ -71,4 +73,4 @@ pub use tuple::{CaveatUse, Qualifiers, TimestampMs, Tuple, TupleKey, millis};
 pub use tuple_update::{Precondition, PreconditionKind, TupleUpdate, UpdateKind};
 pub use ulid::{ModelUlid, StoreUlid};
 pub use utc_time::UtcTime;
-pub use write_record::{Author, WriteRecord};
+pub use write_record::{Author, OriginalWrite, WriteRecord};

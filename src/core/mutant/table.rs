@@ -330,6 +330,18 @@ mutants! {
         ClosedClusterFeedsStreams,
     }
 
+    /// API keys.
+    KEYS {
+        /// A node keeps accepting a cluster key that it has accepted once.
+        RemovedKeyWorks,
+        /// A write commits although its cluster key was removed after the node had admitted the call.
+        RemovedKeyCommits,
+        /// A node accepts cluster keys, however old its state is.
+        StaleNodeAcceptsKeys,
+        /// A node refuses a cluster key that it does not know, without catching up first.
+        NewKeyRefused,
+    }
+
     /// Edges, awaited writes and early answers.
     FRESHNESS {
         /// An edge continues from its index without proving that the cluster has the same history.

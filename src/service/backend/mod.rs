@@ -140,9 +140,14 @@ impl Backend {
         {
             return Ok(earlier);
         }
-        let body = authors::authored(body);
+        let body = authors::authored(self.views()?.level(), body);
         let applied = self.member()?.log.propose(body, call.deadline).await?;
         METRICS.writes.inc();
+        if let Some(quorate_state_machine::Refusal::ClusterKey(quorate_state_machine::KeyRefusal::AuthorRemoved)) =
+            applied.outcome.refusal()
+        {
+            return Err(Error::new(ErrorCode::PermissionDenied, "the key of this call was removed"));
+        }
         read_only_error(&applied).map_or(Ok(applied), Err)
     }
 

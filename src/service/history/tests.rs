@@ -282,7 +282,7 @@ async fn only_a_declared_query_about_one_state_is_exempt_from_floors() {
 #[tokio::test]
 async fn writes_have_records_from_their_level_on() {
     let world = World::at(FeatureLevel::WRITE_TIMES).await;
-    let hr = |reason: &str| Author { key: "hr".into(), reason: reason.into(), operation: 0 };
+    let hr = |reason: &str| Author::new("hr".into(), reason.into(), 0);
     let old = world.write_unrecorded(touch("ada")).await;
     world.node.raise(FeatureLevel::PROVENANCE);
     world.set_clock(10);

@@ -12,8 +12,8 @@ use quorate_core::model::{
     Author, Lineage, NodeId, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind, UtcTime,
 };
 use quorate_state_machine::{
-    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange,
-    SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
+    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, KeyChange, PointChange,
+    ReleaseChange, SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
 };
 use serde_json::{Value, json};
 
@@ -66,7 +66,7 @@ pub(super) fn push_change(
     record: TrailRecord,
     updates: &[TupleUpdate],
 ) {
-    let TrailRecord { previous, time, author: Author { key, mut reason, operation }, store, action, .. } = record;
+    let TrailRecord { previous, time, author: Author { key, mut reason, operation, .. }, store, action, .. } = record;
     let mut subjects = Vec::new();
     if let TrailAction::Command(command) = &action
         && let CommandBody::ChangeSuspensions(change) = &**command
@@ -204,6 +204,7 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::ChangeReadLeases(ChangeReadLeases::SetRegions { regions }) => {
             (Cluster, json!({ "action": "local_reads", "regions": regions.iter().map(text).collect::<Vec<_>>() }))
         }
+        CommandBody::ChangeKeys(keys) => (Cluster, describe_keys(&keys.change)),
         CommandBody::OpenCluster => (Cluster, json!({ "action": "open" })),
         CommandBody::RepairTime(repair) => {
             (Cluster, json!({ "action": "repair_time", "from": time_text(repair.from), "to": time_text(repair.to) }))
@@ -238,6 +239,20 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::ChangePoints(change) => (Enforcement, describe_points(&change.change)?),
         _ => return None,
     })
+}
+
+/// Without the hash, from which an invented secret could be guessed.
+fn describe_keys(change: &KeyChange) -> Value {
+    match change {
+        KeyChange::Create(key) => json!({
+            "action": "create_key",
+            "name": key.name,
+            "scopes": Vec::from_iter(key.scopes.keys()),
+            "stores": key.stores.as_ref().map(|stores| Vec::from_iter(stores.iter().map(text))),
+            "expires_at": key.expires_at.map(time_text),
+        }),
+        KeyChange::Remove { name } => json!({ "action": "remove_key", "name": name }),
+    }
 }
 
 fn describe_release(change: &ReleaseChange) -> Option<Value> {

@@ -61,7 +61,7 @@ fn only_effective_commands_get_a_line_and_no_line_has_caveat_values() {
     updates[0].tuple.qualifiers.caveat = Some(caveat);
     let request = Some(KeyedRequest { key: IdempotencyKey::new("once").expect("valid"), digest: [1; 32] });
     let keyed = WriteTuples { request, ..write(updates.clone()) };
-    let author = Author { key: "hr".into(), reason: "joined".into(), operation: 9 };
+    let author = Author::new("hr".into(), "joined".into(), 9);
     node.apply(CommandBody::Authored(AuthoredChange { author, change: Box::new(keyed.clone().into()) }));
     assert!(node.apply(keyed.into()).repeated);
     node.apply(write(updates).into());

@@ -6,8 +6,8 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError};
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
 use super::{
-    backups, closure, cluster_settings, counters, enforcement_points, floors, history, openfga, read_leases, relations,
-    schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
+    backups, closure, cluster_keys, cluster_settings, counters, enforcement_points, floors, history, openfga,
+    read_leases, relations, schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
 };
 use crate::{CommandBody, Outcome};
 
@@ -51,6 +51,7 @@ pub(super) fn execute<S: StateStore>(
         CommandBody::RepairTime(repair) => {
             time_repair::repair(batch, &mut state.applied, &mut state.sources, context, *repair)
         }
+        CommandBody::ChangeKeys(keys) => cluster_keys::change(store, batch, context, &keys.change),
         CommandBody::OpenCluster => closure::open(batch, &mut state.settings),
         CommandBody::AnnounceMemberChange => Ok(Outcome::Done),
         CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),

@@ -24,7 +24,7 @@ const TIMES: u8 = b'w';
 
 /// The author to keep with a command at this level.
 pub(super) fn author(body: &CommandBody, level: FeatureLevel) -> Option<&Author> {
-    static THE_CLUSTER: Author = Author { key: String::new(), reason: String::new(), operation: 0 };
+    static THE_CLUSTER: Author = Author::new(String::new(), String::new(), 0);
     (level >= FeatureLevel::PROVENANCE).then(|| body.author().unwrap_or(&THE_CLUSTER))
 }
 

@@ -9,10 +9,10 @@ use quorate_storage::store::{StateStore, StoreError};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
-use super::{execution, history, idempotency, intents, read_only_stores, store_sizes, stores, trail};
+use super::{cluster_keys, execution, history, idempotency, intents, read_only_stores, store_sizes, stores, trail};
 use crate::commands::descriptor::Descriptor;
 use crate::entry::LogPosition;
-use crate::{Applied, Command, CommandBody, Outcome, Refusal};
+use crate::{Applied, Command, CommandBody, KeyRefusal, Outcome, Refusal};
 
 pub(super) fn apply_command<S: StateStore>(
     store: &S,
@@ -42,7 +42,9 @@ pub(super) fn apply_command<S: StateStore>(
         growth: &Cell::new(0),
     };
 
-    let applied = if stores::is_unknown(store, descriptor.store, level)? {
+    let applied = if cluster_keys::is_by_removed_key(batch, context, change)? {
+        Applied::first(context.at, Outcome::Refused(Refusal::ClusterKey(KeyRefusal::AuthorRemoved)))
+    } else if stores::is_unknown(store, descriptor.store, level)? {
         Applied::first(context.at, Outcome::Refused(Refusal::UnknownStore))
     } else {
         idempotency::once(batch, state, context, descriptor.keyed(), change.may_reuse_key(), |batch, state| {

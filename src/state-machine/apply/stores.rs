@@ -15,8 +15,8 @@ use super::cached_state::CachedState;
 use super::command_context::CommandContext;
 use super::sources::{self, SourceTable};
 use super::{
-    DeletedCopy, DeletedStore, RestoredStore, enforcement_points, floors, read_only_stores, received, shadows,
-    store_sizes, store_states, suspensions,
+    DeletedCopy, DeletedStore, RestoredStore, cluster_keys, enforcement_points, floors, read_only_stores, received,
+    shadows, store_sizes, store_states, suspensions,
 };
 use crate::{
     AlterStore, CommandBody, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec,
@@ -145,6 +145,7 @@ pub(super) fn delete<S: StateStore>(
         DeletedStore { record: gone.clone(), floors, at: context.at, time: context.now }.keep(batch, suspended)?;
     }
     DeletedCopy::keep(batch, &gone, suspended)?;
+    cluster_keys::forget_store(store, batch, context, &gone)?;
     floors::forget(batch, floors, gone.id)?;
     shadows::forget(batch, shadows, gone.id)?;
     sources::forget(batch, sources, gone.id)?;

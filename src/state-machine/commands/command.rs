@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::KeptRecord;
 use crate::{
-    AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, MoveTuples, OpenfgaChange, PrescannedChange,
-    RepairTime, SetShadow, SetTuples, SourceRefusal, SourceReport, UndoTuples,
+    AlterStore, AuthoredChange, ChangeBackups, ChangeKeys, ChangePoints, ChangeReadLeases, ChangeReleases,
+    ChangeSource, ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, KeyRefusal, MoveTuples,
+    OpenfgaChange, PrescannedChange, RepairTime, SetShadow, SetTuples, SourceRefusal, SourceReport, UndoTuples,
 };
 
 /// One entry of the log.
@@ -125,6 +125,8 @@ pub enum CommandBody {
     SetTuples(SetTuples),
     /// Move some tuples to other relations.
     MoveTuples(MoveTuples),
+    /// Create or remove a cluster key.
+    ChangeKeys(ChangeKeys),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -142,6 +144,7 @@ bodies_from! {
     AlterStore(AlterStore),
     ChangeBackups(ChangeBackups),
     ChangeCounter(ChangeCounter),
+    ChangeKeys(ChangeKeys),
     ChangePoints(ChangePoints),
     ChangeReadLeases(ChangeReadLeases),
     ChangeReleases(ChangeReleases),
@@ -468,4 +471,6 @@ pub enum Refusal {
     StoreNotOpen(crate::StoreState),
     /// A later run of the store's move has taken over.
     MoveSuperseded,
+    /// A cluster key is in the way, or is missing.
+    ClusterKey(KeyRefusal),
 }

@@ -1,6 +1,7 @@
 //! The commands of the replicated log: the data of each command, its descriptor, and its possible outcomes.
 
 pub(crate) mod backups;
+pub(crate) mod cluster_keys;
 pub(crate) mod command;
 pub(crate) mod descriptor;
 pub(crate) mod enforcement_points;

@@ -118,12 +118,19 @@ mod tests {
         assert_eq!(bytes, b"\x02\x06\x07\0\x01\x13{\"written_at_ms\":5}");
         assert_eq!((decode_change(&bytes).unwrap().written_at(), timed.time), (timed.time, Some(TimestampMs(6))));
         assert_eq!(decode_write_record(&bytes).unwrap(), None);
-        let author = Some(Author { key: "k".into(), reason: "why".into(), operation: 9 });
+        let author = Some(Author::new("k".into(), "why".into(), 9));
         let recorded = ChangeRecord { author, ..timed };
         let bytes = encode_change(&recorded).unwrap();
         assert_eq!(bytes, b"\x03\x06\x01k\x03why\x09\x07\0\x01\x13{\"written_at_ms\":5}");
         assert_eq!(decode_write_record(&bytes).unwrap(), recorded.write_record());
         assert_eq!(decode_change(&bytes).unwrap(), recorded);
+        let cluster_key = Some(quorate_core::model::Revision::new(4));
+        let author = recorded.author.clone().map(|plain| Author { cluster_key, actor: Some("ann".into()), ..plain });
+        let extended = ChangeRecord { author, ..recorded };
+        let bytes = encode_change(&extended).unwrap();
+        assert!(bytes.starts_with(b"\x03\x06\x01\0\x01k\x03why\x09\x01\x04\x01\x03ann\0\x07"), "{bytes:?}");
+        assert_eq!(decode_write_record(&bytes).unwrap(), extended.write_record());
+        assert_eq!(decode_change(&bytes).unwrap(), extended);
     }
 
     #[test]

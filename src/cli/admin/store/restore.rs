@@ -115,7 +115,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     });
     let (original, name, display_name) = prepared.await.unwrap_or_else(|| Err(stopped(interrupt.exit())))?;
     let language = original.store.language.clone();
-    let request = CreateStoreRequest { name: String::new(), language, incomplete: true, display_name };
+    let request =
+        CreateStoreRequest { name: String::new(), language, incomplete: true, display_name, reuse_name: false };
     let copy =
         cluster.write(async |node| node.stores().create_store(request.clone()).await).await?.store.unwrap_or_default();
     let filled = interrupt.unless_interrupted(fill(connection, &args, &original, &copy)).await;
@@ -129,8 +130,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
             return Err(failure);
         }
     };
-    let request =
-        CompleteStoreRequest { store: copy.id.clone(), name: name.clone(), original: Some(original.store.clone()) };
+    let request = CompleteStoreRequest {
+        store: copy.id.clone(),
+        name: name.clone(),
+        original: Some(original.store.clone()),
+        reuse_name: false,
+    };
     // It can be repeated like a read.
     let completed =
         cluster.read(async |node| node.stores().complete_store(request.clone()).await).await.map_err(|error| {
@@ -329,6 +334,7 @@ mod tests {
             | SetHomeRegion { .. }
             | RepairTime(_)
             | OpenCluster
+            | ChangeKeys(_)
             | AnnounceMemberChange
             | ChangeReadLeases(_)
             | ChangeBackups(_)

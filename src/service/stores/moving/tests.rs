@@ -31,7 +31,7 @@ fn default() -> StoreRef {
 }
 
 fn run(name: &str) -> Author {
-    Author { key: "mover".into(), reason: format!("{}{name}", Author::MOVE_RUN_PREFIX), operation: Author::MOVE }
+    Author::new("mover".into(), format!("{}{name}", Author::MOVE_RUN_PREFIX), Author::MOVE)
 }
 
 fn name(text: &str) -> SourceName {

@@ -113,7 +113,7 @@ fn a_read_only_store_takes_only_the_writes_of_its_migration_and_a_promoted_one_a
 }
 
 fn by(key: &str, operation: u64, change: CommandBody) -> CommandBody {
-    let author = Author { key: key.to_owned(), reason: String::new(), operation };
+    let author = Author::new(key.to_owned(), String::new(), operation);
     CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
 }
 
@@ -184,7 +184,7 @@ fn a_later_run_of_a_move_fences_the_earlier_one() {
 
     // The first letter of a run names its API key.
     let in_run = |run: &str, operation, change| {
-        let author = Author { key: run[..1].to_owned(), reason: format!("store-move:{run}"), operation };
+        let author = Author::new(run[..1].to_owned(), format!("store-move:{run}"), operation);
         CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
     };
     let set =

@@ -20,7 +20,12 @@ impl CommandBody {
         match self {
             Self::Authored(authored) => {
                 let change = authored.change.descriptor();
-                Descriptor { level: change.level.max(FeatureLevel::PROVENANCE), ..change }
+                let of_author = if authored.author.is_extended() {
+                    FeatureLevel::EXTENDED_AUTHORS
+                } else {
+                    FeatureLevel::PROVENANCE
+                };
+                Descriptor { level: change.level.max(of_author), ..change }
             }
 
             Self::WriteTuples(write) => write_tuples(write),
@@ -53,6 +58,7 @@ impl CommandBody {
             Self::CreateStore(create) => create_store(create),
             Self::AlterStore(alter) => alter_store(alter),
             Self::DeleteStore(delete) => delete_store(delete),
+            Self::ChangeKeys(change) => change.descriptor(),
 
             Self::RaiseLevel(_) => cluster_setting("raise the feature level", FeatureLevel::FIRST),
             Self::SetHomeRegion { .. } => cluster_setting("set the home region", FeatureLevel::LOCALITIES),

@@ -556,8 +556,7 @@ fn the_record_of_a_write_lasts_as_long_as_one_of_its_tuples() {
     let store = Arc::new(open(&dir.path().join("data")));
     let mut random = rand::rngs::StdRng::seed_from_u64(9);
     let mut standing = std::collections::BTreeMap::new();
-    let author =
-        |at: u64| quorate_core::model::Author { key: "hr".into(), reason: format!("ticket {at}"), operation: at };
+    let author = |at: u64| quorate_core::model::Author::new("hr".into(), format!("ticket {at}"), at);
     for at in 1..=120 {
         let mut batch = store.batch();
         let mut updates = Vec::new();
