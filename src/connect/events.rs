@@ -29,6 +29,10 @@ pub enum ConnectorEvent {
         /// How far the stored position is behind the source, in bytes of its log.
         behind: u64,
     },
+    /// A job has staged this many changes of relationships, which no check sees yet.
+    Staged { changes: u64 },
+    /// The cluster publishes the changes of a job.
+    Publishing { published: u64, fails_queries: bool },
     /// Rows are not in the source any more. Somebody must confirm their removal.
     Asks {
         source: String,
@@ -74,6 +78,11 @@ impl ConnectorEvent {
             Self::Stored { position, rows, behind } => {
                 write!(f, "stored {rows} rows up to {position}")?;
                 if *behind == 0 { Ok(()) } else { write!(f, ", {behind} bytes behind") }
+            }
+            Self::Staged { changes } => write!(f, "staged {changes} changes, which are published together"),
+            Self::Publishing { published, fails_queries } => {
+                write!(f, "publishing: {published} changes so far")?;
+                if *fails_queries { f.write_str("; queries that depend on them fail meanwhile") } else { Ok(()) }
             }
             Self::Asks { source, rows, relationships, examples } => {
                 write!(f, "{} of {} rows are not in the source any more", rows.0, rows.1)?;

@@ -2,6 +2,9 @@
 //! in the source (the database or topics that the connector reads). Also runs the *sweep*: after a *reconcile* (a
 //! reload of all rows), the sweep removes the stored rows that the reload did not find.
 //!
+//! Each call says whether more changes belong to it: see [`Ingester::job_mark`]. That follows from the connector's state alone,
+//! so a heartbeat cannot end a job that is half stored.
+//!
 //! This module does not depend on the kind of source; the PostgreSQL and Kafka connectors each implement [`Source`].
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,8 +20,8 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::TableName;
 use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
-use crate::row_lookups::RowLookups;
-use crate::row_relationships::{calls, is_too_large, kept, limit_waiting, row_change};
+use crate::row_lookups::{Applied, RowLookups};
+use crate::row_relationships::{calls, is_too_large, kept, limit_waiting, max_call_rows, row_change};
 use crate::source_lease::{PositionUpdate, SourceLease, SweepResult};
 
 /// The most rows that one call reads: by their keys, and from a whole table.
@@ -35,6 +38,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) trait Position: Clone + Send + Sync {
     /// The position after a part of changes that belong together, before the source's own next position.
     fn next_step(self) -> Self;
+
+    /// Whether all rows with lookups are stored with the stored values of the rows that they look up.
+    fn has_whole_joins(&self) -> bool;
+
+    fn with_whole_joins(self, are_whole: bool) -> Self;
 }
 
 /// The parts of storing rows that depend on the kind of source.
@@ -49,6 +57,17 @@ pub(crate) trait Source: Send + Sync {
 
     /// The mark to store with changes that end at `position`.
     fn mark(&self, position: &Self::Position) -> PositionUpdate;
+
+    /// The mark of the next call, while a transaction or a load of all rows has more changes.
+    fn open_job(&self) -> Option<wire::JobMark>;
+
+    /// Whether other changes must wait for the sweep that is due.
+    fn awaits_sweep(&self) -> bool {
+        true
+    }
+
+    /// Whether `position` is behind all that an earlier connector can have read.
+    fn has_caught_up(&self, position: &Self::Position) -> bool;
 
     /// The version as of which rows are deleted that a reconcile did not find.
     fn swept_at(&self, position: &Self::Position) -> u64;
@@ -77,6 +96,25 @@ pub(crate) struct Ingester<'c, C, S: Source> {
     last_report: (u64, Option<Instant>),
     /// Whether the removal of any number of rows is confirmed.
     confirmed: bool,
+    /// What an earlier connector has left half stored, until this one has caught up.
+    interrupted: Interrupted,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Interrupted {
+    job: bool,
+    joins: bool,
+}
+
+/// The place of a call among those that belong together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// Further calls store rows of the same changes, or rows that look those up.
+    WithinChanges,
+    /// Further changes belong to these.
+    WithinJob,
+    /// Only the source's state can make the job go on.
+    Last,
 }
 
 /// The progress of a sweep: the removal of the stored rows that a reload did not find.
@@ -103,6 +141,7 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         confirmed: bool,
     ) -> Self {
         lease.can_reload = true;
+        lease.listener = Some(listener);
         let is_linked = !source.linked().is_empty();
         Self {
             lease,
@@ -115,7 +154,52 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
             retried: None,
             last_report: (0, None),
             confirmed,
+            interrupted: Interrupted::default(),
         }
+    }
+
+    /// Notes what an earlier connector has left half stored. Must precede the first call of a start without a reload.
+    pub(crate) fn note_interruption(&mut self) {
+        self.interrupted = Interrupted { job: self.lease.is_staging(), joins: !self.position.has_whole_joins() };
+    }
+
+    /// Takes that over, once the lookups are loaded.
+    pub(crate) async fn resume(&mut self) -> Result<(), ConnectorError> {
+        if self.interrupted.joins {
+            self.lookups.doubt();
+        }
+        if self.interrupted.job && self.has_retries() {
+            self.retry().await?;
+        }
+        self.end_job().await
+    }
+
+    /// Whether the job of an earlier connector is still open.
+    pub(crate) fn resumes_job(&self) -> bool {
+        self.interrupted.job
+    }
+
+    /// What the cluster is to do with the changes of a call that ends at `position`.
+    fn job_mark(&self, position: &S::Position, part: Part) -> wire::JobMark {
+        let awaits_sweep = self.sweeping.is_some() && self.source.awaits_sweep();
+        let is_replayed = self.interrupted.job && !self.source.has_caught_up(position);
+        match self.source.open_job() {
+            // A person may take days, and revocations must not wait that long.
+            _ if awaits_sweep && self.lease.findings.unconfirmed > 0 => wire::JobMark::Beside,
+            Some(mark) => mark,
+            None if part != Part::Last => wire::JobMark::Continues,
+            None if awaits_sweep => wire::JobMark::Reloads,
+            None if is_replayed => wire::JobMark::Continues,
+            None => wire::JobMark::Ends,
+        }
+    }
+
+    /// Ends the open job, if nothing more belongs to it.
+    pub(crate) async fn end_job(&mut self) -> Result<(), ConnectorError> {
+        if self.lease.has_job() && self.job_mark(&self.position, Part::Last) == wire::JobMark::Ends {
+            self.store(Vec::new(), self.position.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Reports waiting and failed rows from time to time; at once, if more have failed.
@@ -181,29 +265,58 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         changes: Vec<RowUpdate>,
         end: impl Fn(S::Position) -> S::Position,
     ) -> Result<(), ConnectorError> {
-        let changes = if self.is_linked { self.lookups.apply(changes) } else { changes };
-        let derive = |RowUpdate { table, key, change }: &RowUpdate| row_change(table, key, change, &self.lookups);
-        let mut derived: Vec<wire::RowChange> = changes.iter().map(derive).collect();
+        self.changes_as(changes, end, Part::Last).await
+    }
+
+    /// The same for changes to which further ones belong.
+    pub(crate) async fn changes_within_job(&mut self, changes: Vec<RowUpdate>) -> Result<(), ConnectorError> {
+        self.changes_as(changes, Position::next_step, Part::WithinJob).await
+    }
+
+    async fn changes_as(
+        &mut self,
+        changes: Vec<RowUpdate>,
+        end: impl Fn(S::Position) -> S::Position,
+        part: Part,
+    ) -> Result<(), ConnectorError> {
+        let Applied { changes, dependents } =
+            if self.is_linked { self.lookups.apply(changes) } else { Applied { changes, dependents: Vec::new() } };
+        // Unless rows of the source arrive late, those that look up a missing row must not pause it, however many they are.
+        let waiting = usize::try_from(self.lease.counts().parked).unwrap_or(usize::MAX);
+        let mut may_wait = if S::REPEATS { usize::MAX } else { MAX_WAITING_ROWS.saturating_sub(waiting) };
+        let mut derived = self.derive(changes.into_iter(), &mut may_wait)?;
+        // A million rows may look up one value, so only one call of them is derived ahead.
+        let mut dependents = dependents.chunks(max_call_rows());
+        loop {
+            let rows = dependents.next().unwrap_or_default().iter().filter_map(|row| self.lookups.unpack(*row));
+            derived.extend(self.derive(rows, &mut may_wait)?);
+            let mut calls = calls(derived);
+            derived = calls.pop().unwrap_or_default();
+            for call in calls {
+                self.store_as(call, self.position.clone().next_step(), Part::WithinChanges).await?;
+            }
+            if dependents.len() == 0 {
+                return self.store_as(derived, end(self.position.clone()), part).await;
+            }
+        }
+    }
+
+    /// What the cluster stores for `rows`. Only `may_wait` more of them are listed as waiting.
+    fn derive(
+        &self,
+        rows: impl Iterator<Item = RowUpdate>,
+        may_wait: &mut usize,
+    ) -> Result<Vec<wire::RowChange>, ConnectorError> {
+        let mut derived: Vec<_> =
+            rows.map(|row| row_change(&row.table, &row.key, &row.change, &self.lookups)).collect();
         if let Some(wire::RowChange { table, key, .. }) = derived.iter().find(|change| is_too_large(change)) {
             return Err(ConnectorError::Stuck(format!(
                 "the row {key:.40} of {table} gives more than {} relationships: correct that row",
                 limits::RELATIONSHIPS_PER_ROW
             )));
         }
-        if !S::REPEATS {
-            // No row of this source arrives late, so rows that look up a missing row must not pause the source, however
-            // many they are.
-            let waiting = usize::try_from(self.lease.counts().parked).unwrap_or(usize::MAX);
-            limit_waiting(&mut derived, MAX_WAITING_ROWS.saturating_sub(waiting));
-        }
-        let calls = calls(derived);
-        let last = calls.len() - 1;
-        for (at, call) in calls.into_iter().enumerate() {
-            let before = self.position.clone();
-            let position = if at == last { end(before) } else { before.next_step() };
-            self.store(call, position).await?;
-        }
-        Ok(())
+        *may_wait = limit_waiting(&mut derived, *may_wait);
+        Ok(derived)
     }
 
     /// Loads the stored lookups again, as of the position where this connector continues.
@@ -268,17 +381,43 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         changes: Vec<wire::RowChange>,
         position: S::Position,
     ) -> Result<(), ConnectorError> {
-        let stored = self.lease.store(changes, self.source.mark(&position)).await?;
+        self.store_as(changes, position, Part::Last).await
+    }
+
+    pub(crate) async fn store_as(
+        &mut self,
+        changes: Vec<wire::RowChange>,
+        position: S::Position,
+        part: Part,
+    ) -> Result<(), ConnectorError> {
+        let stored = self.call(changes, position, part).await?;
         if S::REPEATS && stored.outdated > 0 {
             const SKIPPED: &str = "events were skipped as repetitions. That is normal after a restart of Debezium; otherwise \
                                    run `quorate connect verify`";
             (self.listener)(ConnectorEvent::Note(SKIPPED.to_owned()));
         }
-        self.position = position;
         Ok(())
     }
 
-    /// Removes the relationships of a table's rows whose state is older than `version`.
+    /// Makes one call to the cluster.
+    pub(crate) async fn call(
+        &mut self,
+        changes: Vec<wire::RowChange>,
+        position: S::Position,
+        part: Part,
+    ) -> Result<wire::IngestStored, ConnectorError> {
+        if self.source.has_caught_up(&position) {
+            self.interrupted = Interrupted::default();
+        }
+        let position =
+            position.with_whole_joins(self.is_linked && part != Part::WithinChanges && !self.interrupted.joins);
+        let mark = PositionUpdate { job: self.job_mark(&position, part), ..self.source.mark(&position) };
+        let stored = self.lease.store(changes, mark).await?;
+        self.position = position;
+        Ok(stored)
+    }
+
+    /// Removes the relationships of a table's rows whose state is older than `version`, in a job that the caller must end.
     pub(crate) async fn empty(&mut self, table: &TableName, version: RowVersion) -> Result<(), ConnectorError> {
         self.empty_except(table, version, |_, _| false).await.map(drop)
     }
@@ -303,7 +442,7 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
                 }
             }
             if !gone.is_empty() {
-                self.changes(gone, Position::next_step).await?;
+                self.changes_within_job(gone).await?;
             }
             if page.cursor.is_empty() {
                 return Ok(has_kept);
@@ -317,7 +456,10 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let Some(sweeping) = &mut self.sweeping else { return Ok(()) };
         let version = self.source.swept_at(&self.position);
         match self.lease.sweep(version, self.confirmed, &mut sweeping.cursor).await? {
-            SweepResult::Done => self.sweeping = None,
+            SweepResult::Done => {
+                self.sweeping = None;
+                self.store(Vec::new(), self.position.clone()).await?;
+            }
             SweepResult::More => sweeping.asked = None,
             SweepResult::Asks(asks) => {
                 if sweeping.asked.is_none() {
@@ -349,10 +491,11 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
             let handed_back = page.rows.iter().filter(|row| row.state() == wire::RowState::Retry);
             let again: Vec<_> = handed_back.filter_map(|row| self.source.stored(row)).collect();
             if !again.is_empty() {
-                self.changes(again, Position::next_step).await?;
+                let part = if page.cursor.is_empty() { Part::Last } else { Part::WithinJob };
+                self.changes_as(again, Position::next_step, part).await?;
             }
             if page.cursor.is_empty() {
-                return Ok(());
+                return self.end_job().await;
             }
             request.cursor = page.cursor;
         }

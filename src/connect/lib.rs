@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod out;
 pub mod postgres;
 pub mod preview;
+mod relation_effects;
 mod retry;
 pub mod row;
 mod row_comparison;

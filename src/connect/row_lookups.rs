@@ -1,12 +1,12 @@
 //! Resolves the *lookups* of a connector's mapping file, which are joins between tables: `{user_id -> users.login}` is
-//! the column `login` of the row of `users` whose key is `user_id`. When that row changes, the relationships of all
-//! rows that refer to it are derived again in the same step.
+//! the column `login` of the row of `users` whose key is `user_id`. When that value changes, the relationships of all
+//! rows that look it up are derived again in the same job.
 //!
 //! Kept in memory: the looked up columns, and the rows with lookups. The cluster stores all of it with the rows, so
 //! that it matches the stored position wherever a connector continues. There may be tens of millions of rows, so each
 //! takes few allocations: tables are referred to by numbers, and values are packed into one byte array.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::change::{Change, RowUpdate, RowVersion, State};
@@ -31,13 +31,42 @@ pub struct RowLookups {
 #[derive(Debug)]
 struct Linked {
     name: TableName,
-    /// The values that can be looked up, by key. `None` for a hidden row.
-    found: HashMap<Box<str>, Option<Packed>>,
+    /// The values that can be looked up, by key.
+    found: HashMap<Box<str>, Found>,
     /// The rows with lookups, by key.
     rows: HashMap<Arc<str>, u32>,
     /// The rows that look up a row, by its key, whether or not that row exists.
     by: HashMap<Box<str>, BTreeSet<u32>>,
 }
+
+/// What lookups find of a row.
+#[derive(Debug)]
+enum Found {
+    /// The rows that look these values up are stored with them.
+    Joined(Packed),
+    /// Those rows may be stored with other values, so the row's next change derives them again in any case.
+    Offered(Packed),
+    Hidden,
+}
+
+/// Which looked up values of a row have changed.
+#[derive(Debug)]
+enum ChangedValues {
+    All,
+    Columns(BTreeSet<String>),
+}
+
+/// The effect of some changes.
+pub struct Applied {
+    /// The changes, without repeated ones.
+    pub changes: Vec<RowUpdate>,
+    /// The other rows whose relationships change because of them. Each takes four bytes until it is unpacked.
+    pub dependents: Vec<Dependent>,
+}
+
+/// A row whose looked up values have changed. Valid until the next changes are applied.
+#[derive(Debug, Clone, Copy)]
+pub struct Dependent(u32);
 
 #[derive(Debug)]
 struct Row {
@@ -109,6 +138,34 @@ impl Packed {
     }
 }
 
+impl Found {
+    fn values(&self) -> Option<&Packed> {
+        match self {
+            Self::Joined(values) | Self::Offered(values) => Some(values),
+            Self::Hidden => None,
+        }
+    }
+}
+
+impl ChangedValues {
+    fn add(&mut self, later: Self) {
+        match (self, later) {
+            (Self::Columns(columns), Self::Columns(more)) => columns.extend(more),
+            (all, _) => *all = Self::All,
+        }
+    }
+
+    /// Whether the rows of `table` read one of these values of the table `joined`.
+    fn are_read_by(&self, table: &BoundTable, joined: &TableName) -> bool {
+        match self {
+            Self::All => true,
+            Self::Columns(columns) => {
+                table.lookups().iter().any(|it| it.table == *joined && columns.contains(&it.column))
+            }
+        }
+    }
+}
+
 /// The rows that `values` refers to in lookups.
 fn targets(table: &BoundTable, values: &[ColumnValue]) -> Vec<(TableName, RowKey)> {
     let target = |lookup: &crate::mapping::BoundLookup| {
@@ -124,74 +181,128 @@ impl RowLookups {
         Self { newest: Some(HashMap::new()), ..Self::default() }
     }
 
-    /// Applies changes in order, and adds the rows whose relationships change because of them.
-    pub fn apply(&mut self, mut changes: Vec<RowUpdate>) -> Vec<RowUpdate> {
+    /// Applies changes in order, and finds the rows whose relationships change because of them.
+    pub fn apply(&mut self, mut changes: Vec<RowUpdate>) -> Applied {
         self.drop_older(&mut changes);
-        let mut touched: HashMap<(usize, &RowKey), RowVersion> = HashMap::new();
+        let mut touched: HashMap<(usize, &RowKey), (RowVersion, ChangedValues)> = HashMap::new();
         let mut changed: HashSet<u32> = HashSet::new();
         for RowUpdate { table: name, key, change } in &changes {
             let at = self.table(name);
-            let matters = match &change.state {
+            let values = match &change.state {
                 State::Present { table, values } => {
                     if !table.lookups().is_empty() {
                         changed.insert(self.remember(at, key, table, values, change.version));
                     }
-                    if table.is_looked_up() {
-                        self.offer(name, key, change);
-                    }
-                    table.is_looked_up()
+                    if table.is_looked_up() { self.join(at, key, table, values) } else { None }
                 }
                 State::Gone => {
                     self.leave(at, key);
-                    self.tables[at].found.remove(key.as_str()).is_some()
+                    self.tables[at].found.remove(key.as_str()).map(|_| ChangedValues::All)
                 }
             };
-            if matters {
-                touched.insert((at, key), change.version);
+            if let Some(values) = values {
+                let known =
+                    touched.entry((at, key)).or_insert((change.version, ChangedValues::Columns(BTreeSet::new())));
+                known.0 = change.version;
+                known.1.add(values);
             }
         }
-        let mut again: BTreeMap<u32, RowVersion> = BTreeMap::new();
-        for ((at, key), version) in touched {
-            let by = self.tables[at].by.get(key.as_str());
-            for row in by.into_iter().flatten().filter(|row| !changed.contains(row)) {
-                let newest = again.entry(*row).or_default();
-                *newest = (*newest).max(version);
+        // A row that depends on several changes gets the version of the newest.
+        let mut touched: Vec<_> = touched.into_iter().collect();
+        touched.sort_unstable_by_key(|(_, (version, _))| std::cmp::Reverse(*version));
+        let mut again: Vec<(u32, u32)> = Vec::new();
+        for (cause, ((at, key), (_, values))) in touched.iter().enumerate() {
+            let Linked { name, by, .. } = &self.tables[*at];
+            let is_affected = |row: &&u32| {
+                let table = self.rows[**row as usize].as_ref().map(|row| &self.bound[row.values.bound as usize]);
+                !changed.contains(*row) && table.is_some_and(|table| values.are_read_by(table, name))
+            };
+            again.extend(
+                by.get(key.as_str()).into_iter().flatten().filter(is_affected).map(|row| (*row, number(cause))),
+            );
+        }
+        again.sort_unstable();
+        again.dedup_by_key(|(row, _)| *row);
+        let mut dependents = Vec::with_capacity(again.len());
+        for (row, cause) in again {
+            let (_, (version, _)) = &touched[cause as usize];
+            self.advance(row, *version);
+            dependents.push(Dependent(row));
+        }
+        Applied { changes, dependents }
+    }
+
+    /// The row, with a version that is newer than its stored one.
+    pub fn unpack(&self, Dependent(number): Dependent) -> Option<RowUpdate> {
+        let row = self.rows.get(number as usize)?.as_ref()?;
+        let table = self.bound[row.values.bound as usize].clone();
+        let state = State::Present { values: row.values.unpack(&table), table };
+        let name = self.tables[row.table as usize].name.clone();
+        Some(RowUpdate { table: name, key: RowKey::stored(&row.key), change: Change { version: row.version, state } })
+    }
+
+    /// Gives a row a new version, because a row that it looks up has changed at `version`.
+    fn advance(&mut self, number: u32, version: RowVersion) {
+        let Some(row) = &mut self.rows[number as usize] else { return };
+        match &mut self.newest {
+            // While all rows are read, a looked up row may arrive after the rows that look it up.
+            None if version <= row.version => row.version.part = row.version.part.saturating_add(1),
+            None => row.version = version,
+            // The row's own next change must be newer, even if it is older than the change of the looked up row.
+            Some(newest) => {
+                row.version.part = row.version.part.saturating_add(1);
+                newest.insert((row.table as usize, row.key.as_ref().into()), row.version);
             }
         }
-        let mut all = changes;
-        for (number, version) in again {
-            let Some(row) = &mut self.rows[number as usize] else { continue };
-            match &mut self.newest {
-                // While all rows are read, a looked up row may arrive after the rows that look it up.
-                None if version <= row.version => row.version.part = row.version.part.saturating_add(1),
-                None => row.version = version,
-                // The row's own next change must be newer, even if it is older than the change of the looked up row.
-                Some(newest) => {
-                    row.version.part = row.version.part.saturating_add(1);
-                    newest.insert((row.table as usize, row.key.as_ref().into()), row.version);
-                }
+    }
+
+    /// Replaces the values of a looked up row. `None` if no value has changed that any row looks up.
+    fn join(
+        &mut self,
+        at: usize,
+        key: &RowKey,
+        table: &Arc<BoundTable>,
+        values: &[ColumnValue],
+    ) -> Option<ChangedValues> {
+        let new = Packed::new(self.bound(table), table, values);
+        let Linked { name, found, .. } = &self.tables[at];
+        let changed = match found.get(key.as_str()) {
+            Some(Found::Joined(old)) => {
+                let old_table = &self.bound[old.bound as usize];
+                let lookups = self.bound.iter().flat_map(|other| other.lookups()).filter(|it| it.table == *name);
+                let differs = |column: &&String| old.column(old_table, column) != new.column(table, column);
+                let columns: BTreeSet<String> = lookups.map(|it| &it.column).filter(differs).cloned().collect();
+                (!columns.is_empty()).then_some(ChangedValues::Columns(columns))
             }
-            let table = self.bound[row.values.bound as usize].clone();
-            let state = State::Present { values: row.values.unpack(&table), table };
-            let name = self.tables[row.table as usize].name.clone();
-            let change = Change { version: row.version, state };
-            all.push(RowUpdate { table: name, key: RowKey::stored(&row.key), change });
-        }
-        all
+            Some(Found::Offered(_) | Found::Hidden) | None => Some(ChangedValues::All),
+        };
+        self.tables[at].found.insert(key.as_str().into(), Found::Joined(new));
+        changed
     }
 
     /// Makes the values of a row available to lookups. The row's own lookups are not followed.
     pub(crate) fn offer(&mut self, name: &TableName, key: &RowKey, change: &Change) {
         if let State::Present { table, values } = &change.state {
             let (at, found) = (self.table(name), Packed::new(self.bound(table), table, values));
-            self.tables[at].found.insert(key.as_str().into(), Some(found));
+            self.tables[at].found.insert(key.as_str().into(), Found::Offered(found));
+        }
+    }
+
+    /// Lets the next change of each looked up row derive its dependent rows again, whether or not a value changes. A connector
+    /// may have died between the calls that store the row and those rows.
+    pub(crate) fn doubt(&mut self) {
+        for found in self.tables.iter_mut().flat_map(|table| table.found.values_mut()) {
+            *found = match std::mem::replace(found, Found::Hidden) {
+                Found::Joined(values) | Found::Offered(values) => Found::Offered(values),
+                Found::Hidden => Found::Hidden,
+            };
         }
     }
 
     /// Lets no lookup find a row until it changes. Its change or deletion still derives the rows again that look it up.
     pub(crate) fn hide(&mut self, name: &TableName, key: &RowKey) {
         let at = self.table(name);
-        self.tables[at].found.insert(key.as_str().into(), None);
+        self.tables[at].found.insert(key.as_str().into(), Found::Hidden);
     }
 
     /// If the source repeats changes, drops states that are older than the known state of their row.
@@ -292,7 +403,7 @@ impl RowLookups {
                 continue;
             };
             let other = self.tables.iter().find(|other| other.name == lookup.table);
-            let found = other.and_then(|other| other.found.get(RowKey::new([key]).as_str())?.as_ref());
+            let found = other.and_then(|other| other.found.get(RowKey::new([key]).as_str())?.values());
             let Some(found) = found else {
                 missing.get_or_insert_with(|| format!("{} has no row {key} yet", lookup.table));
                 all.push(unknown.clone());
@@ -315,7 +426,24 @@ mod tests {
 source = "crm"
 [tables.members]
 relationships = ["team:{team}#member@user:{person -> people.login}"]
+[tables.readers]
+relationships = ["list:{team}#reader@mailbox:{person -> people.mail}"]
+[tables.people]
+relationships = ["plan:{plan}#user@user:{login}"]
 "#;
+
+    /// Applies one change. Returns it, and its dependent rows.
+    fn apply(lookups: &mut RowLookups, update: RowUpdate) -> Vec<RowUpdate> {
+        let Applied { changes, dependents } = lookups.apply(vec![update]);
+        changes.into_iter().chain(dependents.into_iter().filter_map(|row| lookups.unpack(row))).collect()
+    }
+
+    /// The state of a row whose further columns are null.
+    fn state(table: &Arc<BoundTable>, row: &[&str], is_gone: bool) -> State {
+        let mut values: Vec<_> = row.iter().map(|text| ColumnValue::Text((*text).to_owned())).collect();
+        values.resize(table.columns().len(), ColumnValue::Null);
+        if is_gone { State::Gone } else { State::Present { table: table.clone(), values } }
+    }
 
     struct Bench {
         lookups: RowLookups,
@@ -328,8 +456,11 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
             let mapping = Mapping::parse(MAPPING).expect("valid");
             let column = |name: &&str| Column { name: (*name).to_owned(), kind: ColumnKind::Text };
             let tables = mapping.tables().iter().map(|table| {
-                let names: &[&str] =
-                    if table.name.name == "people" { &["id", "login"] } else { &["id", "team", "person"] };
+                let names: &[&str] = if table.name.name == "people" {
+                    &["id", "login", "mail", "plan", "visits"]
+                } else {
+                    &["id", "team", "person"]
+                };
                 let bound = mapping.bind(table, &names.iter().map(column).collect::<Vec<_>>()).expect("it fits");
                 (table.name.name.clone(), Arc::new(bound))
             });
@@ -340,11 +471,10 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
         fn change(&mut self, table: &str, row: &[&str], is_gone: bool) -> Vec<(String, String)> {
             self.version += 1;
             let table = self.tables[table].clone();
-            let values = row.iter().map(|text| ColumnValue::Text((*text).to_owned())).collect();
-            let state = if is_gone { State::Gone } else { State::Present { table: table.clone(), values } };
-            let change = Change { version: RowVersion { commit: self.version, part: 0 }, state };
+            let change =
+                Change { version: RowVersion { commit: self.version, part: 0 }, state: state(&table, row, is_gone) };
             let all =
-                self.lookups.apply(vec![RowUpdate { table: table.name().clone(), key: RowKey::new([row[0]]), change }]);
+                apply(&mut self.lookups, RowUpdate { table: table.name().clone(), key: RowKey::new([row[0]]), change });
             let derive = |RowUpdate { key, change, .. }| {
                 assert_eq!(change.version.commit, self.version, "what is derived again is newer than it was");
                 let State::Present { table, values } = &change.state else {
@@ -380,19 +510,34 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
     }
 
     #[test]
+    fn only_a_changed_value_derives_the_rows_again_that_look_it_up() {
+        let mut bench = Bench::new();
+        bench.change("people", &["1", "ada", "a", "free", "1"], false);
+        bench.change("members", &["m", "red", "1"], false);
+        bench.change("readers", &["r", "red", "1"], false);
+        let derived = |bench: &mut Bench, row: [&str; 5]| {
+            bench.change("people", &row, false).into_iter().map(|(key, _)| key).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(derived(&mut bench, ["1", "ada", "a", "free", "2"]), "1", "the mapping does not read the counter");
+        assert_eq!(derived(&mut bench, ["1", "ada", "a", "paid", "2"]), "1", "only the row itself reads the plan");
+        assert_eq!(derived(&mut bench, ["1", "ada", "b", "paid", "2"]), "1 r");
+        assert_eq!(derived(&mut bench, ["1", "eve", "b", "paid", "2"]), "1 m");
+        bench.lookups.doubt();
+        assert_eq!(derived(&mut bench, ["1", "eve", "b", "paid", "2"]), "1 m r", "the last change is read again");
+        assert_eq!(derived(&mut bench, ["1", "eve", "b", "paid", "3"]), "1");
+    }
+
+    #[test]
     fn repeated_or_late_changes_do_not_affect_other_rows() {
         let mut bench = Bench::new();
         bench.lookups = RowLookups::repeating();
         let mut change = |table: &str, row: &[&str], part: u64, is_gone: bool| {
             let table = bench.tables[table].clone();
-            let values = row.iter().map(|text| ColumnValue::Text((*text).to_owned())).collect();
-            let state = if is_gone { State::Gone } else { State::Present { table: table.clone(), values } };
-            let change = Change { version: RowVersion { commit: 1, part }, state };
-            let all = bench.lookups.apply(vec![RowUpdate {
-                table: table.name().clone(),
-                key: RowKey::new([row[0]]),
-                change,
-            }]);
+            let change = Change { version: RowVersion { commit: 1, part }, state: state(&table, row, is_gone) };
+            let all = apply(
+                &mut bench.lookups,
+                RowUpdate { table: table.name().clone(), key: RowKey::new([row[0]]), change },
+            );
             all.into_iter().map(|row| (row.key.to_string(), row.change.version.part)).collect::<Vec<_>>()
         };
         let row = |key: &str, part: u64| (key.to_owned(), part);

@@ -17,7 +17,7 @@ use crate::mapping::{BoundTable, TableName};
 use crate::row::{Column, ColumnValue, RowKey};
 use crate::row_lookups::RowLookups;
 
-/// The most rows in one call. The changes of a transaction become visible together.
+/// The most rows in one call.
 pub const MAX_CALL_ROWS: usize = limits::ROWS_PER_INGEST;
 /// The most rows in a call if more of them need not become visible together. While a node applies a call, other writers
 /// wait.
@@ -35,6 +35,11 @@ const MIN_OMITTABLE_BYTES: usize = 16;
 const MAX_CONTENT_BYTES: usize = 16 << 10;
 /// What stands in the content for a value that does not fit.
 const TOO_LONG: Json = Json::Bool(false);
+
+/// [`MAX_CALL_ROWS`], unless a test has made log entries smaller.
+pub(crate) fn max_call_rows() -> usize {
+    MAX_CALL_ROWS.min(limits::job_entry_changes())
+}
 
 /// The change that the cluster stores for a row.
 pub(crate) fn row_change(table: &TableName, key: &RowKey, change: &Change, lookups: &RowLookups) -> wire::RowChange {
@@ -98,12 +103,15 @@ pub(crate) fn is_too_large(change: &wire::RowChange) -> bool {
 }
 
 /// Lets only `max_rows` rows wait for others. The rest give nothing, and follow the rows that they look up all the same.
-pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], max_rows: usize) {
-    let waiting = changes.iter_mut().filter(|change| matches!(change.change, Some(row_change::Change::Waits(_))));
-    for change in waiting.skip(max_rows) {
+/// Returns how many more may wait.
+pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], max_rows: usize) -> usize {
+    let mut waiting = changes.iter_mut().filter(|change| matches!(change.change, Some(row_change::Change::Waits(_))));
+    let room = max_rows - waiting.by_ref().take(max_rows).count();
+    for change in waiting {
         let Some(row_change::Change::Waits(wire::RowWaits { unknown, .. })) = change.change.take() else { continue };
         change.change = Some(row_change::Change::Gives(wire::RowGives { unknown, ..wire::RowGives::default() }));
     }
+    room
 }
 
 /// The values to store with a row: those that may be omitted later, or `all`, to derive the row again.
@@ -161,12 +169,13 @@ pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
     let mut calls = vec![Vec::new()];
     let mut texts = 0;
     let mut bytes = 0;
+    let max_rows = max_call_rows();
     for change in changes {
         let more = (text_bytes(&change), change.encoded_len());
         let last = calls.last_mut().expect("there is one from the start");
         texts += more.0;
         bytes += more.1;
-        if last.len() >= MAX_CALL_ROWS || (!last.is_empty() && (texts > MAX_CALL_BYTES || bytes > MAX_MESSAGE_BYTES)) {
+        if last.len() >= max_rows || (!last.is_empty() && (texts > MAX_CALL_BYTES || bytes > MAX_MESSAGE_BYTES)) {
             calls.push(vec![change]);
             (texts, bytes) = more;
         } else {

@@ -1,6 +1,9 @@
 //! A connector's lease on a source (the cluster's record of an external system that is imported). Only the holder of
 //! the lease may write the source's rows and position, and it makes these calls through this module. A *reconcile*
 //! sends all rows again; the *sweep* after it removes the stored rows that were not sent.
+//!
+//! Changes that belong together, but take several calls, are a *job*. The cluster stages them, and publishes them when a
+//! call ends the job. A job outlasts its connector, so a successor ends it only once it has stored the rest.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::cluster_api::{ClusterResult, ConnectorApi, ingest_bytes_if_large};
 use crate::error::ConnectorError;
+use crate::events::{ConnectorEvent, EventListener};
 
 /// How long a call is retried before the source is released: nothing in the source should wait for a cluster that
 /// cannot write.
@@ -20,6 +24,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The longest interval between calls to the cluster when there is nothing to store.
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// What a pause waits for that needs nobody's help.
+const PUBLISHING: &str = "publishing";
 
 /// Which process claims which source, and how.
 #[derive(Debug, Clone)]
@@ -44,6 +51,8 @@ pub struct PositionUpdate {
     pub settled_below: u64,
     /// The progress for people.
     pub progress: wire::SourceProgress,
+    /// Whether more changes belong to these.
+    pub job: wire::JobMark,
 }
 
 /// The cluster's time in a response, and when that response arrived.
@@ -80,6 +89,12 @@ pub struct SourceLease<'c, C> {
     pub(crate) can_reload: bool,
     /// The relations of which the last reload could not read all rows.
     pub(crate) incomplete: Vec<wire::SourceRelation>,
+    /// Whether the cluster stages jobs. Otherwise, checks see each call.
+    stages_jobs: bool,
+    /// The phase of the source's job at the cluster's last response.
+    job: Option<wire::JobPhase>,
+    /// Gets the progress of jobs.
+    pub(crate) listener: Option<EventListener<'c>>,
 }
 
 /// The result of one call that removes rows that a reload did not send.
@@ -128,6 +143,9 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     current_at_ms: 0,
                     can_reload: false,
                     incomplete: Vec::new(),
+                    stages_jobs: opened.stages_jobs,
+                    job: opened.job.as_ref().map(wire::Job::phase),
+                    listener: None,
                 };
                 Ok((lease, opened))
             }
@@ -168,6 +186,20 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         &self.counts
     }
 
+    pub(crate) fn stages_jobs(&self) -> bool {
+        self.stages_jobs
+    }
+
+    /// Whether the source has stored changes that checks do not see yet.
+    pub(crate) fn has_job(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Whether a job waits for further changes.
+    pub(crate) fn is_staging(&self) -> bool {
+        self.job == Some(wire::JobPhase::Staging)
+    }
+
     /// The time since the cluster last heard from this connector.
     pub fn silence(&self) -> Duration {
         self.last_heard.elapsed()
@@ -178,13 +210,13 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         self.heartbeat
     }
 
-    /// Stores `changes` and the position behind them, in one step.
+    /// Stores `changes` and the position behind them, in one step. If that ends a job, returns once the job is published.
     pub async fn store(
         &mut self,
         changes: Vec<wire::RowChange>,
         mark: PositionUpdate,
     ) -> Result<wire::IngestStored, ConnectorError> {
-        let PositionUpdate { position, complete_to, settled_below, progress } = mark;
+        let PositionUpdate { position, complete_to, settled_below, progress, job } = mark;
         let to = self.findings.within(position);
         let current_at_ms = std::mem::take(&mut self.current_at_ms);
         let request = wire::IngestRequest {
@@ -193,9 +225,31 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             complete_to,
             settled_below,
             current_at_ms,
+            job: job.into(),
             ..self.request(to)
         };
-        self.send(request).await
+        let mut stored = self.send(request).await?;
+        while job == wire::JobMark::Ends
+            && let Some(running) = &stored.job
+        {
+            self.report(ConnectorEvent::Publishing {
+                published: running.published_changes,
+                fails_queries: running.fails_queries,
+            });
+            // The cluster holds this call for a while, unless the publication ends.
+            let request = wire::IngestRequest { job: job.into(), current_at_ms, ..self.request(self.position.clone()) };
+            stored = wire::IngestStored { outdated: stored.outdated, ..self.send(request).await? };
+        }
+        if let (wire::JobMark::Continues, Some(running)) = (job, &stored.job) {
+            self.report(ConnectorEvent::Staged { changes: running.staged_changes });
+        }
+        Ok(stored)
+    }
+
+    fn report(&self, event: ConnectorEvent) {
+        if let Some(listener) = self.listener {
+            listener(event);
+        }
     }
 
     /// Renews the lease while the connector cannot continue yet, and stores the reason, if it is known.
@@ -223,9 +277,17 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     }
 
     async fn send(&mut self, request: wire::IngestRequest) -> Result<wire::IngestStored, ConnectorError> {
-        let since = Instant::now();
+        let mut since = Instant::now();
         loop {
             let error = match Box::pin(self.ingest(&request)).await {
+                // The job of an earlier connector comes first. A refused call does not renew the lease.
+                Ok(wire::IngestResponse { result: Some(ingest_response::Result::Pause(pause)) })
+                    if pause.what == PUBLISHING =>
+                {
+                    let _ = self.cluster.ingest(self.request(self.position.clone())).await;
+                    since = Instant::now();
+                    continue;
+                }
                 Ok(answer) => return self.apply_response(answer, request),
                 Err(error) => error,
             };
@@ -265,6 +327,8 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             Some(ingest_response::Result::Stored(stored)) => {
                 self.position = request.to;
                 self.counts = stored.counts.unwrap_or_default();
+                self.stages_jobs = stored.stages_jobs;
+                self.job = stored.job.as_ref().map(wire::Job::phase);
                 self.last_heard = Instant::now();
                 let time = ClusterTime { time_ms: stored.cluster_time_ms, heard: self.last_heard };
                 self.cluster_time.send_replace((stored.cluster_time_ms > 0).then_some(time));
@@ -312,6 +376,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     }
 
     /// Removes a part of what was not sent again. `cursor` is empty at first; pass it unchanged to the next call.
+    /// The removals belong to a job, which the caller must end.
     pub async fn sweep(
         &mut self,
         version: u64,
@@ -331,7 +396,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             confirmed,
             cursor: cursor.clone(),
             incomplete,
-            job_continues: false,
+            job_continues: true,
         };
         match self.cluster.sweep(request).await?.result {
             Some(sweep_response::Result::Swept(swept)) => {

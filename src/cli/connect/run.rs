@@ -263,7 +263,9 @@ impl ProgressDisplay {
                 let all = ConnectorEvent::Stored { position: position.clone(), rows: last.rows, behind: *behind };
                 (all.to_string(), true)
             }
-            ConnectorEvent::Read { .. } => (news.to_string(), true),
+            ConnectorEvent::Read { .. } | ConnectorEvent::Staged { .. } | ConnectorEvent::Publishing { .. } => {
+                (news.to_string(), true)
+            }
             ConnectorEvent::Note(_)
             | ConnectorEvent::Reading { .. }
             | ConnectorEvent::Following { .. }

@@ -19,7 +19,7 @@ use quorate_core::model::StoreRef;
 use quorate_core::model::millis;
 use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::{
-    ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest,
+    ConfirmSweepRequest, JobPhase, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest,
     SetMaxSilenceRequest, Source, SourceCounts, SourceFindings, SourceProgress,
 };
 use serde_json::json;
@@ -279,6 +279,17 @@ fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
             format!("source {name} has a maximum silence of {limit:?}")
         });
     }
+    if let Some(job) = &source.job {
+        lines.push(match job.phase() {
+            JobPhase::Publishing => {
+                let failing = if job.fails_queries { ", and queries that depend on them fail meanwhile" } else { "" };
+                format!("source {name} is publishing a job: {} changes so far{failing}", job.published_changes)
+            }
+            JobPhase::Unspecified | JobPhase::Staging | JobPhase::Published | JobPhase::Discarded => {
+                format!("source {name} has staged {} changes, which checks see once their job ends", job.staged_changes)
+            }
+        });
+    }
     if found.unconfirmed > 0 {
         let effect = if kafka::is_kafka(source) { "grant or restrict" } else { "grant" };
         lines.push(format!(
@@ -315,11 +326,15 @@ fn state(source: &Source) -> &'static str {
     }
     match source.phase() {
         ReconcilePhase::Unspecified => "unknown",
-        ReconcilePhase::None => "following",
+        ReconcilePhase::None => job_phase(source).unwrap_or("following"),
         ReconcilePhase::Due => "to be read",
         ReconcilePhase::Sending => "reading",
         ReconcilePhase::Sweeping => "removing rows",
     }
+}
+
+fn job_phase(source: &Source) -> Option<&'static str> {
+    source.job.as_ref().map(|job| if job.phase() == JobPhase::Publishing { "publishing" } else { "staging" })
 }
 
 fn relations(source: &Source) -> Vec<String> {
@@ -355,6 +370,12 @@ fn to_json(source: &Source, is_known: bool, store: Option<&StoreRef>) -> serde_j
         "verified_at": verified.map(|verified| time(verified.at)),
         "verified_differences": verified.map(|verified| verified.differences),
         "unconfirmed": found.unconfirmed,
+        "job": source.job.as_ref().map(|job| json!({
+            "phase": job_phase(source),
+            "staged_changes": job.staged_changes,
+            "published_changes": job.published_changes,
+            "fails_queries": job.fails_queries,
+        })),
         "max_silence_ms": source.unavailable_at.is_some().then_some(source.max_silence_ms),
         "unavailable_at": source.unavailable_at.as_ref().map(ToString::to_string),
         "unavailable": source.unavailable,

@@ -3,7 +3,7 @@
 //!
 //! Each line is the newest state of one row. The program that writes the file decides what a row is. Since lines have a
 //! key and a version, they may be repeated and in any order. An empty list of relationships means that the row is
-//! deleted.
+//! deleted. A file with all rows is one job; other lines do not show which of them belong together.
 
 mod large_line;
 mod line;
@@ -105,8 +105,9 @@ impl Connector for JsonLinesConnector {
     ) -> Result<(), ConnectorError> {
         let registration = Registration::prepare(cluster, &self.mapping, &mut progress.is_registered).await?;
         let mapping = blake3::hash(self.mapping.canonical().as_bytes()).as_bytes().to_vec();
-        let (lease, opened) =
+        let (mut lease, opened) =
             registration.open(cluster, &self.claim, mapping, "lines".to_owned(), &mut progress.has_opened).await?;
+        lease.listener = Some(listener);
         let position = Position { epoch: lease.epoch(), call: 0, line: 0 };
         let mut session = Session { job: self, lease, listener, position };
         // An invalid line stays invalid, so it ends the run, whatever was read before.
@@ -155,9 +156,14 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         }
         if (is_due || opened.phase() == wire::ReconcilePhase::Sweeping) && !self.job.is_full {
             self.sweep(stop).await?;
+        } else if self.lease.has_job() && !self.job.is_full {
+            // An earlier run has stored all rows, and died before their publication.
+            self.store(Vec::new()).await?;
         }
         loop {
             let lines = tokio::select! {
+                // After a stop during the sweep, no line may end its job.
+                biased;
                 () = stop.cancelled() => return Ok(()),
                 lines = reader.next(PREFERRED_CALL_ROWS) => lines,
                 () = tokio::time::sleep(self.lease.heartbeat()) => {
@@ -227,19 +233,23 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
     }
 
     async fn store(&mut self, changes: Vec<wire::RowChange>) -> Result<(), ConnectorError> {
+        self.store_as(changes, if self.job.is_full { wire::JobMark::Reloads } else { wire::JobMark::Ends }).await
+    }
+
+    async fn store_as(&mut self, changes: Vec<wire::RowChange>, job: wire::JobMark) -> Result<(), ConnectorError> {
         self.position.call += u64::from(!changes.is_empty());
         let progress = wire::SourceProgress { position: self.position.text(), ..wire::SourceProgress::default() };
-        let mark = PositionUpdate { position: self.position.to_bytes(), progress, ..PositionUpdate::default() };
+        let mark = PositionUpdate { position: self.position.to_bytes(), progress, job, ..PositionUpdate::default() };
         self.lease.store(changes, mark).await.map(drop)
     }
 
-    /// Removes rows that were not sent again. If somebody must confirm it, waits for that.
+    /// Removes rows that were not sent again, and ends the job. If somebody must confirm the removal, waits for that.
     async fn sweep(&mut self, stop: &CancellationToken) -> Result<(), ConnectorError> {
         let mut cursor = Vec::new();
         let mut was_reported = false;
         while !stop.is_cancelled() {
             match self.lease.sweep(0, false, &mut cursor).await? {
-                SweepResult::Done => return Ok(()),
+                SweepResult::Done => return self.store_as(Vec::new(), wire::JobMark::Ends).await,
                 SweepResult::More => {}
                 SweepResult::Asks(asks) => {
                     let is_first = !std::mem::replace(&mut was_reported, true);

@@ -14,7 +14,7 @@ use super::tables::Tables;
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
-use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
+use crate::row_relationships::{MAX_CALL_BYTES, PREFERRED_CALL_ROWS, max_call_rows};
 
 #[derive(Debug, Clone)]
 pub(super) struct Message {
@@ -64,6 +64,8 @@ pub(super) struct Batch {
     /// When the database committed the last change, in milliseconds since 1970.
     pub(super) committed: Option<i64>,
     pub(super) messages: usize,
+    /// See [`BatchBuilder::open_job`].
+    pub(super) open_job: Option<wire::JobMark>,
     pub(super) position: TopicsPosition,
     /// Tables whose columns became known or changed.
     pub(super) bound: Vec<(String, Arc<BoundTable>)>,
@@ -86,6 +88,10 @@ pub(super) struct BatchBuilder {
     pub(super) tables: Tables,
     /// The position after all messages that were read.
     pub(super) position: TopicsPosition,
+    /// Set if the next messages belong to the same transaction or snapshot as those that were read.
+    pub(super) open_job: Option<wire::JobMark>,
+    /// Whether the last row was one of a snapshot, but not its last one.
+    pub(super) is_in_snapshot: bool,
     decoder: Decoder,
     batch: Batch,
     mode: Mode,
@@ -100,6 +106,8 @@ impl BatchBuilder {
         Self {
             tables,
             position,
+            open_job: None,
+            is_in_snapshot: false,
             decoder: Decoder::default(),
             batch: Batch::default(),
             mode: Mode::Stream,
@@ -125,7 +133,7 @@ impl BatchBuilder {
 
     /// The builder for the messages after a reload, with the columns and the snapshots that the reload has seen.
     pub(super) fn into_stream(self) -> Self {
-        Self { mode: Mode::Stream, ..self }
+        Self { mode: Mode::Stream, is_in_snapshot: false, ..self }
     }
 
     fn is_reloading(&self) -> bool {
@@ -134,9 +142,17 @@ impl BatchBuilder {
 
     /// Whether the batch should be stored before more is read.
     pub(super) fn is_full(&self) -> bool {
+        self.is_full_times(1)
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.is_full_times(2)
+    }
+
+    fn is_full_times(&self, factor: usize) -> bool {
         let Batch { changes, beside, .. } = &self.batch;
-        let max_rows = if self.is_reloading() { PREFERRED_CALL_ROWS } else { MAX_CALL_ROWS };
-        changes.len() + beside.len() >= max_rows || changes.bytes() >= MAX_CALL_BYTES
+        let max_rows = if self.is_reloading() { PREFERRED_CALL_ROWS } else { max_call_rows() };
+        factor * (changes.len() + beside.len()) >= max_rows || factor * changes.bytes() >= MAX_CALL_BYTES
     }
 
     /// The changes since the last call.
@@ -146,6 +162,7 @@ impl BatchBuilder {
         batch.beside.extend(tables.unstored_columns(|| position.order.beside()));
         batch.bound = tables.bound();
         batch.position = self.position.clone();
+        batch.open_job = self.open_job;
         batch
     }
 
@@ -233,6 +250,8 @@ impl BatchBuilder {
             RowEvent::Row(row) => self.tables.state(topic, &row)?,
         };
         let key = self.key(message)?;
+        self.is_in_snapshot =
+            origin.is_some_and(|origin| matches!(origin.snapshot, SnapshotMarker::Whole | SnapshotMarker::Last));
         self.follows_deletion(message, matches!(state, State::Gone));
         let is_void = origin.as_ref().is_some_and(|origin| self.is_void(topic, origin));
         let version = match origin.map(|origin| origin.snapshot) {

@@ -17,7 +17,6 @@ use super::ingest::{TopicIngester, Topics, time_text};
 use super::mapping_change::{digest, test_beginnings};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
-use super::relation_effects::RelationEffects;
 use super::tables::{Tables, stored_columns};
 use super::transactions::Transactions;
 use crate::cluster_api::ConnectorApi;
@@ -27,6 +26,7 @@ use crate::health::Duty;
 use crate::ingest::SweepProgress;
 use crate::mapping::Mapping;
 use crate::mapping_change::with_other_mapping;
+use crate::relation_effects::RelationEffects;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::source_lease::SourceClaim;
 use crate::source_registration::{Registration, reason_text};
@@ -126,6 +126,7 @@ impl Connector for Attempts {
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         tables.learn(&stored_columns(cluster, job.mapping.source()).await?);
         ingester.source.bound.extend(tables.bound());
+        let reloads = reason.is_some();
         let mut builder = if let Some(reason) = reason {
             // A reload learns the columns from the messages.
             let tables = Tables::new(&job.mapping, &job.address.prefix);
@@ -153,6 +154,7 @@ impl Connector for Attempts {
             progress.has_all = true;
             builder
         } else {
+            ingester.note_interruption();
             if resumes {
                 tables.store_again();
                 ingester.resume_reconcile().await?;
@@ -171,6 +173,11 @@ impl Connector for Attempts {
             return Err(ConnectorError::Setup(message.to_owned()));
         }
         ingester.source.is_whole = true;
+        if reloads {
+            ingester.end_job().await?
+        } else {
+            ingester.resume().await?
+        }
         listener(ConnectorEvent::Following { from: time_text(&position) });
         progress.follows = true;
         let next = found.next(&position);
@@ -211,7 +218,7 @@ impl KafkaConnector {
         let mut had_news = false;
         while !stop.is_cancelled() {
             let has_removals = ingester.sweeping.is_some() || ingester.source.late.are_expected();
-            if self.once && ingester.position.complete_to >= since && !has_removals {
+            if self.once && ingester.position.complete_to >= since && !has_removals && !ingester.lease.has_job() {
                 break;
             }
             let batch = builder.take();

@@ -37,7 +37,7 @@ use crate::change::{Change, RowUpdate, State};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
-use crate::ingest::{Position, Source, SweepProgress};
+use crate::ingest::{Part, Position, Source, SweepProgress};
 use crate::mapping::TableName;
 use crate::row::RowKey;
 use crate::row_relationships::{MAX_CALL_ROWS, PREFERRED_CALL_ROWS, calls, kept};
@@ -473,7 +473,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
                 held.others.iter().chain(&held.mixed).chain(&held.restrictions).filter_map(delete).collect();
             self.lease.findings.differences += deletions.len() as u64;
             for deletions in deletions.chunks(MAX_CALL_ROWS) {
-                self.changes(deletions.to_vec(), Position::next_step).await?;
+                self.changes_within_job(deletions.to_vec()).await?;
             }
         }
         self.source.held = None;
@@ -490,9 +490,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         let calls: Vec<_> = rows.chunks(PREFERRED_CALL_ROWS).flat_map(|rows| calls(rows.to_vec())).collect();
         for call in calls {
             // `Self::store` would report the rows that have changed during the hold as repeated events.
-            let position = self.position.clone().next_step();
-            self.lease.store(call, self.source.mark(&position)).await?;
-            self.position = position;
+            self.call(call, self.position.clone().next_step(), Part::Last).await?;
         }
         self.source.reconcile.must_resend = !page.cursor.is_empty();
         self.source.resend_cursor = page.cursor;

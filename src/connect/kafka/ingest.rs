@@ -9,8 +9,8 @@ use quorate_wire::quorate::v1 as wire;
 use super::change_batches::Batch;
 use super::held_rows::{HeldRows, Losses, MissedBySnapshot, OpenReconcile, RowId};
 use super::late_rows::LateRows;
+use super::partition_merge::now;
 use super::position::TopicsPosition;
-use super::relation_effects::RelationEffects;
 use super::skipped_deletions::SkippedDeletions;
 use super::tables::Tables;
 use super::verdicts::{Absence, Fate};
@@ -19,8 +19,9 @@ use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
 use crate::health::{Assessment, Health};
-use crate::ingest::{self, Position, Source, SweepProgress};
+use crate::ingest::{self, Part, Position, Source, SweepProgress};
 use crate::mapping::{BoundTable, TableName};
+use crate::relation_effects::RelationEffects;
 use crate::row_comparison::RowMatch;
 use crate::row_relationships::{MAX_CALL_ROWS, stored};
 use crate::source_lease::PositionUpdate;
@@ -38,6 +39,12 @@ pub(super) struct Topics {
     pub(super) bound: BTreeMap<String, Arc<BoundTable>>,
     /// Whether everything before the position is stored, and not only a part of all rows.
     pub(super) is_whole: bool,
+    /// The mark of the calls that store such a part.
+    pub(super) load_mark: wire::JobMark,
+    /// The mark of the job in whose middle the last batch ended.
+    open_job: Option<wire::JobMark>,
+    /// When this process opened the source, in milliseconds since 1970.
+    began_at: u64,
     /// The number of messages that are not stored yet.
     pub(super) behind: u64,
     /// When the last change was committed, in milliseconds since 1970.
@@ -70,6 +77,9 @@ impl Topics {
             topic_names: tables.topic_names(),
             bound: BTreeMap::new(),
             is_whole: false,
+            load_mark: wire::JobMark::Reloads,
+            open_job: None,
+            began_at: now(),
             behind: 0,
             committed: None,
             effects,
@@ -162,7 +172,21 @@ impl Source for Topics {
             complete_to,
             settled_below: position.order.settled_below(),
             progress,
+            ..PositionUpdate::default()
         }
+    }
+
+    fn open_job(&self) -> Option<wire::JobMark> {
+        if self.is_whole { self.open_job } else { Some(self.load_mark) }
+    }
+
+    /// Rows that are held, or sent again, stay as they are, and so hold nothing up.
+    fn awaits_sweep(&self) -> bool {
+        self.held.as_ref().map_or(!self.reconcile.must_resend, |held| !held.others.is_empty())
+    }
+
+    fn has_caught_up(&self, position: &TopicsPosition) -> bool {
+        position.complete_to >= self.began_at
     }
 
     fn swept_at(&self, position: &TopicsPosition) -> u64 {
@@ -183,9 +207,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
     pub(super) async fn work(&mut self, batch: Batch, is_awaited: bool) -> Result<(), ConnectorError> {
         let read_to = batch.position.time;
         self.source.late.note_batch(read_to, &batch.in_snapshot);
+        self.source.open_job = batch.open_job;
         if batch.messages > 0 || !batch.beside.is_empty() {
             self.batch(batch).await?;
-        } else if (is_awaited && batch.position.complete_to > self.position.complete_to)
+        } else if ((is_awaited || self.resumes_job()) && batch.position.complete_to > self.position.complete_to)
             || self.lease.silence() > self.lease.heartbeat()
         {
             self.store(Vec::new(), batch.position).await?;
@@ -207,6 +232,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.source.reconcile = OpenReconcile::default();
             self.store(Vec::new(), self.position.clone()).await?;
         }
+        self.end_job().await?;
         self.report_unapplied();
         Ok(())
     }
@@ -231,7 +257,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         // Partly stored batches are read again after a crash, and their versions must not be used twice.
         self.position.order.clone_from(&batch.position.order);
         for rows in batch.beside.chunks(MAX_CALL_ROWS) {
-            self.store(rows.to_vec(), self.position.clone().next_step()).await?;
+            self.store_as(rows.to_vec(), self.position.clone().next_step(), Part::WithinJob).await?;
         }
         let mut changes = std::mem::take(&mut batch.changes).into_ordered();
         self.complete(&mut changes).await?;
@@ -251,7 +277,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         if renewed.is_empty() && old_deletions.is_empty() {
             self.changes(changes, |_| position.clone()).await?;
         } else {
-            self.changes(changes, Position::next_step).await?;
+            self.changes_within_job(changes).await?;
             let missed = self.renew(&renewed, &unseen, &in_snapshot).await?;
             self.note_skipped(old_deletions).await?;
             if missed.is_empty() {

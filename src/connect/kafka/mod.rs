@@ -23,7 +23,6 @@ mod partition_merge;
 mod position;
 mod preview;
 mod read_only_passes;
-mod relation_effects;
 mod reload;
 mod skipped_deletions;
 mod snapshots;

@@ -4,17 +4,20 @@
 //! Brokers answer at different moments: a grant may arrive from one broker, although its ban reached another broker just
 //! after that broker had answered. So a message is passed on only once it is *settled*: the ends of all partitions were read
 //! after the message existed. Whatever was acknowledged before the message was sent lies before these ends.
+//!
+//! A batch ends between two transactions if it can. Otherwise, and within a snapshot, the batch says that its job goes on.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use quorate_io::wall_clock;
+use quorate_wire::quorate::v1::JobMark;
 
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
 use super::change_batches::{BatchBuilder, Message};
 use super::held_rows::Loss;
 use super::position::{Epochs, TopicsPosition};
-use super::transactions::Transactions;
+use super::transactions::{TRANSACTION_TIMEOUT, Transactions};
 use crate::error::ConnectorError;
 use crate::health::Duty;
 
@@ -24,6 +27,8 @@ const MAX_WAITING_MESSAGES: usize = 20_000;
 const MAX_FILL_WAIT: Duration = Duration::from_secs(2);
 /// The pause before the brokers are asked again for the topic of transactions, after an error. They log each refusal.
 const TRANSACTION_TOPIC_RETRY: Duration = Duration::from_secs(60);
+/// After so many messages, the connector may be behind a transaction that Debezium is still sending.
+const MANY_MESSAGES: usize = 1_000;
 const HELD_BACK: &str = "a producer's open transaction holds back later messages; find it with kafka-transactions.sh";
 
 /// Several partitions, read as one sequence.
@@ -44,9 +49,23 @@ pub(super) struct PartitionMerge<'b> {
     transactions: Option<Transactions>,
     /// Otherwise: when the brokers last failed to tell whether the topic of transactions exists.
     transaction_topic_failed: Option<Instant>,
-    /// The transactions with messages in the current batch, and the time of the batch's last message.
+    /// The transactions with messages in the current batch or job, and the last message of that.
     begun: HashSet<String>,
-    last_time: Option<i64>,
+    last: Option<LastMessage>,
+}
+
+struct LastMessage {
+    time: i64,
+    transaction: Option<String>,
+    passed_at: Instant,
+}
+
+impl LastMessage {
+    /// Whether the next message would still be in time. The producer's clock may be ahead.
+    fn is_recent(&self) -> bool {
+        let age = Duration::from_millis(now().saturating_sub(u64::try_from(self.time).unwrap_or_default()));
+        age.max(self.passed_at.elapsed()) <= TRANSACTION_TIMEOUT
+    }
 }
 
 #[derive(Default)]
@@ -143,7 +162,7 @@ impl<'b> PartitionMerge<'b> {
             transactions,
             transaction_topic_failed: None,
             begun: HashSet::new(),
-            last_time: None,
+            last: None,
         })
     }
 
@@ -183,22 +202,32 @@ impl<'b> PartitionMerge<'b> {
             self.parts.values_mut().for_each(|part| part.end = part.latest_end);
             self.has_more = true;
         }
-        self.begun.clear();
-        self.last_time = None;
-        let mut empty_since = Some(Instant::now());
-        while !builder.is_full() {
+        let is_in_job = builder.open_job.is_some();
+        if !is_in_job {
+            self.begun.clear();
+            self.last = None;
+        }
+        let (since, mut passed) = (Instant::now(), 0);
+        let job_continues = loop {
+            if builder.is_full() {
+                break !self.begun.is_empty() || builder.is_in_snapshot;
+            }
+            let seeks_end = is_in_job || (!self.begun.is_empty() && builder.is_half_full());
             match self.next() {
+                Next::Message(..) if seeks_end && !builder.is_in_snapshot && self.is_between_transactions() => {
+                    break false;
+                }
                 Next::Message(topic, partition) => {
                     let part = self.parts.get_mut(&(topic, partition));
                     let message = part.and_then(|part| part.waiting.pop_front());
                     let (message, transaction) = message.expect("the next message was found there");
-                    self.begun.extend(transaction);
-                    self.last_time = Some(message.time);
+                    self.begun.extend(transaction.clone());
+                    self.last = Some(LastMessage { time: message.time, transaction, passed_at: Instant::now() });
                     builder.read(&message).map_err(ConnectorError::Stuck)?;
-                    empty_since = None;
+                    passed += 1;
                 }
                 // The caller reports the lag. Later, a batch could end within a transaction.
-                Next::Unknown if empty_since.is_some_and(|since| since.elapsed() > MAX_FILL_WAIT) => break,
+                Next::Unknown if passed == 0 && since.elapsed() > MAX_FILL_WAIT => break is_in_job,
                 Next::Unknown => {
                     self.pause_leading_partitions().await;
                     self.poll(true).await?;
@@ -210,12 +239,33 @@ impl<'b> PartitionMerge<'b> {
                     self.parts.iter().for_each(|((topic, at), part)| builder.position.pass(topic, *at, part.passed()));
                     builder.position.time = builder.position.time.max(self.time);
                     builder.position.complete_to = builder.position.complete_to.max(self.reach_watermarks());
-                    break;
+                    let may_be_behind = passed >= if is_in_job { 1 } else { MANY_MESSAGES };
+                    let is_alive = may_be_behind || self.last.as_ref().is_some_and(LastMessage::is_recent);
+                    break is_alive && (builder.is_in_snapshot || self.lacks_events());
                 }
             }
-        }
+        };
+        builder.open_job =
+            job_continues.then_some(if builder.is_in_snapshot { JobMark::Reloads } else { JobMark::Continues });
         self.parts.iter().for_each(|((topic, at), part)| builder.position.set_epochs(topic, *at, part.epochs));
         Ok(())
+    }
+
+    /// Whether the transaction of the last message may have further events.
+    fn lacks_events(&self) -> bool {
+        let transaction = self.last.as_ref().and_then(|last| last.transaction.as_deref());
+        self.transactions.as_ref().zip(transaction).is_some_and(|(all, transaction)| !all.has_all_events(transaction))
+    }
+
+    /// Whether the next message of each partition is later than the last one, and of a transaction that has not begun.
+    fn is_between_transactions(&self) -> bool {
+        self.parts.values().filter_map(|part| part.waiting.front()).all(|(message, transaction)| {
+            !self.has_time_of_last(message) && transaction.as_ref().is_none_or(|id| !self.begun.contains(id))
+        })
+    }
+
+    fn has_time_of_last(&self, message: &Message) -> bool {
+        self.last.as_ref().is_some_and(|last| last.time == message.time)
     }
 
     /// Once all readable messages are passed on: the time of the newest high watermarks that are reached, or 0.
@@ -280,7 +330,7 @@ impl<'b> PartitionMerge<'b> {
     /// Whether a batch must not end before `next`: within a transaction, or between messages whose times tell no order.
     fn continues_batch(&self, next: &Message) -> bool {
         let mut waiting = self.parts.values().flat_map(|part| &part.waiting);
-        self.last_time == Some(next.time)
+        self.has_time_of_last(next)
             || waiting.any(|(_, transaction)| transaction.as_ref().is_some_and(|id| self.begun.contains(id)))
     }
 

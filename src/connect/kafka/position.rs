@@ -56,6 +56,9 @@ pub(super) struct TopicsPosition {
     pub(super) skipped: SkippedDeletions,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) delayed: DelayedRemovals,
+    /// See [`Position::has_whole_joins`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    whole_joins: bool,
 }
 
 /// Identifies the log that an offset belongs to: after an unclean election, other messages get the same offsets.
@@ -169,6 +172,14 @@ impl TopicsPosition {
 impl Position for TopicsPosition {
     fn next_step(self) -> Self {
         Self { step: self.step + 1, ..self }
+    }
+
+    fn has_whole_joins(&self) -> bool {
+        self.whole_joins
+    }
+
+    fn with_whole_joins(self, whole_joins: bool) -> Self {
+        Self { whole_joins, ..self }
     }
 }
 

@@ -15,6 +15,8 @@
 //! If one call is too small for the last changes, they are stored in the order of their impacts. The first load has nothing to
 //! compare with, and defers nothing.
 //!
+//! From feature level 17 on, the cluster also stages the whole reload as one job, and writes only revocations and bans early.
+//!
 //! An early revocation is safe, but it would lock Ann out if the database has only given her row a new key. So each place that stores
 //! revocations early looks for the grant that replaces them, with its own rule: see [`Difference`].
 
@@ -31,7 +33,6 @@ use super::held_rows::{HeldRows, Loss, Losses, RowId, add_loss, deletion};
 use super::ingest::{TopicIngester, has_other_values, row_digest};
 use super::partition_merge::now;
 use super::position::TopicsPosition;
-use super::relation_effects::RelationEffects;
 use super::tables::COLUMNS;
 use super::verdicts::{Absence, Fate, fate};
 use crate::change::{RowUpdate, State};
@@ -39,6 +40,7 @@ use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::ingest::Position;
 use crate::mapping::TableName;
+use crate::relation_effects::RelationEffects;
 use crate::row_comparison::{RowMatch, text_of};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, is_too_large, relationships_of, row_change};
 
@@ -81,10 +83,7 @@ impl Impact {
         if RowMatch::compare(wanted, stored) == RowMatch::Same {
             return None;
         }
-        let before = stored.map(|row| row.relationships.as_slice()).unwrap_or_default();
-        let added = effects.of_relationships(relationships_of(wanted).filter(|new| !before.contains(new)));
-        let removed =
-            effects.of_relationships(before.iter().filter(|old| relationships_of(wanted).all(|new| new != *old)));
+        let [added, removed] = effects.of_difference(wanted, stored);
         match (added.grants || removed.restricts, added.restricts || removed.grants) {
             // The cluster limits failed and waiting rows, so new ones must not overtake the corrections of others.
             (false, false) if matches!(wanted.change, Some(Outcome::Fails(_) | Outcome::Waits(_))) => {
@@ -371,6 +370,7 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         result: Result<(), ConnectorError>,
     ) -> Result<(), ConnectorError> {
         if matches!(result, Err(ConnectorError::Setup(_) | ConnectorError::Stuck(_))) {
+            self.source.load_mark = wire::JobMark::Beside;
             let revoked: HashSet<ObjectPair> = reload
                 .deferred
                 .values()
@@ -436,6 +436,10 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
             self.source.restrictions_in(losses.filter(|(_, loss)| **loss != Loss::Unknown).map(|(topic, _)| topic));
         let (removed, can_resume) =
             if reload.unseen_rows > 0 { self.find_unseen(&mut reload).await? } else { (0, true) };
+        if reload.held.others.is_empty() && !self.source.late.are_expected() {
+            // The job ends at once, so no revocation need be ahead of the grant that replaces it.
+            self.source.load_mark = wire::JobMark::Continues;
+        }
         let stored = self.store_deferred(&mut reload, |_| true).await;
         self.revoke_if_stuck(&mut reload, stored).await?;
         self.lease.findings = SourceFindings {

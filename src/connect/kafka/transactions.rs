@@ -11,8 +11,8 @@ use super::change_batches::Message;
 use super::tables::topic;
 use crate::mapping::TableName;
 
-/// How long the first messages of a transaction wait for the others. Compaction may have removed some of them.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the messages of a transaction wait for the next ones. Compaction may have removed some of them.
+pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transactions of the last seconds.
 pub(super) struct Transactions {
@@ -106,12 +106,17 @@ impl Transactions {
         self.entry(&id).events = Some(events);
     }
 
+    /// Whether all events of a transaction are known to have arrived.
+    pub(super) fn has_all_events(&self, transaction: &str) -> bool {
+        self.known.get(transaction).is_some_and(|known| known.events.is_some_and(|events| known.here >= events))
+    }
+
     /// Whether `message` can be stored without waiting for more events of its transaction. `now` is in milliseconds
     /// since 1970.
     pub(super) fn is_whole(&self, transaction: &str, message: &Message, now: u64) -> bool {
         let age = now.saturating_sub(u64::try_from(message.time).unwrap_or_default());
         let Some(known) = self.known.get(transaction) else { return true };
-        known.events.is_some_and(|events| known.here >= events)
+        self.has_all_events(transaction)
             || known.since.elapsed() > TRANSACTION_TIMEOUT
             || Duration::from_millis(age) > TRANSACTION_TIMEOUT
     }

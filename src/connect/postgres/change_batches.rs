@@ -15,10 +15,9 @@ use super::pgoutput::{Lsn, Message, OldRow, Relation, decode};
 use crate::change::{Change, PendingChanges, RowVersion, State};
 use crate::mapping::{BoundTable, Mapping, TableName};
 use crate::row::{Column, ColumnKind, ColumnValue, RowKey};
-use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS, PREFERRED_CALL_ROWS};
+use crate::row_relationships::{MAX_CALL_BYTES, PREFERRED_CALL_ROWS, max_call_rows};
 
-/// The most rows of a batch, and the most memory that they take: a larger transaction comes in parts.
-const MAX_BATCH_ROWS: usize = MAX_CALL_ROWS;
+/// The most memory that the rows of a batch take. A transaction with more, or with more rows than a call, comes in parts.
 const MAX_BATCH_BYTES: usize = 32 << 20;
 /// The most batches that wait. Nothing should be read until there are fewer.
 const MAX_QUEUED_BATCHES: usize = 2;
@@ -169,9 +168,9 @@ impl BatchBuilder {
 
     fn finish(&mut self, Transaction { time, changes, .. }: Transaction, end: Lsn) {
         let last = self.ready.back_mut().filter(|last| last.end.is_some() && last.emptied.is_none());
-        // A batch must fit into one call: a part of it would be a state that the source never had.
+        // Small transactions share a call, but must not become a job together.
         let fits = |last: &&mut Batch| {
-            last.changes.len() + changes.len() <= PREFERRED_CALL_ROWS
+            last.changes.len() + changes.len() <= PREFERRED_CALL_ROWS.min(max_call_rows())
                 && last.changes.bytes() + changes.bytes() <= MAX_CALL_BYTES
         };
         if let Some(last) = last.filter(fits) {
@@ -259,7 +258,7 @@ impl BatchBuilder {
     /// Makes a batch of the changes so far if the transaction is too large for one.
     fn part(&mut self) {
         let is_full =
-            |open: &&mut Transaction| open.changes.len() > MAX_BATCH_ROWS || open.changes.memory() > MAX_BATCH_BYTES;
+            |open: &&mut Transaction| open.changes.len() > max_call_rows() || open.changes.memory() > MAX_BATCH_BYTES;
         if let Some(open) = self.open.as_mut().filter(is_full) {
             let changes = std::mem::take(&mut open.changes);
             let time = open.time;

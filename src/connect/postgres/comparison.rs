@@ -1,5 +1,5 @@
 //! The PostgreSQL connector's anti-entropy scan: repeatedly compares all rows of the database with the cluster's
-//! copies, in parallel with the replication stream. One pass repairs any change that the stream missed.
+//! copies, in parallel with the replication stream. It repairs any change that the stream missed: see `repairs`.
 //!
 //! Each table is compared from both sides, page by page: the rows of the cluster are looked for in the database, which
 //! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those
@@ -121,6 +121,14 @@ enum ScanSide {
     Database(Option<Vec<String>>),
 }
 
+/// What one pass leaves to the next.
+#[derive(Default)]
+struct Unfinished<'t> {
+    failed: Vec<TableScan<'t>>,
+    /// The requests whose tables are compared, and whose repairs wait for other requested tables.
+    compared: Vec<ComparisonRequest>,
+}
+
 #[derive(Default)]
 struct Pass {
     rows: u64,
@@ -132,11 +140,13 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
     pub(super) async fn run(self) -> Infallible {
         let mut connection = None;
         let mut is_first = true;
-        let mut failed = Vec::new();
+        let mut unfinished = Unfinished::default();
         loop {
             let since = Instant::now();
-            if self.is_on || !self.requests.is_idle() {
-                self.pass(&mut connection, &mut is_first, &mut failed).await;
+            if (self.is_on || !self.requests.is_idle())
+                && self.pass(&mut connection, &mut is_first, &mut unfinished).await
+            {
+                continue;
             }
             while since.elapsed() < MIN_PASS_INTERVAL && self.requests.is_idle() {
                 tokio::time::sleep(LOG_END_INTERVAL).await;
@@ -157,8 +167,14 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
     }
 
     /// Compares all tables once, and those first for which somebody asks. Other tables do not wait for the scans that have
-    /// `failed`; those continue later at the same page, if necessary in the next pass.
-    async fn pass(&self, connection: &mut Option<Connection>, is_first: &mut bool, failed: &mut Vec<TableScan<'c>>) {
+    /// failed; those continue later at the same page, if necessary in the next pass. Returns whether repairs wait for another pass.
+    async fn pass(
+        &self,
+        connection: &mut Option<Connection>,
+        is_first: &mut bool,
+        unfinished: &mut Unfinished<'c>,
+    ) -> bool {
+        let Unfinished { failed, compared: answered } = unfinished;
         let mut pass = Pass::default();
         let regular = |table| TableScan {
             table,
@@ -188,6 +204,10 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                 covered.filter_map(|failed| failed.request).for_each(ComparisonRequest::finish);
                 scans.push(scan);
             }
+            if !answered.is_empty() && scans.iter().chain(failed.iter()).all(|scan| scan.request.is_none()) {
+                self.journal.end_scans(Some(answered.iter().map(|request| request.table.clone()).collect())).await;
+                answered.drain(..).for_each(ComparisonRequest::finish);
+            }
             let Some(scan) = scans.last_mut() else { break };
             let since = Instant::now();
             let duty = scan.duty();
@@ -204,7 +224,7 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                         let first = scans.iter().position(|scan| scan.request.is_some()).unwrap_or(0);
                         scans[first..].rotate_right(1);
                     } else if let Some(TableScan { request: Some(request), .. }) = scans.pop() {
-                        request.finish();
+                        answered.push(request);
                     }
                     let pace = Duration::from_secs(1) * u32::try_from(rows).unwrap_or(u32::MAX) / ROWS_PER_SECOND;
                     tokio::time::sleep(pace.saturating_sub(since.elapsed())).await;
@@ -218,9 +238,15 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                 }
             }
         }
-        if self.is_on && is_whole && failed.is_empty() {
+        if !(self.is_on && is_whole && failed.is_empty()) {
+            return false;
+        }
+        // The next pass finds the deferred repairs again, and counts them.
+        let is_done = self.journal.end_scans(None).await;
+        if is_done {
             self.journal.end(ComparisonSummary { rows: pass.rows, repairs: pass.repairs });
         }
+        !is_done
     }
 
     async fn connected<'o>(

@@ -93,8 +93,10 @@ impl Connector for Follower {
                 let database = Database::new(tables, followed, server.end);
                 let mut ingester = DatabaseIngester::new(lease, position, database, listener, job.confirmed);
                 ingester.sweeping = is_sweeping.then(SweepProgress::default);
+                ingester.note_interruption();
                 ingester.learn().await?;
                 ingester.source.is_whole = true;
+                ingester.resume().await?;
                 are_all_stored.cancel();
                 (ingester, None)
             }
@@ -340,6 +342,7 @@ impl PreparedDatabase {
         match &self.host.slot {
             _ if reload_reason.is_some() => snapshot(reload_reason.unwrap_or_default()),
             _ if !followed.has_tables_of(position.catalog) => snapshot("mapped tables were replaced by others"),
+            _ if position.repairing => snapshot("a repair was interrupted"),
             None => snapshot("the replication slot no longer exists"),
             Some(slot) if !slot.is_usable => snapshot("the server has deleted changes that were not read"),
             Some(slot) if slot.confirmed > position.lsn => {

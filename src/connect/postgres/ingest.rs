@@ -2,7 +2,6 @@
 //! stores the repairs from the background comparison, and runs the *sweep*, which removes stored rows that a new
 //! snapshot lacks.
 
-use quorate_core::model::may_remove_rows;
 use quorate_io::wall_clock;
 use quorate_wire::quorate::v1 as wire;
 
@@ -12,16 +11,16 @@ use super::initial_load::{OvertakenRows, SnapshotRows};
 use super::log_probes::LogProbes;
 use super::pgoutput::{Lsn, lsn_text};
 use super::position::DatabasePosition;
-use super::stream_journal::{ComparisonSummary, Repairs, StreamJournal, SuspectRows};
+use super::repairs::DeferredRepairs;
+use super::stream_journal::{ComparisonSummary, ScanEnd, StreamJournal, SuspectRows};
 use super::tables::{Table, Tables};
-use crate::change::{Change, RowUpdate, RowVersion, State};
+use crate::change::RowUpdate;
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
 use crate::health::{Assessment, Health};
 use crate::ingest::{self, Position, Source, SweepProgress};
 use crate::mapping::TableName;
-use crate::row_comparison::RowMatch;
 use crate::source_lease::PositionUpdate;
 
 /// The seconds from 1970 to 2000: PostgreSQL counts time from 2000.
@@ -41,17 +40,24 @@ pub(super) enum IngestStep {
     Retry,
     /// Rows that a comparison found different.
     Repair(SuspectRows),
+    /// The repairs that wait for the end of a comparison.
+    EndScan(ScanEnd),
     /// The report that the stored position has all changes from before this time of the cluster.
     Current(u64),
 }
 
 pub(super) struct Database<'c> {
-    tables: &'c Tables,
+    pub(super) tables: &'c Tables,
     followed: &'c DdlDetector,
     /// The rows of a snapshot that is still being read, as far as they have changed since.
     pub(super) overtaken: OvertakenRows,
     /// Whether everything before the position is stored, and not only a part of a snapshot.
     pub(super) is_whole: bool,
+    /// Whether the last batch ended in the middle of a transaction.
+    is_in_transaction: bool,
+    /// The end of the server's log when this connector began.
+    began_at: Lsn,
+    pub(super) deferred: DeferredRepairs,
     /// The last known end of the server's log.
     pub(super) server: Lsn,
     pub(super) health: Health,
@@ -72,6 +78,9 @@ impl<'c> Database<'c> {
             followed,
             overtaken,
             is_whole: false,
+            is_in_transaction: false,
+            began_at: server,
+            deferred: DeferredRepairs::default(),
             server,
             health: Health::default(),
             time: None,
@@ -110,7 +119,20 @@ impl Source for Database<'_> {
         let complete_to = if self.is_whole && is_reliable { position.lsn } else { 0 };
         let bytes = DatabasePosition { catalog: self.followed.digest(), ..*position }.to_bytes();
         // Later changes commit here or after, and their versions are greater than their commits' positions.
-        PositionUpdate { position: bytes, complete_to, settled_below: position.lsn + 1, progress }
+        PositionUpdate { position: bytes, complete_to, settled_below: position.lsn + 1, progress, ..Default::default() }
+    }
+
+    fn open_job(&self) -> Option<wire::JobMark> {
+        // Early deletions would deny everybody whose row a transaction deletes, and inserts again in a later part.
+        if self.is_in_transaction {
+            Some(wire::JobMark::Continues)
+        } else {
+            (!self.is_whole).then_some(wire::JobMark::Reloads)
+        }
+    }
+
+    fn has_caught_up(&self, position: &DatabasePosition) -> bool {
+        position.lsn >= self.began_at
     }
 
     fn swept_at(&self, position: &DatabasePosition) -> u64 {
@@ -151,6 +173,7 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
             IngestStep::Sweep => self.sweep().await?,
             IngestStep::Retry => self.retry().await?,
             IngestStep::Repair(rows) => self.repair(rows).await?,
+            IngestStep::EndScan(end) => self.end_scan(end).await?,
             IngestStep::Current(time_ms) => {
                 self.lease.current_at_ms = time_ms;
                 self.store(Vec::new(), self.position).await?;
@@ -179,9 +202,12 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
         let rows = changes.len();
         let changes = changes.into_ordered();
         self.source.journal.changed(changes.iter().map(|row| (&row.table, &row.key)));
+        self.source.deferred.forget_rows(&changes);
         if let Some((tables, _)) = &emptied {
             self.source.journal.emptied(tables);
+            self.source.deferred.forget_tables(tables);
         }
+        self.source.is_in_transaction = end.is_none();
         let mut changes = self.source.overtaken.remember(changes);
         self.complete(&mut changes).await?;
         self.source.time = Some(time);
@@ -195,45 +221,6 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
             let behind = self.source.server.saturating_sub(self.position.lsn);
             (self.listener)(ConnectorEvent::Stored { position: lsn_text(self.position.lsn), rows, behind });
         }
-        Ok(())
-    }
-
-    /// Repairs rows that the cluster does not have as the database has them. Those that were right when they were read are
-    /// right at this position, too, unless the stream has changed them since.
-    async fn repair(&mut self, suspects: SuspectRows) -> Result<(), ConnectorError> {
-        let SuspectRows { table, mut rows, removed, answer, .. } = suspects;
-        self.source.journal.retain_unchanged(&table, &mut rows);
-        // Newer than all that is stored, and older than all that follows; with room for rows that look these up.
-        let version = RowVersion { commit: self.position.lsn, part: u64::MAX / 2 };
-        let state = |change: Option<Change>| change.map_or(State::Gone, |change| change.state);
-        let rows = rows.into_iter().map(|(key, change)| (key, Change { version, state: state(change) })).collect();
-        let mut found = self.differing(&table, rows).await?;
-        let is_gone = |change: &Change| matches!(change.state, State::Gone);
-        if self.sweeping.is_some() {
-            // During a reconcile, the sweep removes the rows that are gone, if necessary after a confirmation.
-            found.retain(|(_, _, change)| !is_gone(change));
-        }
-        let gone = found.iter().filter(|(_, _, change)| is_gone(change)).count() as u64;
-        let wire::SourceCounts { applied, parked, dead, retries, .. } = *self.lease.counts();
-        let all = applied + parked + dead + retries + removed;
-        if gone > 0 && !may_remove_rows(removed + gone, all) {
-            let gone = removed + gone;
-            return Err(ConnectorError::Altered(format!(
-                "{gone} or more of {all} rows are not in the database any more"
-            )));
-        }
-        let differences = found.iter().filter(|(found, ..)| *found == RowMatch::Different).count() as u64;
-        if differences > 0 {
-            let message = format!("{table}: {differences} rows were not as in the database, and are repaired");
-            (self.listener)(ConnectorEvent::Note(message));
-        }
-        if !found.is_empty() {
-            let changes =
-                found.into_iter().map(|(_, key, change)| RowUpdate { table: table.clone(), key, change }).collect();
-            self.changes(changes, Position::next_step).await?;
-        }
-        // Nobody waits for the result if the comparison has ended.
-        let _ = answer.send(Repairs { differences, removed: gone });
         Ok(())
     }
 }

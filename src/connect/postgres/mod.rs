@@ -25,6 +25,7 @@ mod position;
 mod preview;
 mod publication;
 mod quoting;
+mod repairs;
 mod replication;
 mod replication_slot;
 mod sample;

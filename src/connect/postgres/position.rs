@@ -18,6 +18,10 @@ pub(super) struct DatabasePosition {
     pub(super) snapshot: Lsn,
     /// What the catalog said of the mapped tables when everything before was stored.
     pub(super) catalog: CatalogDigest,
+    /// See [`Position::has_whole_joins`].
+    pub(super) whole_joins: bool,
+    /// Whether repairs are half stored. No stream brings the rest.
+    pub(super) repairing: bool,
 }
 
 /// Identifies what the database's catalog says of the mapped tables. Zeros stand for unknown: earlier versions stored
@@ -38,6 +42,10 @@ struct Text {
     snapshot: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     catalog: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    whole_joins: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    repairing: bool,
 }
 
 impl From<DatabasePosition> for Text {
@@ -45,7 +53,8 @@ impl From<DatabasePosition> for Text {
         let CatalogDigest { tables, entries } = position.catalog;
         let is_unknown = position.catalog == CatalogDigest::default();
         let catalog = if is_unknown { String::new() } else { format!("{tables:x}-{entries:x}") };
-        Self { lsn: lsn_text(position.lsn), step: position.step, snapshot: lsn_text(position.snapshot), catalog }
+        let DatabasePosition { lsn, step, snapshot, whole_joins, repairing, .. } = position;
+        Self { lsn: lsn_text(lsn), step, snapshot: lsn_text(snapshot), catalog, whole_joins, repairing }
     }
 }
 
@@ -59,7 +68,8 @@ impl TryFrom<Text> for DatabasePosition {
             None => CatalogDigest::default(),
             Some((tables, entries)) => CatalogDigest { tables: number(tables)?, entries: number(entries)? },
         };
-        Ok(Self { lsn: lsn(&text.lsn)?, step: text.step, snapshot: lsn(&text.snapshot)?, catalog })
+        let Text { step, whole_joins, repairing, .. } = text;
+        Ok(Self { lsn: lsn(&text.lsn)?, step, snapshot: lsn(&text.snapshot)?, catalog, whole_joins, repairing })
     }
 }
 
@@ -83,6 +93,14 @@ impl Position for DatabasePosition {
     fn next_step(self) -> Self {
         Self { step: self.step + 1, ..self }
     }
+
+    fn has_whole_joins(&self) -> bool {
+        self.whole_joins
+    }
+
+    fn with_whole_joins(self, whole_joins: bool) -> Self {
+        Self { whole_joins, ..self }
+    }
 }
 
 #[cfg(test)]
@@ -92,9 +110,10 @@ mod tests {
     #[test]
     fn stored_positions_round_trip() {
         let catalog = CatalogDigest { tables: u64::MAX, entries: 1 };
-        let position = DatabasePosition { lsn: 0x1_0000_00AB, step: 3, snapshot: 7, catalog };
+        let position =
+            DatabasePosition { lsn: 0x1_0000_00AB, step: 3, snapshot: 7, catalog, whole_joins: true, repairing: true };
         assert_eq!(DatabasePosition::read(&position.to_bytes()), Some(position));
-        let position = DatabasePosition { catalog: CatalogDigest::default(), ..position };
+        let position = DatabasePosition { lsn: position.lsn, step: 3, snapshot: 7, ..DatabasePosition::default() };
         // As earlier versions wrote it.
         let before = br#"{"lsn":"1/AB","step":3,"snapshot":"0/7","tables":"1f"}"#;
         assert_eq!(DatabasePosition::read(before), Some(position));

@@ -159,16 +159,19 @@ impl Replication {
         }
     }
 
-    fn is_done<C>(&self, ingester: &DatabaseIngester<'_, C>) -> bool {
+    fn is_done<C: ConnectorApi>(&self, ingester: &DatabaseIngester<'_, C>) -> bool {
         let is_complete = || {
             ingester.source.is_whole && ingester.sweeping.is_none() && ingester.source.followed().requests().is_idle()
         };
-        self.until.is_some_and(|until| ingester.position.lsn >= until) && is_complete()
+        self.until.is_some_and(|until| ingester.position.lsn >= until) && is_complete() && !ingester.lease.has_job()
     }
 
     fn next<C: ConnectorApi>(&mut self, ingester: &DatabaseIngester<'_, C>) -> Option<IngestStep> {
         if let Some(rows) = self.journal.take(ingester.position.lsn) {
             return Some(IngestStep::Repair(rows));
+        }
+        if let Some(end) = self.journal.take_scan_end() {
+            return Some(IngestStep::EndScan(end));
         }
         if let Some(time_ms) = ingester.source.probes.take_reached(ingester.position.lsn)
             && !ingester.source.followed().has_gap()

@@ -45,6 +45,7 @@ struct Journal {
     earlier: HashSet<u32>,
     /// Rows that wait for the writer.
     page: Option<SuspectRows>,
+    scan_end: Option<ScanEnd>,
     /// The end of the server's log, as the server last said.
     server: Lsn,
     ended: Option<ComparisonSummary>,
@@ -62,6 +63,15 @@ pub(super) struct SuspectRows {
     pub(super) removed: u64,
     /// Gets what became of them.
     pub(super) answer: oneshot::Sender<Repairs>,
+}
+
+/// The end of some scans, for which repairs may wait.
+#[derive(Debug)]
+pub(super) struct ScanEnd {
+    /// The tables that were compared on request; `None` after a pass over all tables.
+    pub(super) requested: Option<Vec<TableName>>,
+    /// Gets `false` if repairs wait for another pass.
+    pub(super) answer: oneshot::Sender<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -205,6 +215,17 @@ impl StreamJournal {
         let mut journal = self.open();
         let is_due = journal.page.as_ref().is_some_and(|page| page.end <= position);
         if is_due { journal.page.take() } else { None }
+    }
+
+    /// Has the writer store the repairs that wait for these scans. Returns `false` if it has not.
+    pub(super) async fn end_scans(&self, requested: Option<Vec<TableName>>) -> bool {
+        let (answer, is_done) = oneshot::channel();
+        self.open().scan_end = Some(ScanEnd { requested, answer });
+        is_done.await.unwrap_or(false)
+    }
+
+    pub(super) fn take_scan_end(&self) -> Option<ScanEnd> {
+        self.open().scan_end.take()
     }
 
     /// Notes how far the server's log is.

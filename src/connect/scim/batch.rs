@@ -47,9 +47,11 @@ impl Batch {
         self.changes.extend(later.changes);
     }
 
-    /// Divides the rows into calls. Where they do not fit into one, the connector may die between two: so those that
-    /// shut somebody out come first, no membership is stored without its group, and memberships stay together if they can.
-    pub(super) fn into_calls(self, version: u64) -> Vec<Vec<wire::RowChange>> {
+    /// Divides the rows into calls. Where they do not fit into one, the connector may die between two: so no
+    /// membership is stored without its group, and memberships stay together if they can. Those that shut somebody out come
+    /// first, unless the calls `are_staged`. Then the successor publishes what was stored, and with new members first, nobody
+    /// who is in a group before and after is out of it in that state.
+    pub(super) fn into_calls(self, version: u64, are_staged: bool) -> Vec<Vec<wire::RowChange>> {
         let mut resources = Vec::new();
         let mut leaving = Vec::new();
         let mut staying = Vec::new();
@@ -65,8 +67,8 @@ impl Batch {
                 (RowId::User(_) | RowId::Group(_), _) => resources.push(change),
             }
         }
-        leaving.append(&mut staying);
-        let parts = [resources, leaving, gone];
+        let memberships = if are_staged { [staying, leaving] } else { [leaving, staying] };
+        let parts = [resources, memberships.into_iter().flatten().collect(), gone];
         let whole = calls(parts.concat());
         if whole.len() == 1 {
             whole

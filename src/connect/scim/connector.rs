@@ -1,8 +1,9 @@
 //! The main loop of the SCIM connector, which holds the lease on a source (the cluster's record of one identity
 //! provider). Applies queued requests, one after the other, to the *directory* (the users and groups in memory), and
 //! answers each request once the cluster has stored its changes. If storing fails, the directory is dropped and read
-//! again from the cluster. After a change of the mapping, all rows are derived again between requests; if the new
-//! mapping [adopts](super::adoption) relationships, before the first request.
+//! again from the cluster. After a change of the mapping, all rows are derived again, as one job before the
+//! first request. Where the cluster stages no jobs, requests go on meanwhile, unless the new mapping
+//! [adopts](super::adoption) relationships.
 //!
 //! At the first connection and after a restore, the stored rows may differ from the provider's. The source is
 //! then *incomplete*, and a new *round* (a full resync) begins: every row that the provider writes or asks for by name
@@ -116,7 +117,9 @@ impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
         if matches!(opened, Ok(_) | Err(ConnectorError::Held { .. })) {
             self.server.accept_mapping();
         }
-        let (lease, opened) = opened?;
+        let (mut lease, opened) = opened?;
+        lease.listener = Some(listener);
+        let is_in_job = lease.is_staging();
         let position = ScimPosition::read(&opened.position);
         let directory = Directory::default();
         let leavers = Leavers::new(&*self.server.cluster, self.mapping.source());
@@ -131,6 +134,7 @@ impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
             is_settled,
             underived: Vec::new(),
             sweep_cursor: None,
+            is_in_job,
             listener,
         };
         let mut queue = self.queue.lock().await;
@@ -138,7 +142,7 @@ impl<R: ConnectorApi + RevocationApi + AdoptionApi> Connector for Holder<R> {
             session.begin(&opened, reload_reason.is_some()).await?;
             progress.has_all = true;
             progress.follows = true;
-            while session.position.adopts && session.position.is_deriving {
+            while session.is_in_job || (session.position.adopts && session.position.is_deriving) {
                 if stop.is_cancelled() {
                     return Ok(());
                 }
@@ -171,6 +175,8 @@ struct Session<'s, C, R> {
     underived: Vec<RowId>,
     /// Where the sweep continues, while it can.
     sweep_cursor: Option<Vec<u8>>,
+    /// Whether the upkeep has more changes that belong to the stored ones. No request is answered meanwhile.
+    is_in_job: bool,
     listener: EventListener<'s>,
 }
 
@@ -504,7 +510,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
         let has_changes = !batch.is_empty();
         self.position.version += u64::from(has_changes);
         let version = self.position.version;
-        let calls = batch.into_calls(version);
+        let calls = batch.into_calls(version, self.lease.stages_jobs());
         let (count, unfinished) = (calls.len(), self.position.unfinished_since);
         for (at, call) in calls.into_iter().enumerate() {
             self.position.unfinished_since = unfinished.or((at + 1 < count).then_some(version));
@@ -514,19 +520,40 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.position.peer_epoch = Some(self.lease.epoch());
             self.position.peer_listen = Some(self.holder.server.listen_address());
             let progress = wire::SourceProgress { position: format!("change {version}"), ..Default::default() };
-            let mark =
-                PositionUpdate { position: self.position.to_bytes(), settled_below: version, progress, complete_to: 0 };
+            let job = if self.is_in_job || at + 1 < count { wire::JobMark::Continues } else { wire::JobMark::Ends };
+            let position = self.position.to_bytes();
+            let mark = PositionUpdate { position, settled_below: version, progress, complete_to: 0, job };
+            let had_job = self.lease.has_job();
             let stored = self.lease.store(call, mark).await?;
-            if has_changes || self.newest.is_none() {
+            if has_changes || had_job || self.newest.is_none() {
                 self.newest = Some(StoredState::new(stored.zookie));
             }
         }
         Ok(())
     }
 
+    /// Lets the next changes wait for the end of the upkeep.
+    fn begin_job(&mut self) {
+        self.is_in_job = self.lease.stages_jobs();
+    }
+
+    /// Does the next step of the upkeep, and publishes its job after the last one.
+    async fn maintain(&mut self) -> Result<(), ConnectorError> {
+        loop {
+            self.upkeep().await?;
+            if !self.is_in_job || self.position.is_deriving {
+                return Ok(());
+            }
+            if self.sweep_cursor.is_none() {
+                self.is_in_job = false;
+                return self.store(Batch::default()).await;
+            }
+        }
+    }
+
     /// Does what no request asks for: suspensions that are missing, rows that are to be tried again, and the next step of a
     /// reconcile.
-    async fn maintain(&mut self) -> Result<(), ConnectorError> {
+    async fn upkeep(&mut self) -> Result<(), ConnectorError> {
         self.position.last_refusal = self.holder.server.last_refusal().or(self.position.last_refusal.take());
         let differing = self.leavers.compare(&mut self.directory).await?;
         for subjects in differing.chunks(limits::SUSPENDED_PER_CALL) {
@@ -539,9 +566,11 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.keep().await?;
         }
         if self.lease.counts().retries > 0 {
+            self.begin_job();
             self.retry().await?;
         }
         if self.position.is_deriving {
+            self.begin_job();
             let rows = self.underived.split_off(self.underived.len().saturating_sub(PREFERRED_CALL_ROWS));
             self.store_rows(rows).await?;
             // The sweep would remove the rows that are not derived yet.
@@ -575,12 +604,11 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             match self.lease.sweep(self.position.version, false, &mut cursor).await? {
                 SweepResult::Done => {
                     self.is_settled = true;
-                    if std::mem::take(&mut self.position.adopts) {
-                        self.store(Batch::default()).await?;
-                    }
-                    return Ok(());
+                    self.position.adopts = false;
+                    self.begin_job();
+                    return self.store(Batch::default()).await;
                 }
-                SweepResult::More => {}
+                SweepResult::More => self.begin_job(),
                 // Others wrote relationships that the source owns now; the findings say so.
                 SweepResult::Asks(_) => return Ok(()),
             }
@@ -597,6 +625,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             if let Suspensions::Failed(error) = self.deactivate(users.collect()).await? {
                 return Ok(Suspensions::Failed(error));
             }
+        }
+        self.begin_job();
+        for rows in unsent.chunks(PREFERRED_CALL_ROWS) {
             for row in rows {
                 match row {
                     RowId::User(id) | RowId::Group(id) => self.operations().delete(id),

@@ -207,14 +207,14 @@ fn a_large_transaction_comes_in_parts() {
     for id in 10..50_000 {
         builder.read(&row(id)).expect("valid");
         while let Some(batch) = builder.take() {
-            assert!(batch.end.is_none() && batch.changes.len() <= MAX_BATCH_ROWS + 1);
+            assert!(batch.end.is_none() && batch.changes.len() <= max_call_rows() + 1);
             parts += 1;
         }
     }
     builder.read(commit).expect("valid");
     assert_eq!(parts, 2);
     let last = builder.take().expect("the rest");
-    assert!(last.end.is_some() && last.changes.len() < MAX_BATCH_ROWS && builder.is_empty());
+    assert!(last.end.is_some() && last.changes.len() < max_call_rows() && builder.is_empty());
 }
 
 #[test]
