@@ -18,7 +18,7 @@ use crate::postgres::OutputPosition;
 const FILE_MODE: u32 = 0o666;
 
 /// The content of the position file.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Record {
     settings: String,
     zookie: String,
@@ -28,14 +28,18 @@ struct Record {
     /// The last time at which nothing was missing, in milliseconds since 1970.
     current_at: Option<u64>,
     mark: JournalPosition,
+    /// Whether a snapshot has begun since. Readers wait for its end, so no change may follow, even in another file.
+    #[serde(default)]
+    is_void: bool,
 }
 
 pub(super) struct JsonLinesFile {
     path: PathBuf,
     journal: Journal,
     position_file: PositionFile,
+    /// What the position file has.
+    record: Option<Record>,
     settings: String,
-    current_at: Option<u64>,
     reached: Option<OutputPosition>,
     next: Option<String>,
     is_partial: bool,
@@ -51,9 +55,8 @@ impl JsonLinesFile {
         let (position_file, record) = PositionFile::lock::<Record>(&position(path))?;
         let mut journal = Journal::open(path, FILE_MODE, show, usize::MAX).map_err(unusable(path))?;
         let mut reached = None;
-        let mut current = None;
-        if let Some(Record { settings, mut zookie, mut history_hash, current_at, mark }) = record {
-            // Reads the zookies of lines after the record, except those of an incomplete snapshot.
+        if let Some(Record { settings, mut zookie, mut history_hash, current_at, mark, is_void }) = record.clone() {
+            // Reads the zookies of lines after the record. After an incomplete snapshot, only a new one can follow.
             let mut is_partial = false;
             let visit = |line: &str| {
                 let line: Value = serde_json::from_str(line).unwrap_or_default();
@@ -65,11 +68,14 @@ impl JsonLinesFile {
                 }
             };
             journal.recover(mark, visit).map_err(unusable(path))?;
-            reached = Some(OutputPosition { zookie, history_hash, settings, age: current_at.map(since) });
-            current = current_at;
+            let position = OutputPosition { zookie, history_hash, settings, age: current_at.map(since) };
+            reached = Some(position).filter(|_| !is_void && !is_partial);
+        } else {
+            // The first snapshot may have ended within a line.
+            journal.recover(JournalPosition::default(), |_| {}).map_err(unusable(path))?;
         }
         let path = path.to_owned();
-        Ok(Self { path, journal, position_file, settings, current_at: current, reached, next: None, is_partial: false })
+        Ok(Self { path, journal, position_file, record, settings, reached, next: None, is_partial: false })
     }
 
     /// The position of the file at `path`, without locking it.
@@ -103,7 +109,13 @@ impl Target for JsonLinesFile {
 
     async fn receive(&mut self, event: TargetEvent) -> Result<(), ConnectorError> {
         match &event {
-            TargetEvent::SnapshotBegin => self.is_partial = true,
+            TargetEvent::SnapshotBegin => {
+                self.is_partial = true;
+                if let Some(record) = &mut self.record {
+                    record.is_void = true;
+                    self.position_file.put(record)?;
+                }
+            }
             TargetEvent::SnapshotRows(_) => {}
             TargetEvent::SnapshotEnd(zookie) => (self.is_partial, self.next) = (false, Some(zookie.clone())),
             TargetEvent::Changed(transaction) => self.next = Some(transaction.zookie.clone()),
@@ -119,13 +131,49 @@ impl Target for JsonLinesFile {
         let last = self.next.take().or_else(|| self.reached.as_ref().map(|reached| reached.zookie.clone()));
         let Some(zookie) = last else { return Ok(()) };
         let mark = self.journal.sync().map_err(unusable(&self.path))?;
-        self.current_at = age.map(before).or(self.current_at);
         let settings = self.settings.clone();
-        let current_at = self.current_at;
-        let record = Record { settings, zookie, history_hash: history_hash.to_owned(), current_at, mark };
+        let current_at = age.map(before).or(self.record.as_ref().and_then(|record| record.current_at));
+        let record =
+            Record { settings, zookie, history_hash: history_hash.to_owned(), current_at, mark, is_void: false };
         self.position_file.put(&record)?;
+        self.record = Some(record.clone());
         let Record { settings, zookie, history_hash, .. } = record;
         self.reached = Some(OutputPosition { zookie, history_hash, settings, age });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unfinished_snapshot_voids_the_position_even_if_the_file_is_moved() {
+        for is_moved in [false, true] {
+            let directory = tempfile::tempdir().expect("there is room");
+            let path = directory.path().join("changes.jsonl");
+            let open = || JsonLinesFile::open(&path, |_| Value::Null, String::new()).expect("free");
+            let snapshot = async |zookie: &str| {
+                let mut file = open();
+                assert_eq!(file.reached(), None);
+                file.receive(TargetEvent::SnapshotBegin).await.expect("writable");
+                file.receive(TargetEvent::SnapshotEnd(zookie.to_owned())).await.expect("writable");
+                file.settle("", None).await.expect("writable");
+            };
+            std::fs::write(&path, "{\"relationships\":[").expect("writable");
+            snapshot("a").await;
+            assert!(std::fs::read_to_string(&path).expect("readable").starts_with("{\"snapshot\":\"begin\"}\n"));
+
+            let mut file = open();
+            assert_eq!(file.reached().map(|reached| reached.zookie.as_str()), Some("a"));
+            file.receive(TargetEvent::SnapshotBegin).await.expect("writable");
+            file.journal.sync().expect("writable");
+            drop(file);
+            if is_moved {
+                std::fs::rename(&path, directory.path().join("changes.jsonl.1")).expect("it is ours");
+            }
+            snapshot("b").await;
+            assert_eq!(open().reached().map(|reached| reached.zookie.as_str()), Some("b"));
+        }
     }
 }

@@ -90,6 +90,7 @@ async fn a_watch_goes_on_at_another_node_and_where_an_earlier_one_ended() {
     assert!(!said.contains("interrupted"), "{said}");
     let mut all = Watching::start(&endpoints, &["--existing", "--resource-id", "first"]);
     assert_eq!(all.next().await.0, "document:first");
+    all.checkpoint().await;
     all.end().await;
 
     // What is wrong with the command is an error, and no reason to try again.

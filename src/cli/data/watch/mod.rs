@@ -35,6 +35,8 @@ Prints one change per line. With --json, prints one transaction per line, with t
 continue. Without --zookie, the watch begins now. If a node fails, the watch continues at another one without missing \
 changes. Ctrl-C stops it and prints the zookie from which to continue.
 
+If a node fails before the end of --existing, the command fails: discard what it has printed, and run it again.
+
 Written relationships are shown as touches, whether or not they existed.";
 
 /// The pause before a cluster without a quorum is asked again for its newest state.
@@ -54,7 +56,7 @@ pub struct WatchArgs {
     /// Begin after the state at this time: 2026-12-01T10:00:00Z, or 30m, 2h, 7d ago
     #[arg(long, value_name = "TIME", value_parser = parse_past_time, conflicts_with_all = ["zookie", "existing"])]
     at: Option<TimestampMs>,
-    /// First show all existing relationships
+    /// First show all existing relationships, and a zookie where they end
     #[arg(long)]
     existing: bool,
     /// Show the time, the key and the reason behind each change; --at and --json always do
@@ -136,7 +138,7 @@ impl Watch {
                 WatchEvent::Message(message) => {
                     notes = None;
                     let through = message.changes_through.clone().unwrap_or_default().token;
-                    if self.printer.show(message)?.is_abandoned() {
+                    if self.printer.show(message, self.after.is_empty())?.is_abandoned() {
                         break;
                     }
                     if !through.is_empty() {

@@ -22,9 +22,9 @@ impl Printer {
         Self { output: Output::new(), json, checkpoints, records }
     }
 
-    /// Prints one message immediately, and returns the output.
-    pub(super) fn show(&mut self, message: WatchResponse) -> Result<&Output, Failure> {
-        if !message.is_checkpoint || self.checkpoints {
+    /// Prints one message immediately, and returns the output. The checkpoint that ends a snapshot is always printed.
+    pub(super) fn show(&mut self, message: WatchResponse, is_in_snapshot: bool) -> Result<&Output, Failure> {
+        if !message.is_checkpoint || self.checkpoints || is_in_snapshot {
             if self.json {
                 self.output.json(&document(message))?;
             } else {
