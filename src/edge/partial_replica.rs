@@ -5,7 +5,9 @@
 use quorate_convert::Zookie;
 use quorate_core::engine::Plan;
 use quorate_core::graph::GraphView;
-use quorate_core::model::{SuspendedSubjects, TimestampMs};
+use quorate_core::model::{Error, RelationName, Rollout, RolloutShare, SuspendedSubjects, TimestampMs, TypeName};
+use quorate_core::mutant::Mutant;
+use quorate_core::schema::SilentSources;
 use quorate_wire::quorate::v1::HeldState;
 use quorate_wire::quorate::v1::follow_response::Message;
 
@@ -36,11 +38,8 @@ impl PartialReplica {
             Message::Changes(changes) => self.0.changes(changes)?,
             Message::Progress(progress) => self.0.progress(&progress)?,
             Message::Suspensions(suspensions) => self.0.suspensions(&suspensions)?,
-            Message::Modes(_)
-            | Message::Floors(_)
-            | Message::Registered(_)
-            | Message::Granted(_)
-            | Message::Fenced(_) => {}
+            Message::Floors(floors) => self.0.floors(floors)?,
+            Message::Modes(_) | Message::Registered(_) | Message::Granted(_) | Message::Fenced(_) => {}
         }
         Ok(())
     }
@@ -70,10 +69,39 @@ impl PartialReplicaState {
         &self.0.view
     }
 
-    /// The active schema, compiled for checks.
+    /// The rollout, if its version decides any check.
     #[must_use]
-    pub fn plan(&self) -> &Plan {
-        &self.0.schemas.in_force
+    pub fn rollout(&self) -> Option<Rollout> {
+        let (rollout, _) = self.0.schemas.rolled_out.as_ref()?;
+        (rollout.share != RolloutShare::NONE && !Mutant::TablesIgnoreRollout.is_on()).then_some(*rollout)
+    }
+
+    /// The schema versions that decide checks, compiled: one, or the active and the new one.
+    #[must_use]
+    pub fn plans(&self) -> Vec<&Plan> {
+        let active = &self.0.schemas.in_force;
+        match self.rollout().zip(self.0.schemas.rolled_out.as_ref()) {
+            None => vec![active],
+            Some((rollout, (_, new))) if rollout.divides_checks() => vec![active, new],
+            Some((_, (_, new))) => vec![new],
+        }
+    }
+
+    /// From which of the cluster's times an edge with this state would refuse a permission, and why; `None` if never.
+    #[must_use]
+    pub fn refusal(&self, object_type: &TypeName, permission: &RelationName) -> Option<(TimestampMs, Error)> {
+        if Mutant::TablesIgnoreSilence.is_on() {
+            return None;
+        }
+        let limits = &self.0.silence_limits;
+        let mut times: Vec<TimestampMs> = limits.iter().map(|limit| limit.deadline()).chain([TimestampMs(0)]).collect();
+        times.retain(|time| time.0 < u64::MAX);
+        times.sort_unstable();
+        times.into_iter().find_map(|time| {
+            let silent = SilentSources::among(limits, self.0.revision(), time);
+            let refuse = |plan: &Plan| silent.refuse(plan.schema(), object_type, permission).err();
+            self.plans().into_iter().find_map(refuse).map(|error| (time, error))
+        })
     }
 
     /// The subjects that are denied everything, if the stream was asked for them.

@@ -9,9 +9,9 @@ use quorate_convert::{Zookie, ZookieList};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckError, CheckItem, Explanation, FoundResource, FoundSubject, LookupBudget,
-    LookupError, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
+    LookupError, ResourceLookup, ResourceQuery, RolloutCheck, SubjectLookup, SubjectQuery,
 };
-use quorate_core::model::{Decision, Error, ObjectRef, RelationName, Revision, TypeName};
+use quorate_core::model::{Decision, Error, ObjectRef, RelationName, Revision, RolloutBy, TimeBounds, TypeName};
 use quorate_core::store::StoreError;
 
 use crate::answer::{Answer, NoAnswer};
@@ -114,9 +114,9 @@ impl Shared {
 
     async fn decide_all(self: &Arc<Self>, items: Arc<Vec<CheckItem>>) -> Result<(Answers, Zookie), NoAnswer> {
         let each = |shared: &Self, items: &[CheckItem], budget: &Budget, is_first: bool| {
-            shared.answer(|state| {
+            shared.answer(|state, now| {
                 shared.meets_floors(state, items.iter().map(|item| &item.resource.object_type))?;
-                let answers = items.iter().map(|item| match state.check(item, budget) {
+                let answers = items.iter().map(|item| match state.check_at(now, item, budget) {
                     // If one query needs a node, all are sent there, since all answers must come from one state.
                     Err(error @ CheckError::Store(_)) => Err(error),
                     Err(error) if is_first && is_budget_exceeded(&error) => Err(error),
@@ -128,7 +128,7 @@ impl Shared {
                         return Ok(None);
                     };
                     shared.sample(item, decision, state);
-                    match (*decision == Decision::Allowed).then(|| state.explain(item, budget)) {
+                    match (*decision == Decision::Allowed).then(|| state.explain(now, item, budget)) {
                         Some(Err(error)) if is_first && is_budget_exceeded(&error) => Err(error),
                         // A path that cannot be found changes no answer.
                         found => Ok(found.and_then(Result::ok)),
@@ -160,14 +160,24 @@ impl Shared {
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
         self.note_lookup(|| resource_lookup(&query), freshness);
         let about = (query.resource_type.clone(), query.permission.clone(), query.subject.object.clone());
-        self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_for_list(&query.subject.object);
-            let check_context = state.check_context(context);
-            let now = check_context.now.earliest;
-            let mut lookup = ResourceLookup::new(plan, query.clone(), check_context, now, 0, LookupBudget::default())?;
+        self.list(about, RolloutBy::Resource, freshness, move |state, now, cancel_token| {
+            let check_context = state.check_context(now, context);
+            let mut plan = state.plan_for_list(&query.subject.object);
+            let mut divided = None;
+            if let Some((rollout, plans)) = state.division(RolloutBy::Resource) {
+                let check = RolloutCheck::of_resources(rollout, query.clone(), check_context.clone());
+                let (walked, checking) = check.walked_and_checking(plans);
+                (plan, divided) = (walked, Some((check, checking)));
+            }
+            let mut lookup = ResourceLookup::new(plan, query, check_context, now.earliest, 0, LookupBudget::default())?;
             gather(|| {
-                let turn = BatchContext { now: state.now(), cancel_token: cancel_token.clone(), until_seen: None };
-                lookup.next_batch(plan, &state.view, &turn, usize::MAX)
+                let batch_context = batch_context(state, now, cancel_token);
+                match (lookup.next_batch(plan, &state.view, &batch_context, usize::MAX)?, &divided) {
+                    (Some(found), Some((check, plan))) => {
+                        check.apply(plan, &state.view, &batch_context, found).map(Some)
+                    }
+                    (found, _) => Ok(found),
+                }
             })
         })
         .await
@@ -183,17 +193,27 @@ impl Shared {
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&query), freshness);
         let about = (query.resource.object_type.clone(), query.permission.clone(), query.resource.clone());
-        self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_for_list(&query.resource);
-            let check_context = state.check_context(context);
-            let mut lookup = SubjectLookup::new(plan, query.clone(), check_context, LookupBudget::default())?
+        self.list(about, RolloutBy::Subject, freshness, move |state, now, cancel_token| {
+            let check_context = state.check_context(now, context);
+            let mut plan = state.plan_for_list(&query.resource);
+            let mut divided = None;
+            if let Some((rollout, plans)) = state.division(RolloutBy::Subject) {
+                let (query, context, walked_at) = (query.clone(), check_context.clone(), Some(now.earliest));
+                let check =
+                    RolloutCheck::of_subjects(rollout, query, context, (plans, &state.view), walked_at, cancel_token)?;
+                let (walked, checking) = check.walked_and_checking(plans);
+                (plan, divided) = (walked, Some((check, checking)));
+            }
+            let mut lookup = SubjectLookup::new(plan, query, check_context, LookupBudget::default())?
                 .collecting_exceptions(returns_exceptions);
             gather(|| {
-                lookup.next_batch(
-                    plan,
-                    &state.view,
-                    &BatchContext { now: state.now(), cancel_token: cancel_token.clone(), until_seen: None },
-                )
+                let batch_context = batch_context(state, now, cancel_token);
+                match (lookup.next_batch(plan, &state.view, &batch_context)?, &divided) {
+                    (Some(found), Some((check, plan))) => {
+                        check.apply(plan, &state.view, &batch_context, found, returns_exceptions).map(Some)
+                    }
+                    (found, _) => Ok(found),
+                }
             })
         })
         .await
@@ -202,17 +222,22 @@ impl Shared {
     async fn list<T: Send + 'static>(
         self: &Arc<Self>,
         (about, permission, asked_for): (TypeName, RelationName, ObjectRef),
+        listed: RolloutBy,
         freshness: &Freshness,
-        lookup: impl FnOnce(&State, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
+        lookup: impl FnOnce(&State, TimeBounds, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
     ) -> Result<ListResult<T>, NoAnswer> {
         self.await_state(freshness).await?;
         let shared = Arc::clone(self);
         let work = move |cancel_token: &CancelToken| {
             // Separates errors of the lookup from errors of the edge.
-            let ((found, since), zookie) = shared.answer(|state| {
+            let ((found, since), zookie) = shared.answer(|state, now| {
                 shared.meets_floors(state, [&about])?;
-                state.refuse_silent(state.plan_for_list(&asked_for), &about, &permission).map_err(NoAnswer::Wrong)?;
-                Ok((lookup(state, cancel_token), state.since()))
+                let divided = state.division(listed).map(|(_, plans)| plans);
+                let sole = [state.plan_for_list(&asked_for)];
+                for plan in divided.as_ref().map_or(&sole[..], |plans| &plans[..]) {
+                    state.refuse_silent(plan, &about, &permission).map_err(NoAnswer::Wrong)?;
+                }
+                Ok((lookup(state, now, cancel_token), state.since()))
             })?;
             match found {
                 Ok(found) if found.len() > MAX_LIST_ITEMS => Err(NoAnswer::Large),
@@ -224,6 +249,12 @@ impl Shared {
         };
         self.pool.run(EVALUATION_TIMEOUT, work).await.inspect(|found: &ListResult<T>| note_index(found.zookie))
     }
+}
+
+/// For a batch of a lookup that `began` then. Grants keep expiring during the lookup, but its state gets no more current.
+fn batch_context(state: &State, began: TimeBounds, cancel_token: &CancelToken) -> BatchContext {
+    let now = TimeBounds { earliest: began.earliest, latest: state.now().latest.max(began.latest) };
+    BatchContext { now, cancel_token: cancel_token.clone(), until_seen: None }
 }
 
 fn is_budget_exceeded(error: &CheckError) -> bool {

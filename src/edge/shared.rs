@@ -15,7 +15,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use quorate_convert::Zookie;
 use quorate_core::enforcement::{CheckGuard, EnforcementPoint, is_within_ceiling};
 use quorate_core::engine::{Budget, CancelToken, CheckItem};
-use quorate_core::model::{Decision, Floor, Language, StoreId, StoreRef, TypeName};
+use quorate_core::model::{Decision, Floor, Language, StoreId, StoreRef, TimeBounds, TypeName};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -272,10 +272,10 @@ impl Shared {
 
     /// Answers from the newest state, if the edge may answer.
     pub(crate) fn check(&self, item: &CheckItem, budget: &Budget) -> Result<Answer, NoAnswer> {
-        self.answer(|state| {
+        self.answer(|state, now| {
             self.meets_floors(state, [&item.resource.object_type])?;
             state.refuse_silent_check(item).map_err(NoAnswer::Wrong)?;
-            let decision = state.check(item, budget)?;
+            let decision = state.check_at(now, item, budget)?;
             self.sample(item, &decision, state);
             Ok(decision)
         })
@@ -297,10 +297,10 @@ impl Shared {
         ticket.is_some_and(|ticket| point.may_answer(ticket, clock::now())) || self.may_answer_without_lease()
     }
 
-    /// Applies `decide` to the newest state, if the edge may answer both before and after that.
+    /// Applies `decide` to the newest state and the time for its expirations, if the edge may answer both before and after that.
     pub(crate) fn answer<T>(
         &self,
-        decide: impl FnOnce(&Arc<State>) -> Result<T, NoAnswer>,
+        decide: impl FnOnce(&Arc<State>, TimeBounds) -> Result<T, NoAnswer>,
     ) -> Result<(T, Zookie), NoAnswer> {
         let point = self.point.load();
         let ticket = self.begin(&point)?;
@@ -309,7 +309,10 @@ impl Shared {
         // A state is stored before the point is notified of it, so this is the ticket's state or a later one.
         let state = self.state.load();
         let state = state.as_ref().ok_or(NoAnswer::Unavailable)?;
-        let found = decide(state);
+        let age = fresh.map_or(Duration::MAX, |fresh| fresh.age(clock::now()));
+        // An edge that answers only under a lease counts as current from one renewal to the next.
+        let is_current = self.settings.max_staleness.is_none() && age <= MIN_OUTDATED_AGE;
+        let found = decide(state, if is_current { state.now() } else { state.now_at_age(age) });
         // Before an error, too: an old schema may lack a name that the cluster has.
         if !is_within_ceiling(fresh.map(|fresh| fresh.age(clock::now())), self.max_age()) {
             return Err(NoAnswer::NotFresh);

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_audit::PATH_LIMITS;
 use quorate_convert::Zookie;
@@ -12,8 +13,8 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, Budget, CheckContext, CheckError, CheckItem, Explanation, Plan};
 use quorate_core::graph::{GraphSize, GraphView};
 use quorate_core::model::{
-    Decision, EnforcementModes, Error, Floors, Language, ObjectRef, RelationName, Revision, Rollout, SilenceLimit,
-    SubjectMap, SuspendedSubjects, SuspensionStart, TimeBounds, TimestampMs, TypeName,
+    Decision, EnforcementModes, Error, Floors, Language, ObjectRef, RelationName, Revision, Rollout, RolloutBy,
+    SilenceLimit, SubjectMap, SuspendedSubjects, SuspensionStart, TimeBounds, TimestampMs, TypeName, millis,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Schema, SilentSources};
@@ -87,6 +88,16 @@ impl State {
         clock::time_bounds(self.time).at_least(self.time.into())
     }
 
+    /// The same for a state that may lack the writes of the last `age`. Those may have renewed a ban, so what has expired since
+    /// then grants nothing, and still excludes.
+    pub(crate) fn now_at_age(&self, age: Duration) -> TimeBounds {
+        let now = self.now();
+        if Mutant::EdgeEndsBansByClock.is_on() {
+            return now;
+        }
+        TimeBounds { earliest: TimestampMs(now.earliest.0.saturating_sub(millis(age))), ..now }
+    }
+
     pub(crate) fn schema(&self) -> &Schema {
         self.schemas.in_force.schema()
     }
@@ -112,6 +123,12 @@ impl State {
         self.chosen(|rollout| rollout.has(asked_for))
     }
 
+    /// The rollout that divides a list of subjects or of resources, with the active and the new schema.
+    pub(crate) fn division(&self, listed: RolloutBy) -> Option<(Rollout, [&Plan; 2])> {
+        let (rollout, new) = self.schemas.rolled_out.as_ref()?;
+        rollout.divides_list_of(listed).then_some((*rollout, [&self.schemas.in_force, new]))
+    }
+
     fn chosen(&self, is_in: impl Fn(&Rollout) -> bool) -> &Plan {
         match &self.schemas.rolled_out {
             Some((rollout, plan)) if is_in(rollout) => plan,
@@ -120,8 +137,8 @@ impl State {
     }
 
     /// What the engine needs besides a query with this context.
-    pub(crate) fn check_context(&self, context: CaveatContext) -> CheckContext {
-        CheckContext { now: self.now(), context, suspended: self.suspended.clone() }
+    pub(crate) fn check_context(&self, now: TimeBounds, context: CaveatContext) -> CheckContext {
+        CheckContext { now, context, suspended: self.suspended.clone() }
     }
 
     /// Fails if a permission depends on a source that has exceeded its maximum silence. The cluster's clock comes with each
@@ -154,19 +171,29 @@ impl State {
         )
     }
 
-    /// The answer to one query.
+    /// The answer to one query, as if the state were current.
     pub(crate) fn check(&self, item: &CheckItem, budget: &Budget) -> Result<Decision, CheckError> {
+        self.check_at(self.now(), item, budget)
+    }
+
+    /// The answer to one query.
+    pub(crate) fn check_at(&self, now: TimeBounds, item: &CheckItem, budget: &Budget) -> Result<Decision, CheckError> {
         let CheckItem { resource, permission, subject, context } = item;
-        let check_context = self.check_context(context.clone());
+        let check_context = self.check_context(now, context.clone());
         let plan = self.plan(resource, &subject.object);
         engine::refuse_attribute(plan, item)?;
         Ok(engine::check(plan, &self.view, resource, permission, subject, &check_context, budget)?.decision)
     }
 
     /// The explanation of an answer, for the audit log.
-    pub(crate) fn explain(&self, item: &CheckItem, budget: &Budget) -> Result<Explanation, CheckError> {
+    pub(crate) fn explain(
+        &self,
+        now: TimeBounds,
+        item: &CheckItem,
+        budget: &Budget,
+    ) -> Result<Explanation, CheckError> {
         let plan = self.plan(&item.resource, &item.subject.object);
-        Ok(engine::explain(plan, &self.view, item, self.now(), &self.suspended, budget, PATH_LIMITS)?.1)
+        Ok(engine::explain(plan, &self.view, item, now, &self.suspended, budget, PATH_LIMITS)?.1)
     }
 
     /// Visits all relationships, in no particular order.

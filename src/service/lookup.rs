@@ -7,6 +7,7 @@
 
 mod batches;
 mod filter;
+mod rollout;
 mod subject_pages;
 
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use quorate_core::engine::{
     self, BatchContext, CancelToken, ExpandedTree, FoundResource, FoundSubject, LookupBudget, ResourceLookup,
     ResourceQuery, SubjectQuery,
 };
-use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, Tuple, limits};
+use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, RolloutBy, Tuple, limits};
 use quorate_storage::store::TupleReader;
+pub(crate) use rollout::Division;
 pub use subject_pages::SubjectCursors;
 use tokio::sync::watch;
 
@@ -164,6 +166,12 @@ impl LookupService {
             let version = read_context.version_of_list(&query.subject.object);
             self.backend.refuse_silent(call, &read_context, version, &query.resource_type, &query.permission).await?;
             let check_context = read_context.check_context(context);
+            let mut divided = None;
+            if let Some(division) = read_context.division(RolloutBy::Resource) {
+                let asked = (query.clone(), check_context.clone());
+                divided = Some(self.divide_resources(call, &read_context, division, asked).await?);
+            }
+            let version = divided.as_ref().map_or(version, |divided| divided.walked);
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
                 ResourceLookup::new(&ready.plan, query.clone(), check_context.clone(), walked_at, count, bounds)
             };
@@ -178,7 +186,10 @@ impl LookupService {
                              batch_context: &BatchContext| {
                 let found = lookup.next_batch(&ready.plan, tuples, batch_context, left)?;
                 known_objects_sender.send_replace(Some(lookup.is_of_known_objects()));
-                let Some(found) = found else { return Ok(None) };
+                let Some(mut found) = found else { return Ok(None) };
+                if let Some(divided) = &divided {
+                    found = divided.apply(tuples, batch_context, found)?;
+                }
                 left -= found.len();
                 let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {
                     id,

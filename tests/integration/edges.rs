@@ -28,6 +28,7 @@ mod slots;
 mod suspensions;
 mod tls;
 mod tokens;
+mod true_states;
 mod unenforced;
 
 use std::fs;

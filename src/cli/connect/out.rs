@@ -13,6 +13,7 @@ use quorate_cli_common::connection::{
     Connection, ConnectionArgs, DEFAULT_TIMEOUT, ServingNode, WatchEvent, WatchEvents, WatchOptions, begun,
 };
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::max_silence::MaxSilenceArgs;
 use quorate_cli_common::output::{Output, note, print_line};
 use quorate_cli_common::text_file;
 use quorate_connect::cluster_api::ClusterResult;
@@ -158,11 +159,12 @@ fn validate_relations(schema: &Schema, changes: &RelationshipSelection) -> Resul
 const RUN_EXAMPLES: &str = "\
 Examples:
   quorate connect out run search.toml --to https://search.internal/changes
-  quorate connect out run pages.toml --to postgresql://quorate@db.internal/app
+  quorate connect out run pages.toml --max-silence 15m --to postgresql://db/app
   quorate connect out run audit.toml --to changes.jsonl
 
 The first run writes all relationships, then every change. A later run continues where the last one stopped. Several \
-can run for the same output: one is active, and another takes over when it stops.";
+can run for the same output: one is active, and another takes over when it stops. Permission tables need \
+--max-silence; other outputs ignore it.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = RUN_EXAMPLES)]
@@ -172,6 +174,8 @@ pub(crate) struct RunArgs {
     /// Stop when the target has everything that the cluster has now
     #[arg(long)]
     once: bool,
+    #[command(flatten)]
+    max_silence: MaxSilenceArgs,
     /// Serve metrics for Prometheus at this address, under /metrics
     #[arg(long, value_name = "HOST:PORT")]
     metrics: Option<SocketAddr>,
@@ -179,7 +183,14 @@ pub(crate) struct RunArgs {
 
 async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exit, Failure> {
     let show = |relationship| RelationshipText::from_wire(relationship).into_json();
-    let job = OutputConnector { outline: args.target.outline()?, to: args.target.required()?, show, once: args.once };
+    let (outline, to) = (args.target.outline()?, args.target.required()?);
+    let max_silence = match (outline.what(), &to) {
+        (OutputContent::Permissions { .. }, OutputTarget::Postgres(_)) => {
+            args.max_silence.required(&format!("the output {}", outline.name()))?.limit()
+        }
+        (OutputContent::Permissions { .. } | OutputContent::Changes(_), _) => None,
+    };
+    let job = OutputConnector { outline, to, show, once: args.once, max_silence };
     let store = OutputClient::open(connection)?;
     let metrics = Arc::new(Metrics::new(job.outline.name()));
     if let Some(at) = args.metrics {
@@ -203,7 +214,7 @@ Examples:
   quorate connect out status audit.toml --to changes.jsonl --check
 
 BEHIND is the number of log entries since then, whether they matter to the output or not. The exit code is 1 if nothing was \
-written yet, or if permission tables are closed.";
+written yet, or if the functions of permission tables fail.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = STATUS_EXAMPLES)]

@@ -21,7 +21,7 @@ use crate::postgres::OutputPosition;
 /// The most changes passed to a target before it must store them.
 const MAX_UNSTORED_CHANGES: usize = 5_000;
 /// How often the cluster is asked for its newest state.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A stream that is behind the cluster and sends nothing for this long is considered dead.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,8 +51,8 @@ pub(super) struct LagMeter {
 }
 
 impl LagMeter {
-    pub(super) fn new() -> Self {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    pub(super) fn new(poll_interval: Duration) -> Self {
+        let mut ticks = tokio::time::interval(poll_interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         Self { mark: None, current: None, heard: (Instant::now(), Duration::ZERO), ticks }
     }
@@ -110,6 +110,11 @@ impl LagMeter {
         metrics.index.set(i64::try_from(at.index()).unwrap_or(i64::MAX));
     }
 
+    /// The last time at which nothing was missing, if it is known.
+    pub(super) fn current(&self) -> Option<Instant> {
+        self.current
+    }
+
     /// The time since nothing was missing, if it is known.
     pub(super) fn age(&self) -> Option<Duration> {
         self.current.map(|current| current.elapsed())
@@ -149,7 +154,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
         }
         None => (run.listener)(ConnectorEvent::Following { from: at.to_string() }),
     }
-    let mut lag = LagMeter::new();
+    let mut lag = LagMeter::new(POLL_INTERVAL);
     loop {
         // Progress without changes is stored only from time to time.
         let mut ahead = 0;

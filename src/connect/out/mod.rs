@@ -78,6 +78,8 @@ pub struct OutputConnector {
     pub show: RelationshipFormat,
     /// Stop when the target has everything that the cluster has at the start.
     pub once: bool,
+    /// The functions of permission tables fail once the tables have not been current for this long.
+    pub max_silence: Option<Duration>,
 }
 
 impl OutputConnector {
@@ -173,7 +175,7 @@ impl OutputConnector {
         let changes = match (self.outline.what(), &self.to) {
             (OutputContent::Changes(changes), _) => changes,
             (OutputContent::Permissions { questions, max_rows }, OutputTarget::Postgres(address)) => {
-                let permissions = Permissions { questions, max_rows: *max_rows };
+                let permissions = Permissions { questions, max_rows: *max_rows, max_silence: self.max_silence };
                 return write_to_database(address, name, last_commit, run, |locked| {
                     permissions::follow(store, locked, permissions, run)
                 })

@@ -51,16 +51,17 @@ pub(super) async fn closing_statements(
     Ok((!found.is_empty()).then_some(statements))
 }
 
-/// The error that applications get from the permission tables of the output `name`, if the tables are closed.
+/// The error that applications get from the permission tables of the output `name`, if the tables are closed or past a deadline.
 pub async fn closed_message(address: &Address, name: &str) -> Result<Option<String>, PostgresError> {
     let mut connection = Connection::open_for_output(address).await?;
     let schema = schema_name(name);
-    let called = match functions(&mut connection, &schema).await?.first() {
-        Some((name, _)) => {
-            let (schema, name) = (identifier(&schema), identifier(name));
-            connection.query(&format!("SET LOCAL lock_timeout = '1s'; SELECT {schema}.{name}(NULL)")).await
-        }
-        None => Ok(Vec::new()),
+    let call =
+        |(name, _): &(String, String)| format!("SELECT {}.{}('nobody:nobody');", identifier(&schema), identifier(name));
+    let calls = functions(&mut connection, &schema).await?.iter().map(call).collect::<Vec<_>>().concat();
+    let called = if calls.is_empty() {
+        Ok(Vec::new())
+    } else {
+        connection.query(&format!("SET LOCAL lock_timeout = '1s'; {calls}")).await
     };
     connection.close().await;
     match called {

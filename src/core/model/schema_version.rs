@@ -136,8 +136,17 @@ impl Rollout {
         })
     }
 
-    /// Whether an object belongs to the share of the new version. A lookup is decided by the object that it is asked
-    /// for, a subject or a resource.
+    /// Whether each of the two versions decides some checks.
+    pub fn divides_checks(&self) -> bool {
+        self.share != RolloutShare::NONE && self.share != RolloutShare::WHOLE
+    }
+
+    /// Whether each version decides a part of a list of subjects, or of resources.
+    pub fn divides_list_of(&self, listed: RolloutBy) -> bool {
+        self.by == listed && self.divides_checks()
+    }
+
+    /// Whether a subject or a resource belongs to the share of the new version.
     pub fn has(&self, object: &ObjectRef) -> bool {
         rollout_bucket(&self.version.to_string(), object) < self.share.0
     }

@@ -173,10 +173,14 @@ mutants! {
         NameIsAPerson,
         /// A lookup of subjects forgets the suspensions.
         SuspendedAreListed,
+        /// During a rollout, a lookup keeps the results that only the other version would decide.
+        ListIgnoresOtherVersion,
         /// A maximum silence is not enforced across types.
         SilenceIgnoresOtherTypes,
         /// An edge does not enforce a maximum silence.
         EdgeIgnoresSilence,
+        /// An edge ends bans by its clock, however old its state is.
+        EdgeEndsBansByClock,
         /// A job's deletions are written with its grants.
         JobDeletesLast,
         /// A job's restrictions are cut anywhere, as if between subjects.
@@ -292,6 +296,12 @@ mutants! {
         TablesStayOpen,
         /// Permission tables keep their rows after a schema change.
         TablesIgnoreSchemaChanges,
+        /// Permission tables follow the active version during a rollout.
+        TablesIgnoreRollout,
+        /// Permission tables answer although a source is silent.
+        TablesIgnoreSilence,
+        /// Permission tables end bans by the database's clock, however old their rows are.
+        TablesEndBansByClock,
     }
 
     /// Moving and restoring stores.

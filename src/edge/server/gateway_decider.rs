@@ -142,7 +142,7 @@ impl Decide for GatewayDecider {
 
     async fn permissions(&self, of: &TypeName, _: &QueryContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
         keys::binding_for(keys::SCHEMA)?;
-        let found = self.0.answer(|state| {
+        let found = self.0.answer(|state, _| {
             let definition = state.schema().definitions.get(of);
             let members = || definition.into_iter().flat_map(|definition| &definition.members);
             let of_kind = |wanted: bool| {

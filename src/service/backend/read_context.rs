@@ -7,8 +7,8 @@ use quorate_consistency::{RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckContext;
 use quorate_core::model::{
-    Error, ErrorCode, ObjectRef, Revision, Rollout, SchemaReleases, SchemaVersionId, StoreId, SuspendedSubjects,
-    TimeBounds, TimestampMs,
+    Error, ErrorCode, ObjectRef, Revision, Rollout, RolloutBy, SchemaReleases, SchemaVersionId, StoreId,
+    SuspendedSubjects, TimeBounds, TimestampMs,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::SilentSources;
@@ -126,9 +126,15 @@ impl ReadContext {
     }
 
     /// The version that evaluates a list for one object: what a subject may do, or who may do something with a
-    /// resource.
+    /// resource. If the list has a [`Self::division`], this version alone does not suffice.
     pub(crate) fn version_of_list(&self, asked_for: &ObjectRef) -> SchemaChoice {
         self.chosen(|rollout| rollout.has(asked_for))
+    }
+
+    /// The rollout that divides a list of subjects or of resources, with the active and the new version.
+    pub(crate) fn division(&self, listed: RolloutBy) -> Option<(Rollout, [SchemaChoice; 2])> {
+        let (rollout, new) = self.rollout().filter(|_| self.pinned.is_none())?;
+        rollout.divides_list_of(listed).then_some((rollout, [SchemaChoice::Active, new]))
     }
 
     fn chosen(&self, is_in: impl Fn(&Rollout) -> bool) -> SchemaChoice {

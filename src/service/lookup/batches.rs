@@ -117,7 +117,9 @@ impl LookupService {
     where
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>,
     {
-        if !self.backend.pool.has_time() || monotonic() >= call.deadline {
+        // The checks by a rollout's other version have no brief budget.
+        let is_divided = read_context.rollout().is_some_and(|(rollout, _)| rollout.divides_checks());
+        if is_divided || !self.backend.pool.has_time() || monotonic() >= call.deadline {
             return None;
         }
         let ready = read_context.cached_schema(version).filter(|ready| ready.text.len() <= INLINE_SCHEMA_BYTES)?;

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, CancelToken, FilterQuery, RowFilter};
-use quorate_core::model::{Error, ErrorCode, KeyBinding, ObjectRef, RolloutBy, RolloutShare, TypeName};
+use quorate_core::model::{Error, ErrorCode, KeyBinding, ObjectRef, RolloutBy, TypeName};
 
 use super::LookupService;
 use crate::Call;
@@ -80,12 +80,9 @@ impl LookupService {
 /// The versions of the schema that evaluate the checks of `subject`. A rollout by resource divides the rows by a hash, which no
 /// condition can do, so there are two.
 fn versions(read_context: &ReadContext, subject: &ObjectRef) -> (SchemaChoice, Option<SchemaChoice>) {
-    let divides = |share: RolloutShare| share != RolloutShare::NONE && share != RolloutShare::WHOLE;
-    match read_context.rollout().filter(|_| read_context.pinned().is_none()) {
-        Some((rollout, version)) if rollout.by == RolloutBy::Resource && divides(rollout.share) => {
-            (SchemaChoice::Active, Some(version))
-        }
-        Some(_) | None => (read_context.version_of_list(subject), None),
+    match read_context.division(RolloutBy::Resource) {
+        Some((_, [active, new])) => (active, Some(new)),
+        None => (read_context.version_of_list(subject), None),
     }
 }
 

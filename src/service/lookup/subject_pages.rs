@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};
 use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuery};
-use quorate_core::model::{Error, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TupleKey, limits};
+use quorate_core::model::{Error, ObjectRef, RelationName, RolloutBy, SubjectRef, SuspendedSubjects, TupleKey, limits};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::TupleReader;
 
@@ -90,6 +90,13 @@ impl LookupService {
             let walked_at = walked.map_or(check_context.now.earliest, |(walked_at, _)| walked_at);
             let by_position = LookupCursors::new(zookie, digest, walked_at);
             let cursors = SubjectCursors { by_position, zookie, digest, query: query.clone() };
+            let mut divided = None;
+            if let Some(division) = read_context.division(RolloutBy::Subject) {
+                let (asked, walked_at) =
+                    ((query.clone(), check_context.clone()), last_id.is_none().then_some(walked_at));
+                divided = Some(self.divide_subjects(call, &read_context, division, asked, walked_at).await?);
+            }
+            let version = divided.as_ref().map_or(version, |divided| divided.walked);
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
                 let lookup = SubjectLookup::new(&ready.plan, query.clone(), check_context.clone(), bounds)?
                     .collecting_exceptions(wildcards);
@@ -109,6 +116,9 @@ impl LookupService {
                     return Ok(None);
                 };
                 batch.retain(|found| wildcards || !found.id.is_wildcard());
+                if let Some(divided) = &divided {
+                    batch = divided.apply(tuples, batch_context, batch, wildcards)?;
+                }
                 left -= batch.len();
                 if let Some(last) = batch.last().filter(|_| left == 0 && !lookup.is_over()) {
                     page_end(of_page.after(last), lookup);

@@ -6,7 +6,7 @@ use quorate_consistency::AnswerTypes;
 use quorate_core::engine::{
     BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
-use quorate_core::model::{Decision, ObjectId, ObjectRef, SubjectRef, TypeName};
+use quorate_core::model::{Decision, ObjectId, ObjectRef, RolloutBy, SubjectRef, TypeName};
 use quorate_storage::store::TupleReader;
 
 use super::model_context::ModelContext;
@@ -45,19 +45,28 @@ impl OpenfgaService {
             let now = model_context.read_context.now;
             let prefix = format!("{}:", query.resource_type);
             let check_context = model_context.read_context.check_context(options.context);
+            let read_context = model_context.read_context.clone();
+            let mut divided = None;
+            if let Some(division) = model_context.division(RolloutBy::Resource) {
+                let asked = (query.clone(), check_context.clone());
+                divided = Some(self.lookups.divide_resources(call, &read_context, division, asked).await?);
+            }
+            let version = divided.as_ref().map_or(model_context.by, |divided| divided.walked);
             let begin = move |ready: &ReadySchema| {
                 ResourceLookup::new(&ready.plan, query, check_context, now, 0, LookupBudget::default())
             };
-            let (progress, lookup) =
-                self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
+            let (progress, lookup) = self.lookups.begin_lookup(call, read_context, version, begin).await?;
             let (sender, batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
                              batch_context: &BatchContext| {
-                let Some(found) = lookup.next_batch(&ready.plan, tuples, batch_context, usize::MAX)? else {
+                let Some(mut found) = lookup.next_batch(&ready.plan, tuples, batch_context, usize::MAX)? else {
                     return Ok(None);
                 };
+                if let Some(divided) = &divided {
+                    found = divided.apply(tuples, batch_context, found)?;
+                }
                 let name = |id: ObjectId| [prefix.as_str(), id.as_str()].concat();
                 let batch = found.into_iter().map(|found| decided(found.id, found.decision).map(name));
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
@@ -95,18 +104,27 @@ impl OpenfgaService {
                 return Ok(model_context.answer(is_itself.then_some(userset).into_iter().collect()));
             }
             let check_context = model_context.read_context.check_context(options.context);
+            let read_context = model_context.read_context.clone();
+            let mut divided = None;
+            if let Some(division) = model_context.division(RolloutBy::Subject) {
+                let (asked, now) = ((query.clone(), check_context.clone()), Some(read_context.now));
+                divided = Some(self.lookups.divide_subjects(call, &read_context, division, asked, now).await?);
+            }
+            let version = divided.as_ref().map_or(model_context.by, |divided| divided.walked);
             let begin = move |ready: &ReadySchema| {
                 SubjectLookup::new(&ready.plan, query, check_context, LookupBudget::default())
                     .map(|lookup| lookup.collecting_exceptions(false))
             };
-            let (progress, lookup) =
-                self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
+            let (progress, lookup) = self.lookups.begin_lookup(call, read_context, version, begin).await?;
             let (sender, mut batches) = StreamSender::new(BATCHES_AHEAD, self.backend.stream_limits(call, "ask again"));
-            let next = |mut lookup: SubjectLookup,
-                        ready: &ReadySchema,
-                        tuples: &dyn TupleReader,
-                        batch_context: &BatchContext| {
-                let Some(found) = lookup.next_batch(&ready.plan, tuples, batch_context)? else { return Ok(None) };
+            let next = move |mut lookup: SubjectLookup,
+                             ready: &ReadySchema,
+                             tuples: &dyn TupleReader,
+                             batch_context: &BatchContext| {
+                let Some(mut found) = lookup.next_batch(&ready.plan, tuples, batch_context)? else { return Ok(None) };
+                if let Some(divided) = &divided {
+                    found = divided.apply(tuples, batch_context, found, false)?;
+                }
                 let batch = found.into_iter().map(|FoundSubject { id, decision, .. }| decided(id, decision));
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use quorate_consistency::{AnswerTypes, Requirement};
-use quorate_core::model::{Error, ModelUlid, Revision, Rollout, StoreId, StoreUlid, Tuple};
+use quorate_core::model::{Error, ModelUlid, Revision, Rollout, RolloutBy, StoreId, StoreUlid, Tuple};
 use quorate_runtime::request_attributes::with_decisions;
 use quorate_storage::store::{Overlay, ReadView};
 
 use super::{ModelAnswer, OpenfgaError, OpenfgaService, validation};
 use crate::backend::{ReadContext, ReadPath, SchemaChoice};
+use crate::lookup::Division;
 use crate::schema_cache::ReadySchema;
 use crate::{Call, Consistency};
 
@@ -41,6 +42,12 @@ impl ModelContext {
         let view: Arc<dyn ReadView> = Arc::new(Overlay::new(Arc::clone(&self.read_context.view), contextual));
         let read_context = self.read_context.pinned_to(self.by, view);
         Ok(Self { read_context, ..self })
+    }
+
+    /// The rollout that divides a list of users or of objects, if the request names no model.
+    pub(super) fn division(&self, listed: RolloutBy) -> Option<Division> {
+        let (rollout, new) = self.read_context.rollout().filter(|_| self.is_latest)?;
+        rollout.divides_list_of(listed).then_some((rollout, [SchemaChoice::Model(self.at), new]))
     }
 
     /// The revision by which apply knows the models that validated a write: since when they apply.

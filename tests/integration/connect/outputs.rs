@@ -3,6 +3,7 @@
 //! each destination must match the cluster.
 
 mod closed_tables;
+mod deadlines;
 mod standby;
 mod subjects;
 
@@ -96,7 +97,7 @@ impl Bench {
         let mut made = binary();
         made.args(["connect", "out", command]).arg(self.path(file)).args(["--to", to]).args(more);
         made.args(["--endpoint", &self.cluster.nodes[0].client_address, "--key", KEY]);
-        made.env("QUORATE_WEBHOOK_SECRET", "a secret of the test");
+        made.env("QUORATE_WEBHOOK_SECRET", "a secret of the test").env("QUORATE_MAX_SILENCE", "15m");
         made
     }
 
@@ -680,10 +681,4 @@ async fn an_exclusion_keeps_sets_and_the_documented_query_finds_the_newest() {
     assert_eq!(newest("user:1"), (278..=297).rev().collect::<Vec<_>>());
     assert_eq!(newest("user:old"), [-900]);
     assert!(newest("user:nobody").is_empty());
-
-    let bounded = examples.next().expect("a query with a maximum staleness follows").replace("user:ada", "user:old");
-    sql("UPDATE quorate_pages.position SET current_at = now() + interval '1 hour'");
-    assert_eq!(sql(&bounded), "-900|-900");
-    sql("UPDATE quorate_pages.position SET current_at = now() - interval '61 seconds'");
-    assert_eq!(sql(&bounded), "");
 }

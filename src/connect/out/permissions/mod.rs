@@ -4,12 +4,14 @@
 //! The relationships behind the permissions are kept in memory, as in an edge (Quorate's sidecar). At the start, and
 //! when the schema changes, all rows are computed and compared with the tables; after that, only the rows that a change
 //! can affect.
-//! Each transaction in the database brings the tables to the state of one index of the log.
+//! Each transaction in the database brings the tables to the state of one index of the log. During a rollout, the tables have
+//! the rows of both schema versions, and list what both allow.
 //!
 //! Invariant: an attempt that ends with an error *closes* the tables (makes the SQL functions that read them fail),
 //! unless the cluster is only unavailable, or another process has taken over. Applications then get an error in place
 //! of grants that may be revoked, until a later attempt has compared all rows.
 
+mod deadlines;
 mod refresh;
 mod rows;
 mod sets;
@@ -27,7 +29,8 @@ use std::time::{Duration, Instant};
 
 use quorate_convert::{to_stored_tuple, to_suspension_update};
 use quorate_core::model::{
-    Language, ObjectRef, Revision, SuspendedSubjects, SuspensionUpdateKind, TimestampMs, TupleKey,
+    Language, ObjectRef, Revision, SchemaVersionId, SuspendedSubjects, SuspensionUpdateKind, TimestampMs, TupleKey,
+    millis,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Question, Schema};
@@ -39,11 +42,12 @@ pub use table_plan::{TableKind, TablePlan};
 pub use tables::function_name;
 pub use terms::Term;
 
+use self::deadlines::Deadlines;
 use self::refresh::{RefreshScope, work};
 use self::rows::RowBatch;
 use self::table_plan::TablePlans;
 use self::tables::{Tables, validate_names};
-use super::change_stream::{LagMeter, OutputRun, index};
+use super::change_stream::{LagMeter, OutputRun, POLL_INTERVAL, index};
 use crate::cluster_api::{ChangeStreamError, MessageStream as _, StoreApi};
 use crate::error::ConnectorError;
 use crate::events::ConnectorEvent;
@@ -54,6 +58,8 @@ const MAX_PENDING_CHANGES: usize = 5_000;
 /// The pauses before the first attempt to continue with the state in memory, and before further ones.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often, at least, the output learns that it is current within its maximum silence.
+const POLLS_PER_MAX_SILENCE: u32 = 5;
 /// The settings stored with the position.
 pub(super) const SETTINGS: &str = "permissions";
 
@@ -61,6 +67,13 @@ pub(super) const SETTINGS: &str = "permissions";
 pub(super) struct Permissions<'p> {
     pub(super) questions: &'p [Question],
     pub(super) max_rows: u64,
+    pub(super) max_silence: Option<Duration>,
+}
+
+impl Permissions<'_> {
+    fn lag_meter(&self) -> LagMeter {
+        LagMeter::new(self.max_silence.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit / POLLS_PER_MAX_SILENCE)))
+    }
 }
 
 /// Why a permission cannot be a table. The message names the permission, and says what to do.
@@ -112,7 +125,9 @@ struct UnappliedChanges {
     is_loading: bool,
     /// The index of the entry that wrote the current schema.
     schema: Option<u64>,
-    /// The language of that schema, which says what ids may look like.
+    /// The version of a rollout that the tables have rows for, and whether they also have those of the active version.
+    written_rollout: Option<(SchemaVersionId, bool)>,
+    /// The language of the schema, which says what ids may look like.
     language: Option<Language>,
 }
 
@@ -196,8 +211,10 @@ struct TableUpdater<'f, S> {
     position_table: PositionTable,
     held: PartialReplica,
     heard: UnappliedChanges,
-    tables: Option<(Arc<TablePlans>, Tables)>,
+    tables: Option<(Arc<[TablePlans]>, Tables)>,
     lag: LagMeter,
+    /// The deadlines that the database has.
+    deadlines: Option<Deadlines>,
     /// The state that the tables have, or will have with the next commit; `None` until the current stream has sent one.
     state: Option<Arc<PartialReplicaState>>,
 }
@@ -213,9 +230,19 @@ pub(super) async fn follow<S: StoreApi>(
     position_table.require_settings(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();
     let heard = UnappliedChanges::default();
-    let lag = LagMeter::new();
-    let mut updater =
-        TableUpdater { store, run, permissions, position_table, held, heard, tables: None, lag, state: None };
+    let lag = permissions.lag_meter();
+    let mut updater = TableUpdater {
+        store,
+        run,
+        permissions,
+        position_table,
+        held,
+        heard,
+        tables: None,
+        lag,
+        deadlines: None,
+        state: None,
+    };
     let ended = match updater.follow_streams().await {
         Ok(()) => Ok(()),
         Err(RefreshError::Stream(outage @ ConnectorError::Later(_))) => Err(outage),
@@ -284,7 +311,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
 
     /// Reopens the stream at any node, keeping the state in memory; `None` if it was stopped.
     async fn reopen_stream(&mut self) -> Result<Option<S::Scope>, ChangeStreamError> {
-        self.lag = LagMeter::new();
+        self.lag = self.permissions.lag_meter();
         self.state = None;
         let mut pause = FIRST_RETRY_PAUSE;
         loop {
@@ -324,13 +351,16 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 self.lag.reach(state.zookie().revision);
                 self.state = Some(Arc::new(state));
             }
-            let Some(state) = self.state.clone() else { continue };
+            // Without knowing up to when the state is current, nobody can tell which bans have ended.
+            let Some((state, current)) = self.state.clone().zip(self.lag.current()) else { continue };
             let zookie = state.zookie();
             let at = zookie.revision;
-            if is_due {
-                self.heard.expire(state.now());
+            let now = TimestampMs(state.now().0.saturating_sub(millis(current.elapsed())));
+            if self.deadlines.as_ref().is_none_or(|written| written.current != current) {
+                self.heard.expire(now);
             }
-            is_due |= self.write(state).await?;
+            is_due |= self.write(Arc::clone(&state), now).await?;
+            is_due |= self.write_deadlines(&state, current).await?;
             let is_done = until.is_some_and(|until| until <= at);
             if is_due || is_done {
                 let since = Instant::now();
@@ -357,8 +387,28 @@ impl<S: StoreApi> TableUpdater<'_, S> {
         self.held.take(message).map_err(|error| ConnectorError::Later(error.to_string()))
     }
 
-    /// Writes the changes of `state` that the tables lack; returns false if there are none.
-    async fn write(&mut self, state: Arc<PartialReplicaState>) -> Result<bool, ConnectorError> {
+    /// Writes when the functions must begin to fail; returns false if that has not changed.
+    async fn write_deadlines(&mut self, state: &PartialReplicaState, current: Instant) -> Result<bool, ConnectorError> {
+        let Some((versions, _)) = &self.tables else { return Ok(false) };
+        let function = |table_plan: &TablePlan| {
+            let refusal = state.refusal(&table_plan.definition, &table_plan.member);
+            (function_name(table_plan), refusal.map(|(from, error)| (from, error.message)))
+        };
+        let functions = versions[0].all.iter().map(function).collect();
+        let max_silence = self.permissions.max_silence;
+        let deadlines = Deadlines { current, max_silence, versions: versions.len(), functions };
+        if self.deadlines.as_ref() == Some(&deadlines) {
+            return Ok(false);
+        }
+        deadlines.write(&mut self.position_table).await?;
+        self.deadlines = Some(deadlines);
+        Ok(true)
+    }
+
+    /// Writes the changes of `state`, which is current up to `now`, that the tables lack; returns false if there are none.
+    async fn write(&mut self, state: Arc<PartialReplicaState>, now: TimestampMs) -> Result<bool, ConnectorError> {
+        let rollout = state.rollout().map(|rollout| (rollout.version, rollout.divides_checks()));
+        self.heard.is_whole |= std::mem::replace(&mut self.heard.written_rollout, rollout) != rollout;
         let is_whole = std::mem::take(&mut self.heard.is_whole) || self.tables.is_none();
         let touched = std::mem::take(&mut self.heard.touched);
         let subjects = self.heard.take_subjects(state.suspended());
@@ -366,18 +416,19 @@ impl<S: StoreApi> TableUpdater<'_, S> {
             (self.run.listener)(ConnectorEvent::Note("all rows are computed and compared".to_owned()));
             self.run.metrics.snapshots.inc();
             let Permissions { questions, max_rows, .. } = self.permissions;
-            let table_plans = TablePlans::new(state.plan().schema(), questions).map_err(ConnectorError::Setup)?;
-            validate_names(&table_plans.all).map_err(ConnectorError::Setup)?;
+            let versions = state.plans().into_iter().map(|plan| TablePlans::new(plan.schema(), questions));
+            let versions: Arc<[TablePlans]> = versions.collect::<Result<_, _>>().map_err(ConnectorError::Setup)?;
+            validate_names(&versions[0].all).map_err(ConnectorError::Setup)?;
             let language = self.heard.language.unwrap_or(Language::Spicedb);
-            let tables = Tables::make(&mut self.position_table, &table_plans.all, max_rows, language).await?;
-            self.tables = Some((Arc::new(table_plans), tables));
+            let tables = Tables::make(&mut self.position_table, &versions, max_rows, language).await?;
+            (self.tables, self.deadlines) = (Some((versions, tables)), None);
         } else if touched.is_empty() && subjects.is_empty() {
             return Ok(false);
         }
-        let Some((table_plans, tables)) = &mut self.tables else { return Ok(false) };
+        let Some((versions, tables)) = &mut self.tables else { return Ok(false) };
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, subjects) };
         const NO_THREAD: &str = "no thread could be started to compute the rows";
-        let parts = work(state, Arc::clone(table_plans), wanted);
+        let parts = work(state, Arc::clone(versions), now, wanted);
         let mut parts = parts.map_err(|error| ConnectorError::Later(format!("{NO_THREAD}: {error}")))?;
         let mut is_done = false;
         while let Some(part) = parts.recv().await {

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::thread;
 
 use quorate_core::engine::STACK_BYTES;
-use quorate_core::model::{Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, SubjectRef, TupleKey, TypeName};
+use quorate_core::model::{
+    Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, TupleKey, TypeName,
+};
 use quorate_core::store::{StoreError, TupleReader as _};
 use quorate_edge::PartialReplicaState;
 use tokio::sync::mpsc;
@@ -37,53 +39,64 @@ type Objects = BTreeMap<usize, HashSet<ObjectId>>;
 type Pairs = BTreeSet<(ObjectId, SubjectRef)>;
 
 /// Starts to compute the `wanted` rows. If the parts end without [`RowBatch::Done`], the computation failed.
+///
+/// `versions` belong to the state's plans. `now` is the time up to which the state is current: what has expired later may have been
+/// renewed, so it keeps its rows.
 pub(super) fn work(
     state: Arc<PartialReplicaState>,
-    table_plans: Arc<TablePlans>,
+    versions: Arc<[TablePlans]>,
+    now: TimestampMs,
     wanted: RefreshScope,
 ) -> std::io::Result<mpsc::Receiver<Result<RowBatch, Error>>> {
     let (parts, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     let thread = thread::Builder::new().name("quorate-out".to_owned()).stack_size(STACK_BYTES);
     thread.spawn(move || {
-        let worker = Worker::new(&state, &table_plans, &parts);
-        let done = match wanted {
-            RefreshScope::All => worker.suspensions(state.suspended().subjects()).and_then(|()| worker.all()),
-            RefreshScope::Touched(touched, subjects) => {
-                worker.suspensions(&subjects).and_then(|()| worker.touched(&touched))
-            }
-        };
+        let nobody = format!("nobody-{:032x}", rand::random::<u128>());
+        let nobody = ObjectId::new(&nobody).expect("letters, digits and a hyphen are an id");
+        let done =
+            state.plans().into_iter().zip(versions.iter()).enumerate().try_for_each(|(at, (plan, table_plans))| {
+                let evaluator = SubjectEvaluator { plan, view: state.view(), now, nobody: nobody.clone() };
+                Worker { state: &state, table_plans, is_new_version: at > 0, parts: &parts, evaluator }.run(&wanted)
+            });
         // The receiver may have stopped.
         let _ = parts.blocking_send(done.map(|()| RowBatch::Done));
     })?;
     Ok(receiver)
 }
 
+/// Computes the rows of one schema version.
 struct Worker<'w> {
     state: &'w PartialReplicaState,
     table_plans: &'w TablePlans,
+    /// Whether these rows stand beside those of the active version.
+    is_new_version: bool,
     parts: &'w RowBatches,
     evaluator: SubjectEvaluator<'w>,
 }
 
 impl<'w> Worker<'w> {
-    fn new(state: &'w PartialReplicaState, table_plans: &'w TablePlans, parts: &'w RowBatches) -> Self {
-        let nobody = format!("nobody-{:032x}", rand::random::<u128>());
-        let nobody = ObjectId::new(&nobody).expect("letters, digits and a hyphen are an id");
-        let evaluator = SubjectEvaluator { plan: state.plan(), view: state.view(), now: state.now(), nobody };
-        Self { state, table_plans, parts, evaluator }
+    fn run(&self, wanted: &RefreshScope) -> Result<(), Error> {
+        match wanted {
+            RefreshScope::All => self.suspensions(self.state.suspended().subjects()).and_then(|()| self.all()),
+            RefreshScope::Touched(touched, subjects) => self.suspensions(subjects).and_then(|()| self.touched(touched)),
+        }
     }
 
     fn sets(&self) -> Sets<'w> {
-        Sets::new(self.state.plan().schema(), self.state.view(), self.state.now())
+        Sets::new(self.evaluator.plan.schema(), self.state.view(), self.evaluator.now)
     }
 
     fn send(&self, part: RowBatch) -> Result<(), Error> {
         const GONE: &str = "the rows are no longer needed";
+        let part = if self.is_new_version { part.of_new_version() } else { part };
         self.parts.blocking_send(Ok(part)).map_err(|_| Error::new(ErrorCode::Unavailable, GONE))
     }
 
     /// Sends whether each of `subjects` is suspended.
     fn suspensions<'s>(&self, subjects: impl IntoIterator<Item = &'s ObjectRef>) -> Result<(), Error> {
+        if self.is_new_version {
+            return Ok(());
+        }
         let subjects: Vec<&ObjectRef> = subjects.into_iter().collect();
         for part in subjects.chunks(PART_ROWS) {
             let mut there = Vec::new();

@@ -7,6 +7,10 @@ use quorate_core::model::TimestampMs;
 /// The set whose members are the suspended subjects. The name of every other set has a colon.
 pub(super) const SUSPENDED: &str = "suspended";
 
+/// During a rollout, the tables also have the rows of the new version. This begins each of their objects, subjects and sets, and
+/// nothing else.
+pub(super) const NEW_VERSION: &str = "#";
+
 /// A part of the rows to write.
 #[derive(Debug)]
 pub(super) enum RowBatch {
@@ -18,6 +22,27 @@ pub(super) enum RowBatch {
     Pairs { of: usize, pairs: Vec<(String, String)>, grants: Vec<Grant> },
     /// The end: no part is missing.
     Done,
+}
+
+impl RowBatch {
+    /// The same rows as those of the new version in a rollout.
+    pub(super) fn of_new_version(mut self) -> Self {
+        let (names, grants): (Vec<&mut String>, &mut [Grant]) = match &mut self {
+            Self::Members { there, gone } => {
+                let there = there.iter_mut().flat_map(|it| [&mut it.set, &mut it.subject]);
+                (there.chain(gone.iter_mut().flat_map(|(set, subject)| [set, subject])).collect(), Default::default())
+            }
+            Self::Objects { objects, grants, .. } => (objects.iter_mut().collect(), grants.as_mut_slice()),
+            Self::Pairs { pairs, grants, .. } => {
+                (pairs.iter_mut().flat_map(|(object, subject)| [object, subject]).collect(), grants.as_mut_slice())
+            }
+            Self::Done => Default::default(),
+        };
+        for name in names.into_iter().chain(grants.iter_mut().flat_map(|it| [&mut it.object, &mut it.who])) {
+            name.insert_str(0, NEW_VERSION);
+        }
+        self
+    }
 }
 
 /// Who has a permission on an object.

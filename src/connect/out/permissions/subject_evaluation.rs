@@ -1,6 +1,8 @@
 //! Computes the rows of an output's permission table subject by subject, for permissions that cannot be stored as
 //! usersets, such as intersections. Evaluates each subject as a check would if no subject were suspended. Suspensions
 //! (blocks that deny a subject everything) have separate rows, so the grants are still right when a suspension ends.
+//!
+//! A row lasts for as long as it is right even if every ban is renewed and no grant is: the output may stop at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +10,7 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     BatchContext, Budget, CheckContext, FoundSubject, LookupBudget, Plan, SubjectLookup, SubjectQuery, check,
 };
-use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef, TimestampMs, TypeName};
+use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef, TimeBounds, TimestampMs, TypeName};
 use quorate_core::store::TupleReader;
 
 use super::rows::{Grant, GrantKind};
@@ -32,23 +34,40 @@ impl SubjectEvaluator<'_> {
         let TableKind::Each { subjects, .. } = &table_plan.kind else { return Ok(Vec::new()) };
         let mut rows = BTreeMap::new();
         for subject_type in subjects {
-            let query = SubjectQuery {
-                resource: object.clone(),
-                permission: table_plan.member.clone(),
-                subject_type: subject_type.clone(),
-                subject_relation: None,
-            };
-            let check_context = CheckContext::without_suspensions(self.now, CaveatContext::new());
-            let mut lookup = SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?;
-            let batch_context = BatchContext { now: self.now.into(), ..BatchContext::default() };
-            while let Some(found) = lookup.next_batch(self.plan, self.view, &batch_context)? {
-                for found in found {
-                    self.found(table_plan, object, subject_type, found, &mut rows)?;
-                }
+            for found in self.subjects(table_plan, object, subject_type, self.now)? {
+                self.found(table_plan, object, subject_type, found, &mut rows)?;
             }
         }
         let grant = |((who, grant_kind), until)| Grant { object: object.object_id.to_string(), who, grant_kind, until };
         Ok(rows.into_iter().map(grant).collect())
+    }
+
+    /// The subjects that have the permission from now to `latest`.
+    fn subjects(
+        &self,
+        table_plan: &TablePlan,
+        object: &ObjectRef,
+        subject_type: &TypeName,
+        latest: TimestampMs,
+    ) -> Result<Vec<FoundSubject>, Error> {
+        let query = SubjectQuery {
+            resource: object.clone(),
+            permission: table_plan.member.clone(),
+            subject_type: subject_type.clone(),
+            subject_relation: None,
+        };
+        let mut lookup = SubjectLookup::new(self.plan, query, self.check_context(latest), LookupBudget::default())?;
+        let mut all = Vec::new();
+        while let Some(found) = lookup.next_batch(self.plan, self.view, &BatchContext::default())? {
+            all.extend(found);
+        }
+        Ok(all)
+    }
+
+    /// What expires between now and `latest` grants nothing, and still excludes.
+    fn check_context(&self, latest: TimestampMs) -> CheckContext {
+        let now = TimeBounds { earliest: self.now, latest: latest.max(self.now) };
+        CheckContext { now, ..CheckContext::without_suspensions(self.now, CaveatContext::new()) }
     }
 
     fn found(
@@ -67,8 +86,23 @@ impl SubjectEvaluator<'_> {
             rows.insert((who, GrantKind::Excluded), None);
         }
         let who = format!("{subject_type}:{}", found.id);
-        if let Some((grant_kind, until)) = self.row(table_plan, object, subject_type, &found.id, &found.decision)? {
-            rows.insert((who, grant_kind), until);
+        let Some((grant_kind, until)) = self.row(table_plan, object, subject_type, &found.id, &found.decision)? else {
+            return Ok(());
+        };
+        rows.insert((who, grant_kind), until);
+        if !found.id.is_wildcard() || !matches!(table_plan.kind, TableKind::Each { expires: true, .. }) {
+            return Ok(());
+        }
+        // A subject that loses the permission before everyone does, as when its exception from a ban ends, needs rows of its own.
+        let last_moment = TimestampMs(until.map_or(u64::MAX, |until| until.0).saturating_sub(1));
+        let at_the_end = self.subjects(table_plan, object, subject_type, last_moment)?;
+        for excluded in at_the_end.into_iter().flat_map(|found| found.excluded) {
+            let who = format!("{subject_type}:{}", excluded.id);
+            if rows.insert((who.clone(), GrantKind::Excluded), None).is_none() {
+                let decision = self.decide(table_plan, object, subject_type, &excluded.id, self.now)?.0;
+                let row = self.row(table_plan, object, subject_type, &excluded.id, &decision)?;
+                rows.extend(row.map(|(grant_kind, until)| ((who, grant_kind), until)));
+            }
         }
         Ok(())
     }
@@ -97,8 +131,8 @@ impl SubjectEvaluator<'_> {
             };
             let row = self.row(table_plan, &object, subject_type, id, &decision)?;
             grants.extend(row.map(|(grant_kind, until)| grant(grant_kind, until)));
-            // A subject that has less than everyone needs a row of its own.
-            if *everyone && decision != Decision::Allowed && !id.is_wildcard() {
+            // A subject that may have less than everyone, now or later, needs a row of its own.
+            if *everyone && row != Some((GrantKind::Allowed, None)) && !id.is_wildcard() {
                 let everyone = self.decide(table_plan, &object, subject_type, &self.nobody, self.now)?.0;
                 grants.extend((everyone != Decision::Denied).then(|| grant(GrantKind::Excluded, None)));
             }
@@ -135,18 +169,18 @@ impl SubjectEvaluator<'_> {
         Ok(Some((grant_kind, Some(at))))
     }
 
-    /// The result of a check at that time, and until when it holds.
+    /// The result of a check from now to `latest`, and until when it holds.
     fn decide(
         &self,
         table_plan: &TablePlan,
         object: &ObjectRef,
         subject_type: &TypeName,
         id: &ObjectId,
-        now: TimestampMs,
+        latest: TimestampMs,
     ) -> Result<(Decision, Option<TimestampMs>), Error> {
         let id = if id.is_wildcard() { &self.nobody } else { id };
         let subject = SubjectRef::direct(ObjectRef { object_type: subject_type.clone(), object_id: id.clone() });
-        let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
+        let check_context = self.check_context(latest);
         let view = self.view;
         let budget = Budget::default();
         let outcome = check(self.plan, view, object, &table_plan.member, &subject, &check_context, &budget)?;

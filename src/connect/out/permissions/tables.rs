@@ -5,10 +5,11 @@
 
 use quorate_convert::from_timestamp;
 use quorate_core::model::{Language, TimestampMs};
+use quorate_core::mutant::Mutant;
 
-use super::rows::{Grant, Membership, RowBatch, SUSPENDED};
-use super::subject_check;
-use super::table_plan::{TableKind, TablePlan};
+use super::rows::{Grant, Membership, NEW_VERSION, RowBatch, SUSPENDED};
+use super::table_plan::{TableKind, TablePlan, TablePlans};
+use super::{deadlines, subject_check};
 use crate::error::ConnectorError;
 use crate::postgres::{FUNCTION_SIGNATURE, PositionTable, PostgresError, array};
 
@@ -51,7 +52,7 @@ fn table(position_table: &PositionTable, name: &str) -> String {
     position_table.name(&format!("{name}_rows"))
 }
 
-fn time(until: Option<TimestampMs>) -> Option<String> {
+pub(super) fn time(until: Option<TimestampMs>) -> Option<String> {
     until.map(|until| from_timestamp(until).to_string())
 }
 
@@ -66,13 +67,14 @@ fn times(values: impl IntoIterator<Item = Option<TimestampMs>>) -> Option<String
 
 impl Tables {
     /// Creates the tables in an open transaction, in which all rows must be written. Drops tables of other permissions.
+    /// `versions` has one or two schema versions, and `max_rows` holds for each.
     pub(super) async fn make(
         position_table: &mut PositionTable,
-        table_plans: &[TablePlan],
+        versions: &[TablePlans],
         max_rows: u64,
         language: Language,
     ) -> Result<Self, PostgresError> {
-        let names: Vec<String> = table_plans.iter().map(function_name).collect();
+        let names: Vec<String> = versions[0].all.iter().map(function_name).collect();
         let members = position_table.name(MEMBERS);
         position_table.define(&format!(
             "CREATE TABLE IF NOT EXISTS {members} (subject text NOT NULL, set text NOT NULL, conditional bool NOT NULL, \
@@ -83,17 +85,20 @@ impl Tables {
         .await?;
         let accepts = position_table.name(subject_check::NAME);
         position_table.define(&subject_check::definition(&accepts, language)).await?;
-        for (table_plan, name) in table_plans.iter().zip(&names) {
+        deadlines::define(position_table).await?;
+        for (of, name) in names.iter().enumerate() {
+            let kinds: Vec<&TableKind> = versions.iter().map(|version| &version.all[of].kind).collect();
             let table = table(position_table, name);
             position_table.define(&format!(
                 "CREATE TABLE IF NOT EXISTS {table} (object_id text NOT NULL, who text NOT NULL, standing text NOT NULL, \
                  until timestamptz, PRIMARY KEY (object_id, who, standing)); \
                  CREATE INDEX IF NOT EXISTS {} ON {table} (who, object_id); {}",
                 index_name(name),
-                function(&position_table.name(name), &table, &members, &accepts, &table_plan.kind)
+                function(position_table, name, &kinds)
             ))
             .await?;
         }
+        let max_rows = max_rows.saturating_mul(versions.len() as u64);
         let tables = Self { rows: vec![0; names.len()], names, max_rows, is_whole: true };
         tables.drop_others(position_table).await?;
         Ok(tables)
@@ -259,14 +264,40 @@ fn index_name(name: &str) -> String {
     format!("\"{name}_who\"")
 }
 
-/// The SQL function that returns the ids of all objects on which a subject has the permission: none, if it is suspended.
-/// The function `accepts` refuses an invalid subject. The body is simple enough for the server to inline it.
-fn function(name: &str, table: &str, members: &str, accepts: &str, kind: &TableKind) -> String {
+/// The statement that defines the SQL function `name`, which returns the ids of all objects on which a subject has the permission:
+/// none, if it is suspended. `kinds` has one entry for each schema version, and all versions must allow. The body is simple enough
+/// for the server to inline it.
+fn function(position_table: &PositionTable, name: &str, kinds: &[&TableKind]) -> String {
+    let (table, members) = (table(position_table, name), position_table.name(MEMBERS));
+    let accepts = position_table.name(subject_check::NAME);
+    let current_at = deadlines::current_at(position_table, name, kinds.len());
+    let query = |subject: &str, kind: &TableKind| objects_query((&table, &members), &current_at, subject, kind);
+    let body = match kinds {
+        [active, new] => format!(
+            "SELECT a.object_id FROM ({}) a WHERE '{NEW_VERSION}' || a.object_id IN ({})",
+            query("$1", active),
+            query(&format!("('{NEW_VERSION}' || $1)"), new)
+        ),
+        _ => query("$1", kinds[0]),
+    };
+    format!(
+        "CREATE OR REPLACE FUNCTION {}{FUNCTION_SIGNATURE} LANGUAGE sql STABLE PARALLEL SAFE AS $body$ {body} \
+         AND {accepts}($1) AND {current_at} IS NOT NULL \
+         AND NOT EXISTS (SELECT FROM {members} s WHERE s.subject = $1 AND s.set = '{SUSPENDED}') $body$",
+        position_table.name(name)
+    )
+}
+
+/// The query for the objects of `subject` under one schema version. Grants end by the clock. A ban may have been renewed, so it ends
+/// only by `current_at`.
+fn objects_query((table, members): (&str, &str), current_at: &str, subject: &str, kind: &TableKind) -> String {
     let lasts = |of: &str| format!("({of}.until IS NULL OR {of}.until > now())");
-    let everyone = "split_part($1, ':', 1) || ':*'";
-    let body = match kind {
+    let current_at = if Mutant::TablesEndBansByClock.is_on() { "now()" } else { current_at };
+    let ban_lasts = |of: &str| format!("({of}.until IS NULL OR {of}.until > {current_at})");
+    let everyone = format!("split_part({subject}, ':', 1) || ':*'");
+    match kind {
         TableKind::Sets => format!(
-            "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ($1, {everyone}) \
+            "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ({subject}, {everyone}) \
              AND (t.standing = 'allowed' AND NOT m.conditional OR $2 AND t.standing IN ('allowed', 'conditional')) \
              AND {} AND {}",
             lasts("t"),
@@ -274,25 +305,21 @@ fn function(name: &str, table: &str, members: &str, accepts: &str, kind: &TableK
         ),
         // A ban that depends on a request's context counts, unless conditional results are wanted.
         TableKind::Exclusions(_) => format!(
-            "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ($1, {everyone}) \
+            "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ({subject}, {everyone}) \
              AND (t.standing LIKE 'grant _' AND NOT m.conditional OR $2 AND t.standing LIKE '%grant _') AND {} AND {} \
-             AND NOT EXISTS (SELECT FROM {table} x JOIN {members} b ON b.set = x.who WHERE b.subject IN ($1, {everyone}) \
+             AND NOT EXISTS (SELECT FROM {table} x JOIN {members} b ON b.set = x.who WHERE b.subject IN ({subject}, {everyone}) \
              AND x.object_id = t.object_id AND right(x.standing, 1) = right(t.standing, 1) \
              AND (x.standing LIKE 'ban _' AND NOT b.conditional OR NOT $2 AND x.standing LIKE '%ban _') AND {} AND {})",
             lasts("t"),
             lasts("m"),
-            lasts("x"),
-            lasts("b")
+            ban_lasts("x"),
+            ban_lasts("b")
         ),
         TableKind::Each { .. } => format!(
-            "SELECT t.object_id FROM {table} t WHERE t.who IN ($1, {everyone}) AND {} \
-             AND (t.standing = 'allowed' OR $2 AND t.standing = 'conditional') AND (t.who = $1 OR NOT EXISTS \
-             (SELECT FROM {table} x WHERE (x.object_id, x.who, x.standing) = (t.object_id, $1, 'excluded')))",
+            "SELECT t.object_id FROM {table} t WHERE t.who IN ({subject}, {everyone}) AND {} \
+             AND (t.standing = 'allowed' OR $2 AND t.standing = 'conditional') AND (t.who = {subject} OR NOT EXISTS \
+             (SELECT FROM {table} x WHERE (x.object_id, x.who, x.standing) = (t.object_id, {subject}, 'excluded')))",
             lasts("t")
         ),
-    };
-    format!(
-        "CREATE OR REPLACE FUNCTION {name}{FUNCTION_SIGNATURE} LANGUAGE sql STABLE PARALLEL SAFE AS $body$ {body} \
-         AND {accepts}($1) AND NOT EXISTS (SELECT FROM {members} s WHERE s.subject = $1 AND s.set = '{SUSPENDED}') $body$"
-    )
+    }
 }

@@ -1,5 +1,5 @@
 //! Tests an output's permission tables: makes random changes, and compares the resulting tables with checks, now and at
-//! later times. The tables here are maps, to which each batch of rows is applied as the SQL statements would apply it.
+//! later times, also during rollouts. The tables here are maps, to which each batch of rows is applied as the SQL statements would apply it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,21 +9,20 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{Budget, CheckContext, check};
 use quorate_core::model::{
     CaveatUse, Decision, ObjectRef, Qualifiers, RelationName, Revision, SubjectMap, SubjectRef, SuspendedSubjects,
-    SuspensionStart, SuspensionUpdate, TimestampMs, Tuple, TupleKey,
+    SuspensionStart, SuspensionUpdate, TimeBounds, TimestampMs, Tuple, TupleKey,
 };
 use quorate_edge::{PartialReplica, PartialReplicaState};
 use quorate_wire::authzed::v1::RelationshipUpdate;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
-    FollowedChanges, FollowedRelation, FollowedRelationships, FollowedSchema, Following, Loaded,
+    FollowedChanges, FollowedRelation, FollowedRelationships, FollowedRollout, FollowedSchema, Following, Loaded,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::refresh::{RefreshScope, work};
-use super::rows::GrantKind;
-use super::rows::RowBatch;
+use super::rows::{GrantKind, NEW_VERSION, RowBatch};
 use super::table_plan::{TableKind, TablePlans};
 
 const SCHEMA: &str = "use expiration
@@ -52,6 +51,8 @@ definition document {
     permission doubled = (read + needed) - banned - blocked
     permission pardoned = view - (banned - needed)
     permission both = viewer & needed
+    permission excused = needed - (banned - viewer)
+    permission either = (viewer + (needed - blocked)) & (viewer + needed)
     attribute public: bool
     attribute level: int
     permission open = (view + public) & low(level) - banned
@@ -68,7 +69,7 @@ const RELATIONS: [&str; 10] = [
     "document#banned",
     "document#needed",
 ];
-const QUESTIONS: [&str; 8] = [
+const QUESTIONS: [&str; 10] = [
     "document#layered",
     "document#doubled",
     "document#pardoned",
@@ -77,6 +78,15 @@ const QUESTIONS: [&str; 8] = [
     "document#read",
     "document#both",
     "folder#view",
+    "document#excused",
+    "document#either",
+];
+/// What the version of a rollout has instead. Some permissions get another kind of rows.
+const NEW_PERMISSIONS: [(&str, &str); 4] = [
+    ("permission view = viewer + folder->view", "permission view = viewer + needed"),
+    ("permission view = viewer + parent->view", "permission view = viewer - parent->viewer"),
+    ("permission both = viewer & needed", "permission both = viewer - blocked"),
+    ("permission read = view - banned", "permission read = view & needed"),
 ];
 const HOUR: u64 = 3_600_000;
 
@@ -154,7 +164,7 @@ impl Tables {
         }
     }
 
-    /// The result of the database's SQL function.
+    /// The result of the database's SQL function for one schema version. The tables are not updated, so bans do not end.
     fn has(
         &self,
         of: usize,
@@ -171,6 +181,7 @@ impl Tables {
         let is_on_side = |wanted: (usize, bool), takes_conditional: bool| {
             self.rows[of].iter().any(|((id, who, grant_kind), until)| {
                 let GrantKind::InTerm { term, is_ban, is_conditional } = *grant_kind else { return false };
+                let lasts = |until: &Option<TimestampMs>| is_ban || lasts(until);
                 let is_member = |subject: &str| {
                     let member = self.members.get(&(who.clone(), subject.to_owned()));
                     member.is_some_and(|(open, until)| lasts(until) && (takes_conditional || !is_conditional && !open))
@@ -198,8 +209,8 @@ impl Tables {
     }
 }
 
-fn compare(state: &PartialReplicaState, table_plans: &TablePlans, tables: &Tables, seed: u64) {
-    for (of, table_plan) in table_plans.all.iter().enumerate() {
+fn compare(state: &PartialReplicaState, versions: &[TablePlans], tables: &Tables, seed: u64) {
+    for (of, table_plan) in versions[0].all.iter().enumerate() {
         for (object, subject) in (0..4).flat_map(|object| (0..10).map(move |subject| (object, subject))) {
             let subject = if subject < 5 { format!("user:{subject}") } else { format!("bot:{}", subject - 5) };
             let (subject_type, id) = subject.split_once(':').expect("an object");
@@ -207,20 +218,27 @@ fn compare(state: &PartialReplicaState, table_plans: &TablePlans, tables: &Table
             let resource = ObjectRef::new(table_plan.definition.as_str(), &object.to_string()).expect("valid");
             for later in [0, HOUR + HOUR / 2, 2 * HOUR + HOUR / 2] {
                 let now = TimestampMs(state.now().0 + later);
-                let check_context = CheckContext::without_suspensions(now, CaveatContext::new());
-                let plan = state.plan();
-                let view = state.view();
-                let budget = Budget::default();
-                let checked = check(plan, view, &resource, &table_plan.member, &of_subject, &check_context, &budget);
-                let decision = checked.expect("it can be decided").decision;
+                let bounds = TimeBounds::between(state.now(), now);
+                let check_context =
+                    CheckContext { now: bounds, ..CheckContext::without_suspensions(now, CaveatContext::new()) };
+                let decide = |plan| {
+                    let (view, member) = (state.view(), &table_plan.member);
+                    let checked = check(plan, view, &resource, member, &of_subject, &check_context, &Budget::default());
+                    checked.expect("it can be decided").decision
+                };
+                let decisions: Vec<Decision> = state.plans().into_iter().map(decide).collect();
                 let actual = [false, true].map(|conditional| {
-                    tables.has(of, &table_plan.kind, &object.to_string(), &subject, conditional, now)
+                    versions.iter().zip(["", NEW_VERSION]).all(|(version, mark)| {
+                        let (object, subject) = (format!("{mark}{object}"), format!("{mark}{subject}"));
+                        tables.has(of, &version.all[of].kind, &object, &subject, conditional, now)
+                    })
                 });
-                let expected = [decision == Decision::Allowed, decision != Decision::Denied];
+                let expected =
+                    [decisions.iter().all(|it| *it == Decision::Allowed), !decisions.contains(&Decision::Denied)];
                 // For subjects that have the permission only through everyone, conditions are part of the answer for
-                // everyone.
-                let fits =
-                    actual == expected || matches!(table_plan.kind, TableKind::Each { .. }) && actual[0] == expected[0];
+                // everyone. Later, a check is also conditional on what may have been renewed.
+                let is_exact = later == 0 && versions.iter().all(|version| version.all[of].kind.has_sets());
+                let fits = actual == expected || !is_exact && actual[0] == expected[0];
                 assert!(
                     fits,
                     "seed {seed}: {resource}#{} {subject} in {later} ms: {actual:?}, not {expected:?}",
@@ -249,7 +267,7 @@ fn follow(seed: u64) {
     };
     for message in [
         Message::Following(Following { lineage: 7, store: 1, continues: false }),
-        Message::Schema(schema),
+        Message::Schema(schema.clone()),
         Message::Relationships(FollowedRelationships::default()),
         Message::Loaded(Loaded { index: 1, time_ms: 0, history_hash: 0 }),
     ] {
@@ -258,13 +276,18 @@ fn follow(seed: u64) {
     let first = held.state().expect("it is loaded");
     let now = first.now();
     let questions: Vec<_> = QUESTIONS.iter().map(|text| text.parse().expect("valid")).collect();
-    let table_plans = Arc::new(TablePlans::new(first.plan().schema(), &questions).expect("each can be a table"));
+    let plan = |state: &PartialReplicaState| -> Arc<[TablePlans]> {
+        let versions = state.plans().into_iter().map(|plan| TablePlans::new(plan.schema(), &questions));
+        versions.collect::<Result<_, _>>().expect("each can be a table")
+    };
+    let mut versions = plan(&first);
+    let table_plans = &versions[0];
     assert_eq!(table_plans.all.iter().filter(|table_plan| table_plan.kind == TableKind::Sets).count(), 2);
     let terms = table_plans.all.iter().map(|table_plan| match &table_plan.kind {
         TableKind::Exclusions(terms) => terms.len(),
         TableKind::Sets | TableKind::Each { .. } => 0,
     });
-    assert_eq!(terms.collect::<Vec<_>>(), [4, 1, 0, 0, 0, 1, 0, 0]);
+    assert_eq!(terms.collect::<Vec<_>>(), [4, 1, 0, 0, 0, 1, 0, 0, 0, 0]);
     let mut tables = Tables { rows: vec![BTreeMap::new(); questions.len()], ..Tables::default() };
     for index in 2..60 {
         let mut touched = BTreeSet::new();
@@ -279,10 +302,28 @@ fn follow(seed: u64) {
             updates.push(RelationshipUpdate { operation: operation.into(), relationship });
         }
         held.take(Message::Changes(FollowedChanges { index, updates, history_hash: 0 })).expect("in order");
+        // A rollout begins, reaches everybody, and is taken back.
+        let share = match index {
+            20 => Some(5_000),
+            40 => Some(10_000),
+            50 => Some(0),
+            _ => None,
+        };
+        if let Some(share) = share {
+            let text = NEW_PERMISSIONS.iter().fold(SCHEMA.to_owned(), |text, (old, new)| text.replace(old, new));
+            let version = "1-00000000".to_owned();
+            let rollout = Some(FollowedRollout { version, by_resource: false, share, started_at: 20, schema: text });
+            held.take(Message::Schema(FollowedSchema { index, reloads: false, rollout, ..schema.clone() }))
+                .expect("in order");
+        }
         let state = Arc::new(held.state().expect("it changed"));
-        let is_whole = index % 20 == 0;
+        let is_whole = share.is_some();
+        if is_whole {
+            versions = plan(&state);
+            assert_eq!(versions.len(), if index == 20 { 2 } else { 1 });
+        }
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, BTreeSet::new()) };
-        let mut parts = work(Arc::clone(&state), Arc::clone(&table_plans), wanted).expect("there are threads");
+        let mut parts = work(Arc::clone(&state), Arc::clone(&versions), now, wanted).expect("there are threads");
         let mut seen = Default::default();
         let mut is_done = false;
         while let Some(part) = parts.blocking_recv() {
@@ -297,7 +338,7 @@ fn follow(seed: u64) {
                 rows.retain(|(object, ..), _| seen.1.contains(&(of, object.clone())));
             }
         }
-        compare(&state, &table_plans, &tables, seed);
+        compare(&state, &versions, &tables, seed);
     }
 }
 

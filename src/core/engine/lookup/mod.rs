@@ -17,6 +17,7 @@ mod exceptions;
 mod memory;
 mod resource_walk;
 mod resources;
+mod rollout;
 mod scan;
 mod subject_walk;
 mod subjects;
@@ -26,6 +27,7 @@ mod tests;
 pub use budget::{BatchContext, LookupBudget};
 pub(super) use exceptions::ExceptionSearch;
 pub use resources::{FoundResource, ResourceLookup, ResourceQuery};
+pub use rollout::RolloutCheck;
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuery};
 #[cfg(test)]
 pub(super) use tests::agreement::World;

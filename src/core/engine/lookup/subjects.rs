@@ -465,7 +465,7 @@ impl SubjectLookup {
 }
 
 impl SubjectQuery {
-    fn subject(&self, object_id: ObjectId) -> SubjectRef {
+    pub(super) fn subject(&self, object_id: ObjectId) -> SubjectRef {
         let object = ObjectRef { object_type: self.subject_type.clone(), object_id };
         SubjectRef { object, relation: self.subject_relation.clone() }
     }

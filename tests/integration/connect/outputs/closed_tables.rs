@@ -61,7 +61,7 @@ impl Tenant {
         let mut made = binary();
         made.args(["connect", "out", command]).arg(bench.path("pages.toml")).args(["--to", &postgres.url()]);
         made.args(["--endpoint", &bench.cluster.nodes[0].client_address, "--key", key, "--store", "acme"]);
-        made.envs([postgres.secret()]);
+        made.envs([postgres.secret()]).env("QUORATE_MAX_SILENCE", "15m");
         made
     }
 
