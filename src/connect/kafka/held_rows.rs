@@ -359,6 +359,8 @@ impl Topics {
 impl<C: ConnectorApi> TopicIngester<'_, C> {
     /// Stores `position`, and reports the held rows if there are any.
     pub(super) async fn hold(&mut self, held: HeldRows, position: TopicsPosition) -> Result<(), ConnectorError> {
+        self.source.has_unseen_grants =
+            held.others.iter().any(|row| !self.source.late.removals.contains_key(&row.table));
         if held.has_held_rows() {
             self.lease.findings.unconfirmed = held.count();
             self.source.held = Some(held);

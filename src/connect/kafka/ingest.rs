@@ -51,6 +51,8 @@ pub(super) struct Topics {
     committed: Option<i64>,
     pub(super) effects: RelationEffects,
     pub(super) held: Option<HeldRows>,
+    /// Whether the sweep has other rows to remove than those that may be late.
+    pub(super) has_unseen_grants: bool,
     /// Where `resend_page` continues.
     pub(super) resend_cursor: Vec<u8>,
     /// When this process took over an open reconcile. The sweep waits for the messages up to then, which may bring rows back.
@@ -84,6 +86,7 @@ impl Topics {
             committed: None,
             effects,
             held: None,
+            has_unseen_grants: false,
             resend_cursor: Vec::new(),
             resumed_at: 0,
             reconcile: position.reconcile.clone(),
@@ -177,12 +180,20 @@ impl Source for Topics {
     }
 
     fn open_job(&self) -> Option<wire::JobMark> {
-        if self.is_whole { self.open_job } else { Some(self.load_mark) }
+        if !self.is_whole {
+            return Some(self.load_mark);
+        }
+        // A row whose removal waits for late rows may grant, as a member of a team that can be banned does.
+        let grants = |table: &String| TableName::parse(table).is_some_and(|table| self.effects.can_grant(&table));
+        self.open_job.or(self.late.removals.keys().any(grants).then_some(wire::JobMark::Reloads))
     }
 
-    /// Rows that are held, or sent again, stay as they are, and so hold nothing up.
+    /// Bans that are kept hold nothing up, and neither do rows that are sent again.
     fn awaits_sweep(&self) -> bool {
-        self.held.as_ref().map_or(!self.reconcile.must_resend, |held| !held.others.is_empty())
+        match &self.held {
+            Some(held) => !held.others.is_empty(),
+            None => !self.reconcile.must_resend && (self.has_unseen_grants || !self.late.are_expected()),
+        }
     }
 
     fn has_caught_up(&self, position: &TopicsPosition) -> bool {

@@ -143,13 +143,13 @@ async fn a_wait_ends_only_when_every_revocation_has_an_effect() {
     assert_eq!(metric(&bench.cluster.nodes[0], "quorate_source_unconfirmed_rows").await, 100.0);
     let waited = bench.wait("2s").await;
     assert!(waited.code == Some(1) && waited.err.contains("sources confirm"), "{waited:?}");
-    // A comparison does not have to wait for that, and what else changes arrives.
+    // A comparison does not have to wait for that, and later revocations arrive. Grants wait.
     let verified = bench.run(&["verify"]).await;
     assert!(verified.code == Some(1) && verified.out.contains(", 100 differ"), "{verified:?}");
     bench.postgres.sql("UPDATE folders SET parent_id = 7 WHERE id = 100");
     eventually("the stream goes on", SETTLE_LIMIT, async || {
         let found = bench.relationships().await;
-        if found.contains(&"folder:100#parent@folder:7".to_owned()) { Ok(()) } else { Err(bench.log()) }
+        if found.iter().any(|it| it.starts_with("folder:100#")) { Err(bench.log()) } else { Ok(()) }
     })
     .await;
 

@@ -23,7 +23,9 @@ use tokio::process::{Child, Command};
 
 use super::revocation_watch::Passes;
 use super::{SCHEMA, stop};
-use crate::harness::{Cluster, KEY, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, run_command, seed};
+use crate::harness::{
+    Cluster, KEY, Ran, SETTLE_LIMIT, Settings, binary, eventually, filter, fully, run_at, run_command, seed,
+};
 
 const RECORDED: &str = include_str!("../../../src/connect/kafka/recorded.jsonl");
 
@@ -55,7 +57,13 @@ impl Bench {
     }
 
     async fn with(schema: &str, mapping: &str, brokers: usize, topics: &[&str]) -> Self {
-        let cluster = Cluster::form(1).await;
+        Self::with_jobs(true, schema, mapping, brokers, topics).await
+    }
+
+    /// Unless it `stages` jobs, the cluster stays at the last feature level without them.
+    async fn with_jobs(stages: bool, schema: &str, mapping: &str, brokers: usize, topics: &[&str]) -> Self {
+        let cluster =
+            Cluster::form_each(1, Settings::default(), |_, node| node.max_level = (!stages).then_some(16)).await;
         let written = cluster.client(0).write_schema(schema).await.expect("a valid schema");
         let passes = Passes::watch(cluster.clients(), written);
         let broker = FakeBroker::start_cluster(brokers).await.expect("a free port");

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use krafka::Record;
 use krafka::testing::{ApiKey, Control};
+use serde_json::{Value, json};
 
 use super::super::stop;
 use super::{Bench, producer};
-use crate::harness::wire::authzed::WatchRequest;
+use crate::harness::wire::authzed::{WatchRequest, ZedToken};
 use crate::harness::wire::cluster::{ReadSourceRowsRequest, SourceRow};
-use crate::harness::{SETTLE_LIMIT, eventually, filter, fully, relationship_text, run_at};
+use crate::harness::{SETTLE_LIMIT, eventually, filter, fully, relationship_text, run_at, run_command};
 
 const SCHEMA: &str = "
 definition user {}
@@ -409,9 +410,8 @@ async fn a_reload_that_stops_at_an_oversized_row_stores_a_new_ban() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reload_that_stops_at_a_missing_column_stores_a_change_that_revokes_and_grants() {
-    let mapping = format!("{MAPPING}[tables.notes]\nrelationships = [\"doc:note#viewer@user:{{who}}\"]");
-    let bench = Bench::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "notes"]).await;
+async fn a_reload_that_stops_at_a_missing_column_revokes_for_a_change_that_also_grants() {
+    let bench = Bench::with_notes(true).await;
     let update = async |topic: &str, id: u32, column: &str, who: &str| {
         let value = format!(r#"{{"op":"u","after":{{"id":{id},"{column}":"{who}"}},"source":{{}}}}"#);
         bench.send(Record::new(topic, value).key(format!(r#"{{"id":{id}}}"#)).partition(0)).await;
@@ -425,7 +425,7 @@ async fn a_reload_that_stops_at_a_missing_column_stores_a_change_that_revokes_an
     update("notes", 2, "renamed", "joe").await;
     let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], ""));
     bench.await_log("Correct the mapping or the table").await;
-    assert_eq!(bench.users("viewer").await, ["bob"], "{}", bench.log());
+    assert!(bench.users("viewer").await.is_empty(), "Ann has lost her grant, and Bob's waits: {}", bench.log());
     connector.kill().await.expect("a child");
 }
 
@@ -440,9 +440,9 @@ fn inserted(topic: &str, who: &str, position: u32) -> Record {
 }
 
 impl Bench {
-    async fn with_notes() -> Self {
+    async fn with_notes(stages: bool) -> Self {
         let mapping = format!("{MAPPING}[tables.notes]\nrelationships = [\"doc:note#viewer@user:{{who}}\"]");
-        Self::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "notes"]).await
+        Self::with_jobs(stages, SCHEMA, &mapping, 1, &["grants", "vetoes", "notes"]).await
     }
 
     async fn run_once(&self, flags: &[&str]) {
@@ -450,11 +450,16 @@ impl Bench {
         assert_eq!(ran.code, Some(0), "{ran:?}");
     }
 
-    /// Reloads once. Returns the users that each revision changes, up to the revision with the user `last`.
+    /// Reloads once, and returns its revisions.
     async fn revisions_of_reload(&self, exit_code: i32) -> Vec<String> {
         let since = self.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
         let ran = self.run(&["run", "--once", "--reconcile"], "").await;
         assert_eq!(ran.code, Some(exit_code), "{ran:?}");
+        self.revisions_after(since).await
+    }
+
+    /// The users that each revision changes, up to the revision with the user `last`.
+    async fn revisions_after(&self, since: ZedToken) -> Vec<String> {
         let request = WatchRequest { optional_start_cursor: Some(since), ..Default::default() };
         let mut states = self.cluster.client(0).clone().watches.watch(request).await.expect("it answers").into_inner();
         let mut revisions: Vec<String> = Vec::new();
@@ -478,7 +483,7 @@ impl Bench {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_stores_denials_after_each_table_but_keeps_a_grant_that_gets_a_new_key() {
-    let bench = Bench::with_notes().await;
+    let bench = Bench::with_notes(true).await;
     bench.send(keyed("grants", 1, "bob")).await;
     bench.send(keyed("notes", 1, "tom")).await;
     bench.run_once(&[]).await;
@@ -493,7 +498,7 @@ async fn a_reload_stores_denials_after_each_table_but_keeps_a_grant_that_gets_a_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_many_failed_rows_hold_up_neither_revocations_nor_their_own_correction() {
-    let bench = Bench::with_notes().await;
+    let bench = Bench::with_notes(true).await;
     bench.send(keyed("grants", 1, "ann")).await;
     bench.send(keyed("grants", 2, "tom")).await;
     bench.send_notes(0..10_000, "not valid").await;
@@ -507,7 +512,7 @@ async fn too_many_failed_rows_hold_up_neither_revocations_nor_their_own_correcti
     let mut connector = bench.spawn(bench.command(&["run", "--reconcile"], ""));
     bench.await_log("rows have failed").await;
     stop(&mut connector).await;
-    assert_eq!(bench.users("viewer").await, ["bob", "tom"]);
+    assert_eq!(bench.users("viewer").await, ["tom"], "Bob's grant waits for the end of the reload");
 
     bench.send_notes(0..2, "joe").await;
     bench.send_notes(10_001..10_002, "not valid").await;
@@ -516,7 +521,7 @@ async fn too_many_failed_rows_hold_up_neither_revocations_nor_their_own_correcti
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_tombstone_with_another_encoding_of_the_key_lifts_no_ban() {
-    let bench = Bench::with_notes().await;
+    let bench = Bench::with_notes(true).await;
     bench.send(inserted("vetoes", "bob", 100)).await;
     bench.run_once(&[]).await;
     // After the ban in the order of reading, as from another partition.
@@ -528,8 +533,8 @@ async fn an_old_tombstone_with_another_encoding_of_the_key_lifts_no_ban() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reload_that_stops_moves_no_ban_ahead_of_a_revocation() {
-    let bench = Bench::with_notes().await;
+async fn without_jobs_a_reload_that_stops_moves_no_ban_ahead_of_a_revocation() {
+    let bench = Bench::with_notes(false).await;
     bench.send(keyed("vetoes", 1, "bob")).await;
     bench.send(keyed("grants", 1, "bob")).await;
     bench.run_once(&[]).await;
@@ -574,4 +579,94 @@ async fn a_topic_of_transactions_that_appears_later_is_read() {
     bench.await_viewer("ann", true).await;
     assert_eq!(bench.log().matches("reading all rows").count(), 1, "that needs no reload");
     stop(&mut connector).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_or_a_snapshot_in_several_batches_is_published_whole() {
+    const TOPICS: [&str; 3] = ["crm.public.grants", "crm.public.vetoes", "crm.transaction"];
+    const BANS: u32 = 8;
+    let bench = Bench::with(SCHEMA, MAPPING, 1, &[]).await;
+    assert!(TOPICS.iter().all(|topic| bench.broker.create_topic(topic, 1)));
+    let mut sent = 0;
+    // Only the events of a snapshot have no transaction.
+    let mut send = async |topic: &str, id: u32, who: Option<&str>, snapshot: &str, transaction: u32| {
+        sent += 1;
+        let (op, row) =
+            who.map_or(("d", Value::Null), |who| (if snapshot == "false" { "c" } else { "r" }, json!({ "who": who })));
+        let (lsn, named) = if snapshot == "false" {
+            (sent, json!({ "id": format!("{transaction}:{sent}") }))
+        } else {
+            (1_000, Value::Null)
+        };
+        let value =
+            json!({ "op": op, "after": row, "source": { "lsn": lsn, "snapshot": snapshot }, "transaction": named });
+        bench
+            .send(
+                Record::new(topic, value.to_string())
+                    .key(json!({ "id": id }).to_string())
+                    .timestamp(1_700_000_000_000 + sent),
+            )
+            .await;
+    };
+    let revisions = async || {
+        let since = bench.cluster.client(0).write_schema(SCHEMA).await.expect("a valid schema");
+        let mut command = bench.command(&["run", "--once"], "crm");
+        command.env("QUORATE_JOB_ENTRY_CHANGES", "3");
+        let ran = run_command(command, 2 * SETTLE_LIMIT).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        bench.revisions_after(since).await
+    };
+    let banned: Vec<String> = (0..BANS).map(|at| format!("u{at}")).collect();
+    send(TOPICS[0], 1, Some("last1"), "false", 1).await;
+    for (id, who) in (0..).zip(&banned) {
+        send(TOPICS[1], id, Some(who), "false", 1).await;
+    }
+    assert!(revisions().await.last().is_some_and(|users| users.starts_with("last1")));
+
+    // All bans get new keys.
+    for id in 0..BANS {
+        send(TOPICS[1], id, None, "false", 2).await;
+    }
+    for (id, who) in (BANS..).zip(&banned) {
+        send(TOPICS[1], id, Some(who), "false", 2).await;
+    }
+    send(TOPICS[0], 2, Some("last2"), "false", 2).await;
+    assert_eq!(revisions().await, ["last2"]);
+
+    // The snapshot has lifted the bans before it shows that a grant is gone.
+    for (id, who) in (BANS..).zip(&banned[..6]) {
+        send(TOPICS[1], id, Some(who), if who == "u5" { "last_in_data_collection" } else { "true" }, 0).await;
+    }
+    for id in 3..9 {
+        send(TOPICS[0], id, Some("last3"), if id == 8 { "last" } else { "true" }, 0).await;
+    }
+    assert!(revisions().await.last().is_some_and(|users| users.ends_with("last3 u6 u7")));
+    assert_eq!(bench.users("viewer").await, ["last3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joined_row_stores_its_bans_again_only_for_another_login_also_after_a_restart() {
+    let mapping = MAPPING.replace("banned@user:{who}", "banned@user:{who -> users.login}");
+    let bench = Bench::with(SCHEMA, &mapping, 1, &["grants", "vetoes", "users"]).await;
+    bench.send(row("vetoes", "7")).await;
+    let ban_after = async |login: &str, visits: u32| {
+        bench.send(Record::new("users", json!({ "login": login, "visits": visits }).to_string()).key("7")).await;
+        bench.run_once(&[]).await;
+        let request =
+            ReadSourceRowsRequest { source: "crm".to_owned(), table: "public.vetoes".to_owned(), ..Default::default() };
+        bench
+            .cluster
+            .client(0)
+            .clone()
+            .connectors
+            .read_source_rows(request)
+            .await
+            .expect("it answers")
+            .into_inner()
+            .rows
+    };
+    let first = ban_after("bob", 1).await;
+    assert_eq!(ban_after("bob", 2).await, first);
+    assert_ne!(ban_after("rob", 2).await, first);
+    assert_eq!(bench.users("banned").await, ["rob"]);
 }

@@ -167,7 +167,9 @@ async fn random_histories_keep_the_rules() {
     let run = async |seed: u64| {
         // With several partitions, each ban that a snapshot lacks costs ten seconds. So these histories lose nothing.
         let partitions = if seed.is_multiple_of(6) { 2 } else { 1 };
-        let (rule, finding) = world::run(&random_history(seed), partitions, mutant.as_deref()).await.err()?;
+        // Every fourth cluster stages no jobs.
+        let (rule, finding) =
+            world::run(&random_history(seed), partitions, mutant.as_deref(), seed % 4 != 1).await.err()?;
         say(&format!("QUORATE_SEED={seed} breaks {rule:?}: {finding}"));
         Some((seed, rule))
     };
@@ -179,11 +181,15 @@ async fn random_histories_keep_the_rules() {
 
 /// Checks that `steps` keep the rules, and that each mutant breaks its rule.
 async fn check(steps: &[Step], mutants: &[(&str, Rule)]) {
-    if let Err((rule, finding)) = world::run(steps, 1, None).await {
+    check_with_jobs(true, steps, mutants).await;
+}
+
+async fn check_with_jobs(stages: bool, steps: &[Step], mutants: &[(&str, Rule)]) {
+    if let Err((rule, finding)) = world::run(steps, 1, None, stages).await {
         panic!("{rule:?}: {finding}");
     }
     for (mutant, rule) in mutants {
-        let found = world::run(steps, 1, Some(mutant)).await;
+        let found = world::run(steps, 1, Some(mutant), stages).await;
         assert!(found.as_ref().is_err_and(|(broken, _)| broken == rule), "{mutant}: {found:?}");
     }
 }
@@ -204,7 +210,8 @@ async fn a_leaver_neither_stays_nor_gets_a_later_grant_in_a_reload() {
     let steps =
         [Send(Put(member)), Start(Ordinary), Stop, Send(Delete(member)), Send(Put((Shares, 0, 0))), Start(Reload)];
     let mutants = [("reloads-grant-first", Rule::GivesNoAccess), ("deleted-rows-are-held", Rule::GivesNoAccess)];
-    check(&steps, &mutants).await;
+    check_with_jobs(false, &steps, &mutants).await;
+    check(&steps, &[]).await;
 }
 
 /// Inserts the four rows of a table.
@@ -224,7 +231,8 @@ async fn a_reload_in_several_calls_denies_nobody_whose_row_gets_a_new_key() {
     let new_keys = [(0, 0), (0, 1), (1, 0)].map(|(object, subject)| Send(Rekey((Viewers, object, subject))));
     let later = [Send(Put((Shares, 0, 0))), Start(SmallCalls)];
     let steps = [&fill(Viewers)[..], &[Start(Ordinary), Stop], &new_keys, &later].concat();
-    check(&steps, &[("rows-share-nothing", Rule::DeniesNobody)]).await;
+    check_with_jobs(false, &steps, &[("rows-share-nothing", Rule::DeniesNobody)]).await;
+    check(&steps, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

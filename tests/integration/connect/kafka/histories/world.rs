@@ -94,6 +94,8 @@ struct World {
     bench: Bench,
     client: Client,
     mutant: Option<String>,
+    /// Whether the cluster stages jobs.
+    stages: bool,
     database: Database,
     /// The number of partitions of each topic.
     partition_count: u32,
@@ -113,8 +115,8 @@ struct World {
 }
 
 /// Runs `steps`, and then the manual's repair if the history needs one.
-pub(super) async fn run(steps: &[Step], partitions: u32, mutant: Option<&str>) -> Checked {
-    let mut world = World::new(partitions, mutant).await;
+pub(super) async fn run(steps: &[Step], partitions: u32, mutant: Option<&str>, stages: bool) -> Checked {
+    let mut world = World::new(partitions, mutant, stages).await;
     let steps = [&[Step::Snapshot(Snapshot::Initial)], steps, &[Step::Repair]].concat();
     for (at, step) in steps.iter().enumerate() {
         if let Err((rule, finding)) = world.step(*step).await {
@@ -146,9 +148,9 @@ fn retain(partition: &mut PartitionState, mut stays: impl FnMut(usize) -> bool) 
 }
 
 impl World {
-    async fn new(partition_count: u32, mutant: Option<&str>) -> Self {
+    async fn new(partition_count: u32, mutant: Option<&str>, stages: bool) -> Self {
         let database = Database::new();
-        let mut bench = Bench::with(SCHEMA, &database.mapping(), 1, &[]).await;
+        let mut bench = Bench::with_jobs(stages, SCHEMA, &database.mapping(), 1, &[]).await;
         assert!(Table::ALL.iter().all(|table| bench.broker.create_topic(&table.topic(), partition_count as i32)));
         let partitions =
             Table::ALL.into_iter().flat_map(|table| (0..partition_count as usize).map(move |at| (table, at)));
@@ -161,6 +163,7 @@ impl World {
             bench,
             client,
             mutant: mutant.map(str::to_owned),
+            stages,
             database,
             partition_count,
             partitions: partitions.map(|partition| (partition, Partition::default())).collect(),
@@ -489,7 +492,11 @@ impl World {
             let is_read = |((table, at), partition): (&(Table, usize), &Partition)| {
                 position["topics"][table.topic()][1][*at] == partition.sent.len()
             };
-            if follows && self.partitions.iter().all(is_read) && position["delayed"].is_null() {
+            // Only the removal of grants keeps a job open.
+            let may_wait = source.phase() == wire::ReconcilePhase::Sending
+                && (trouble(&source).is_empty() || trouble(&source).contains("revocation is pending"));
+            let is_published = source.job.is_none() || may_wait;
+            if follows && self.partitions.iter().all(is_read) && position["delayed"].is_null() && is_published {
                 let asks = source.findings.is_some_and(|found| found.unconfirmed > 0) && !source.confirmed;
                 // A request that is not expected counts only if it lasts until the next heartbeat.
                 let time = position["time"].as_u64();
@@ -545,7 +552,12 @@ impl World {
         }
         self.partitions.values_mut().for_each(|partition| partition.consumed = partition.sent.len());
         let was_equal = self.stored == expected;
-        self.backlog = Backlog { states: vec![expected], has_pending_revocation, was_equal, ..Backlog::default() };
+        if source.job.is_none() {
+            self.backlog = Backlog { states: vec![expected], has_pending_revocation, was_equal, ..Backlog::default() };
+        } else {
+            // The cluster has stored these messages, but has yet to publish them.
+            self.backlog.must_reload = false;
+        }
         Ok(())
     }
 
@@ -615,8 +627,7 @@ impl World {
         if lost_data
             || (unfinished_snapshot && compacted)
             || self.backlog.has_gaps
-            || self.backlog.has_truncation
-            || self.backlog.has_unsafe_steps()
+            || (!self.stages && (self.backlog.has_truncation || self.backlog.has_unsafe_steps()))
             || (self.backlog.has_pending_revocation && unfinished_snapshot)
         {
             return Ok(());
