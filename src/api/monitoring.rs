@@ -148,11 +148,12 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
         METRICS.store_bytes.get_or_create(&PartLabels { part }).set(gauge_value(bytes));
     }
     METRICS.graph_relationships.set(gauge_value(store.graph_relationships));
-    let SourceSummary { health, findings, unavailable, .. } = node.source_summary();
+    let SourceSummary { health, findings, unavailable, overdue, .. } = node.source_summary();
     for state in SourceHealth::ALL {
         METRICS.sources.set(state.name(), gauge_value(health.get(&state).copied().unwrap_or_default()));
     }
     METRICS.sources.unavailable.set(gauge_value(unavailable));
+    METRICS.sources.overdue.set(gauge_value(overdue));
     METRICS.sources.unconfirmed.set(gauge_value(findings.unconfirmed));
     METRICS.sources.differences.set(gauge_value(findings.differences));
     let compared = Some(findings.compared_at).filter(|at| *at > 0);

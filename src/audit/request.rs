@@ -238,6 +238,8 @@ pub enum SourceRequest {
     },
     MaxSilence {
         max_silence_ms: u64,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        clear: bool,
     },
 }
 

@@ -51,9 +51,9 @@ pub use commands::time_repair::RepairTime;
 pub use feature_level::{FeatureLevel, SupportedLevels};
 pub use sources::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
-    RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
-    SourceReport, SourceRows, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources,
-    tombstones, unapplied_rows, unsent_rows, visit_row_data,
+    RowUpdate, SilenceChoice, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress,
+    SourceRefusal, SourceReport, SourceRows, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers,
+    rows, sources, tombstones, unapplied_rows, unsent_rows, visit_row_data,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use testing::{apply_alone, apply_at, floors_of, level_of, log_time_of, shadow_of, suspensions_of};

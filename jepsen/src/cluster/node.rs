@@ -121,6 +121,8 @@ impl Node {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }
+        // For connectors. An earlier release ignores the variable, and would refuse a flag.
+        command.env("QUORATE_MAX_SILENCE", "off");
         if let Some(mutant) = &self.mutant {
             command.env("QUORATE_MUTANT", mutant);
         }

@@ -8,15 +8,14 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
-use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::max_silence::MaxSilence;
 use quorate_cli_common::output::{Output, note, print_answer, print_line, table};
 use quorate_connect::kafka::{self, Verification};
 use quorate_connect::postgres::ServerLog;
 use quorate_connect::scim;
 use quorate_connect::source_registration::register;
 use quorate_core::model::StoreRef;
-use quorate_core::model::millis;
 use quorate_core::text_encoding::ShellCommand;
 use quorate_wire::quorate::v1::{
     ConfirmSweepRequest, JobPhase, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest,
@@ -49,13 +48,15 @@ sent everything: whatever was not sent is removed.";
 
 const LIMIT: &str = "\
 Examples:
-  quorate connect sources limit crm --max-silence 30s
+  quorate connect sources limit crm --max-silence 2h
   quorate connect sources limit crm --off
+  quorate connect sources limit crm --clear
 
 Once the cluster has not known the source to be current for that long, queries that depend on the source's relations fail \
 with UNAVAILABLE, until the source has caught up. A quiet database is current.
 
-The source must follow PostgreSQL.";
+The connector chooses that time with --max-silence. This command is for emergencies: what it sets overrides the connector's \
+choice, until --clear.";
 
 const RETRY: &str = "\
 Examples:
@@ -90,7 +91,7 @@ pub(super) enum SourcesCommand {
     /// Allow a source to remove many rows
     #[command(after_help = CONFIRM)]
     Confirm(NameArgs),
-    /// Fail queries when a source is silent for too long
+    /// Override the maximum silence of a source
     Limit(LimitArgs),
     /// Retry failed rows
     Retry(RetryArgs),
@@ -124,12 +125,15 @@ pub(super) struct NameArgs {
 pub(super) struct LimitArgs {
     #[command(flatten)]
     source: NameArgs,
-    /// Maximum silence, from 5s to 24h
-    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, required_unless_present = "off")]
-    max_silence: Option<Duration>,
+    /// Maximum silence: 5s to 24h, or off
+    #[arg(long, value_name = "DURATION|off", required_unless_present_any = ["off", "clear"])]
+    max_silence: Option<MaxSilence>,
     /// Lift the limit
     #[arg(long, conflicts_with = "max_silence")]
     off: bool,
+    /// Use the connector's choice again
+    #[arg(long, conflicts_with_all = ["max_silence", "off"])]
+    clear: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -269,15 +273,15 @@ fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
     }
     if let Some(at) = &source.unavailable_at {
         let limit = Duration::from_millis(source.max_silence_ms);
-        lines.push(if source.unavailable {
-            format!(
+        if source.unavailable {
+            lines.push(format!(
                 "source {name} exceeded its maximum silence of {limit:?} at {at}, so queries that depend on it fail; to lift the \
                  limit: {}",
  command("connect sources limit").arg("--off")
-            )
-        } else {
-            format!("source {name} has a maximum silence of {limit:?}")
-        });
+            ));
+        } else if !source.max_silence_overridden {
+            lines.push(format!("source {name} has {}", limit_text(source.max_silence_ms)));
+        }
     }
     if let Some(job) = &source.job {
         lines.push(match job.phase() {
@@ -290,6 +294,14 @@ fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
             }
         });
     }
+    if source.max_silence_overridden {
+        lines.push(format!(
+            "source {name} has {} by an operator's decision, and its connector chose {}; to use that choice: {}",
+            limit_text(source.max_silence_ms),
+            limit_text(source.chosen_max_silence_ms),
+            command("connect sources limit").arg("--clear")
+        ));
+    }
     if found.unconfirmed > 0 {
         let effect = if kafka::is_kafka(source) { "grant or restrict" } else { "grant" };
         lines.push(format!(
@@ -299,6 +311,13 @@ fn findings(source: &Source, store: Option<&StoreRef>) -> Vec<String> {
         ));
     }
     lines
+}
+
+fn limit_text(max_silence_ms: u64) -> String {
+    match max_silence_ms {
+        0 => "no maximum silence".to_owned(),
+        limit => format!("a maximum silence of {:?}", Duration::from_millis(limit)),
+    }
 }
 
 /// A time in milliseconds since 1970, as text.
@@ -377,6 +396,8 @@ fn to_json(source: &Source, is_known: bool, store: Option<&StoreRef>) -> serde_j
             "fails_queries": job.fails_queries,
         })),
         "max_silence_ms": source.unavailable_at.is_some().then_some(source.max_silence_ms),
+        "max_silence_overridden": source.max_silence_overridden,
+        "chosen_max_silence_ms": (source.chosen_max_silence_ms > 0).then_some(source.chosen_max_silence_ms),
         "unavailable_at": source.unavailable_at.as_ref().map(ToString::to_string),
         "unavailable": source.unavailable,
         "notes": scim::describe(source, store),
@@ -400,15 +421,14 @@ async fn confirm(cluster: &Connection, json: bool, args: NameArgs) -> Result<Exi
 
 async fn limit(cluster: &Connection, json: bool, args: LimitArgs) -> Result<Exit, Failure> {
     let name = args.source.name;
-    let limit = args.max_silence.filter(|_| !args.off);
-    let max_silence_ms = limit.map(millis);
-    let request = SetMaxSilenceRequest { source: name.clone(), max_silence_ms: max_silence_ms.unwrap_or_default() };
-    cluster.write(async |node| node.connectors().set_max_silence(request.clone()).await).await?;
-    let has = limit.map_or("no maximum silence".to_owned(), |limit| format!("a maximum silence of {limit:?}"));
+    let asked = args.max_silence.map_or(0, MaxSilence::millis);
+    let request = SetMaxSilenceRequest { source: name.clone(), max_silence_ms: asked, clear: args.clear };
+    let answer = cluster.write(async |node| node.connectors().set_max_silence(request.clone()).await).await?;
+    let max_silence_ms = if args.clear { answer.max_silence_ms } else { asked };
     print_answer(
         json,
-        json!({ "name": name, "max_silence_ms": max_silence_ms }),
-        format_args!("source {name} has {has}"),
+        json!({ "name": name, "max_silence_ms": (max_silence_ms > 0).then_some(max_silence_ms) }),
+        format_args!("source {name} has {}", limit_text(max_silence_ms)),
     )
 }
 

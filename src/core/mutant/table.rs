@@ -195,6 +195,14 @@ mutants! {
         JobUndoesRevocations,
         /// A replication stream that hangs counts as current.
         ProbeNeedsNoStream,
+        /// A SCIM source counts as current while rows that its provider has not sent again wait for a confirmation.
+        UnsentRowsAreCurrent,
+        /// A file counts as current although its last line has not ended.
+        UnfinishedLineIsCurrent,
+        /// A connector's choice of a maximum silence replaces the operator's.
+        ChoiceBeatsOperator,
+        /// A row with an invalid id does not write the restrictions of that id.
+        InvalidIdLiftsBan,
         /// The health of a source ignores the check of the catalog.
         HealthIgnoresCatalog,
         /// A Kafka event with an earlier log position counts as a repetition, however late it was committed.

@@ -62,7 +62,8 @@ impl SilentSources {
         }
         let message = format!(
             "{object_type}#{permission} depends on the source {}, which has exceeded its maximum silence of {:?}: revocations \
-             may be missing; see `quorate connect sources list`",
+             may be missing; start or repair its connector (see `quorate connect sources list`), or in an emergency lift the \
+             limit with `quorate connect sources limit`",
             limit.source,
             Duration::from_millis(limit.max_silence_ms)
         );

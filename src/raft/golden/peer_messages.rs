@@ -211,6 +211,14 @@ pub(super) fn proposal_messages(golden: &mut Golden) {
         resumed_at: Revision::new(9),
     };
     golden.message("source_silence", &(SourceChange::SetMaxSilence { max_silence_ms: 5_000 }, current, limit));
+    let session = SourceLeaseToken { epoch: 3, holder: "one".into() };
+    let changes = (
+        SourceChange::ChooseMaxSilence { session: session.clone(), max_silence_ms: 5_000 },
+        SourceChange::ClearMaxSilence,
+        SourceChange::CurrentInReconcile { session, time: TimestampMs(77) },
+    );
+    let choice = quorate_state_machine::SilenceChoice { chosen_ms: 5_000, is_overridden: true };
+    golden.message("source_silence_choice", &(changes, choice));
 }
 
 /// The requests and replies of `Points`.

@@ -354,6 +354,8 @@ metrics! {
         pub states: Family<SourceStateLabels, Gauge>, "sources";
         /// Sources that have exceeded their maximum silence, so that queries fail.
         pub unavailable: Gauge, "sources_unavailable";
+        /// Sources that have not been current for over a third of their maximum silence.
+        pub overdue: Gauge, "sources_overdue";
         /// Rows that their source has no longer, and whose removal waits for a confirmation.
         pub unconfirmed: Gauge, "source_unconfirmed_rows";
         /// Rows that the last comparison of each source found different, and repaired.

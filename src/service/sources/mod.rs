@@ -28,7 +28,9 @@ pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TypeRelation};
-use quorate_state_machine::{ChangeRefusal, ChangeSource, ProposalResult, SourceChange, SourceRefusal, SourceReport};
+use quorate_state_machine::{
+    ChangeRefusal, ChangeSource, ProposalResult, SilenceChoice, SourceChange, SourceRefusal, SourceReport,
+};
 pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
     SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
@@ -52,6 +54,8 @@ pub struct ListedSource {
     /// Whether a connector holds it now.
     pub is_held: bool,
     pub silence_limit: Option<SilenceLimit>,
+    /// Who has decided on that limit.
+    pub silence_choice: SilenceChoice,
     /// Whether that limit is exceeded now.
     pub is_unavailable: bool,
     /// The first state that includes its position.
@@ -158,14 +162,24 @@ impl SourceService {
             }
             let now = self.backend.views()?.now();
             let latest = self.backend.views()?.time_bounds().latest;
-            let shown = |(name, state): (SourceName, SourceState)| {
+            let mut listed = Vec::new();
+            for (name, state) in found {
+                let silence_choice = self.silence_choice(call, &name, state.number).await?;
                 let is_held = state.is_held(now);
                 let zookie = self.backend.zookie(call.store, state.stored_at)?;
                 let silence_limit = self.silence_limit(call.store, &name);
                 let is_unavailable = silence_limit.as_ref().is_some_and(|limit| limit.is_exceeded(latest));
-                Ok(ListedSource { name, state, is_held, silence_limit, is_unavailable, zookie })
-            };
-            found.into_iter().map(shown).collect()
+                listed.push(ListedSource {
+                    name,
+                    state,
+                    is_held,
+                    silence_limit,
+                    silence_choice,
+                    is_unavailable,
+                    zookie,
+                });
+            }
+            Ok(listed)
         })
     }
 }

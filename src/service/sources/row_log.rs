@@ -61,7 +61,10 @@ impl EntryRows {
             | SourceChange::ConfirmSweep
             | SourceChange::Forget { .. }
             | SourceChange::SetMaxSilence { .. }
+            | SourceChange::ChooseMaxSilence { .. }
+            | SourceChange::ClearMaxSilence
             | SourceChange::Current { .. }
+            | SourceChange::CurrentInReconcile { .. }
             | SourceChange::Remove { .. } => return None,
         };
         Some(Self { names: names.clone(), ..Self::default() })

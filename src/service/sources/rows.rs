@@ -33,6 +33,8 @@ pub struct RowPage {
     pub position: Vec<u8>,
     /// Whether somebody had confirmed the running reconcile.
     pub confirmed: bool,
+    /// The source's maximum silence; 0 for none.
+    pub max_silence_ms: u64,
 }
 
 impl SourceService {
@@ -47,6 +49,7 @@ impl SourceService {
             }
             let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
             let views = Arc::clone(self.backend.views()?);
+            let max_silence_ms = self.max_silence_ms(call.store, &request.source);
             let read = move || {
                 let SourceState { number, position, confirmed, .. } = state;
                 let source_rows =
@@ -58,7 +61,7 @@ impl SourceService {
                 } else {
                     all(source_rows, &request)?
                 };
-                Ok(RowPage { rows, more, position, confirmed })
+                Ok(RowPage { rows, more, position, confirmed, max_silence_ms })
             };
             let page = self.backend.pool.run(call.deadline, read).await?;
             self.backend.await_stable_state(call.deadline).await?;

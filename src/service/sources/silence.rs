@@ -1,39 +1,72 @@
 //! Handles the *maximum silence* of a source (a database or topic that a connector reads): how long the source may go
-//! without being known to be current, before queries that depend on it fail. An operator sets the limit, and the
-//! connector reports when the source was current.
+//! without being known to be current, before queries that depend on it fail. The connector chooses the limit, and reports
+//! when the source was current. An operator can override the connector's choice.
+
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TimestampMs, limits};
-use quorate_state_machine::SourceChange;
+use quorate_state_machine::{FeatureLevel, SilenceChoice, SourceChange};
 
 use super::{SourceLeaseToken, SourceService, unexpected};
 use crate::Call;
 
 impl SourceService {
-    /// Sets the maximum silence of a source, or lifts it with 0.
+    /// Overrides the connector's choice with a limit, or with 0 for none. `None` ends the override. Returns the limit in force.
     pub fn set_max_silence(
         &self,
         call: Call,
         source: SourceName,
-        max_silence_ms: u64,
-    ) -> BoxFuture<'_, Result<(), Error>> {
+        max_silence_ms: Option<u64>,
+    ) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
-            if max_silence_ms > 0 {
-                if !limits::MAX_SILENCE_MS.contains(&max_silence_ms) {
-                    let message = format!("a maximum silence is 5 seconds to 24 hours, not {max_silence_ms} ms");
-                    return Err(Error::new(ErrorCode::InvalidArgument, message));
-                }
-                let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
-                if let Some(reason) = why_never_current(&state.source_lineage) {
-                    let message = format!("the source {source} cannot have a maximum silence: {reason}");
-                    return Err(Error::new(ErrorCode::WrongState, message).with("source", &source));
-                }
+            max_silence_ms.map(validate).transpose()?;
+            let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+            if max_silence_ms.is_some_and(|limit| limit > 0) && state.source_lineage.is_empty() {
+                let message = format!(
+                    "the source {source} cannot have a maximum silence: no connector has opened the source yet; start its \
+                     connector with --max-silence"
+                );
+                return Err(Error::new(ErrorCode::WrongState, message).with("source", &source));
             }
-            let (outcome, done) =
-                self.change_source(call, &source, SourceChange::SetMaxSilence { max_silence_ms }).await?;
+            let change = match max_silence_ms {
+                Some(max_silence_ms) => SourceChange::SetMaxSilence { max_silence_ms },
+                None if self.connectors_choose() => SourceChange::ClearMaxSilence,
+                None => SourceChange::SetMaxSilence { max_silence_ms: 0 },
+            };
+            let (outcome, done) = self.change_source(call, &source, change).await?;
             outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-            self.changed(call.store, &done).map(drop)
+            self.changed(call.store, &done)?;
+            self.backend.read_context(call, Requirement::AtLeastAsFresh(done.revision)).await?;
+            Ok(self.max_silence_ms(call.store, &source))
+        })
+    }
+
+    /// Records the limit that the holder chose, or 0 for none. Returns whether the cluster has that choice now: not below
+    /// [`FeatureLevel::CHOSEN_SILENCES`], and not if the session has ended.
+    pub fn choose_max_silence(
+        &self,
+        call: Call,
+        source: SourceName,
+        session: SourceLeaseToken,
+        max_silence_ms: u64,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            validate(max_silence_ms)?;
+            let state = self.find_source(call, Requirement::FullyConsistent, &source).await?;
+            if !self.connectors_choose() {
+                return Ok(false);
+            }
+            // Each opening of a source repeats the choice, and the change log should have only its changes.
+            if self.silence_choice(call, &source, state.number).await?.chosen_ms == max_silence_ms {
+                return Ok(true);
+            }
+            let change = SourceChange::ChooseMaxSilence { session, max_silence_ms };
+            let (outcome, done) = self.change_source(call, &source, change).await?;
+            // The response to the rows says whether the source has a limit.
+            self.backend.read_context(call, Requirement::AtLeastAsFresh(done.revision)).await?;
+            Ok(outcome.is_ok())
         })
     }
 
@@ -45,15 +78,42 @@ impl SourceService {
         source: SourceName,
         session: SourceLeaseToken,
         time: Option<TimestampMs>,
+        no_grant_is_missing: bool,
     ) -> BoxFuture<'_, Option<TimestampMs>> {
         Box::pin(async move {
             self.silence_limit(call.store, &source)?;
             if let Some(time) = time {
+                let report = if no_grant_is_missing && self.connectors_choose() {
+                    SourceChange::CurrentInReconcile { session, time }
+                } else {
+                    SourceChange::Current { session, time }
+                };
                 // The rows are stored, so the call must not fail. The next report replaces one that is lost.
-                let _ = self.change_source(call, &source, SourceChange::Current { session, time }).await;
+                let _ = self.change_source(call, &source, report).await;
             }
             Some(self.backend.views().ok()?.clock_time())
         })
+    }
+
+    fn connectors_choose(&self) -> bool {
+        self.backend.views().is_ok_and(|views| views.level() >= FeatureLevel::CHOSEN_SILENCES)
+    }
+
+    pub(super) async fn silence_choice(
+        &self,
+        call: Call,
+        source: &SourceName,
+        number: u64,
+    ) -> Result<SilenceChoice, Error> {
+        let views = Arc::clone(self.backend.views()?);
+        let has_limit = self.silence_limit(call.store, source).is_some();
+        let read = move || Ok(SilenceChoice::read(views.key_values(), call.store, number, has_limit)?);
+        self.backend.pool.run(call.deadline, read).await
+    }
+
+    /// The limit in force; 0 for none.
+    pub(super) fn max_silence_ms(&self, store: StoreId, source: &SourceName) -> u64 {
+        self.silence_limit(store, source).map_or(0, |limit| limit.max_silence_ms)
     }
 
     pub(super) fn silence_limit(&self, store: StoreId, source: &SourceName) -> Option<SilenceLimit> {
@@ -62,14 +122,10 @@ impl SourceService {
     }
 }
 
-/// Why the connector that gave a source this lineage cannot tell a quiet source from a broken one. Connectors of other kinds
-/// can report through `Ingest`.
-fn why_never_current(lineage: &str) -> Option<&'static str> {
-    match lineage.split(' ').next() {
-        None | Some("") => Some("no connector has opened the source yet; start its connector first"),
-        Some("kafka") => Some("a quiet topic does not show whether Debezium still reads the database"),
-        Some("lines") => Some("a file that does not grow does not show whether its writer still runs"),
-        Some("scim") => Some("an identity provider sends nothing while nothing changes"),
-        Some(_) => None,
+fn validate(max_silence_ms: u64) -> Result<(), Error> {
+    if max_silence_ms == 0 || limits::MAX_SILENCE_MS.contains(&max_silence_ms) {
+        return Ok(());
     }
+    let message = format!("a maximum silence is 5 seconds to 24 hours, not {max_silence_ms} ms");
+    Err(Error::new(ErrorCode::InvalidArgument, message))
 }

@@ -277,6 +277,10 @@ fn describe_source(ChangeSource { source, change, .. }: &ChangeSource) -> Option
         }
         SourceChange::Remove { keep } => json!({ "action": "remove", "source": source, "keep_relationships": keep }),
         SourceChange::ConfirmSweep => json!({ "action": "confirm_sweep", "source": source }),
+        SourceChange::ChooseMaxSilence { max_silence_ms, .. } => {
+            json!({ "action": "choose_max_silence", "source": source, "max_silence_ms": max_silence_ms })
+        }
+        SourceChange::ClearMaxSilence => json!({ "action": "clear_max_silence", "source": source }),
         SourceChange::SetMaxSilence { max_silence_ms } => {
             json!({ "action": "max_silence", "source": source, "max_silence_ms": max_silence_ms })
         }

@@ -164,10 +164,16 @@ pub enum SourceChange {
         /// Whether this is the last step: nothing else was found.
         last: bool,
     },
-    /// Set the maximum silence; 0 lifts it.
+    /// Set the maximum silence, whatever the holder chooses; 0 lifts it.
     SetMaxSilence { max_silence_ms: u64 },
     /// The stored position has all changes that the source had at this time, by the cluster's clock.
     Current { session: SourceLeaseToken, time: TimestampMs },
+    /// The holder's choice of the maximum silence, or 0 for none. It is in force unless `SetMaxSilence` overrides it.
+    ChooseMaxSilence { session: SourceLeaseToken, max_silence_ms: u64 },
+    /// End the override, so that the holder's choice is in force.
+    ClearMaxSilence,
+    /// Like `Current`, but also counts while a reconcile waits, since nothing that it would remove can grant access.
+    CurrentInReconcile { session: SourceLeaseToken, time: TimestampMs },
 }
 
 /// A connector's request to hold a source.

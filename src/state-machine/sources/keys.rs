@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! s | name                                what is known of a source, and its number
+//! l | number                              who decides its maximum silence
 //! r | number | table \0 key               a row
 //! u | number | table \0 key               nothing: the row is not applied
 //! t | number | milliseconds | table \0 key   nothing: the row was deleted then
@@ -18,6 +19,7 @@ use quorate_core::model::{RelationName, RowName, SourceName, StoreId, TimestampM
 use quorate_storage::store::{KeyValueVisitor, KeyValues, StoreError};
 
 const SOURCE: u8 = b's';
+const SILENCE_CHOICE: u8 = b'l';
 const ROW: u8 = b'r';
 const UNAPPLIED: u8 = b'u';
 const DELETED: u8 = b't';
@@ -30,6 +32,8 @@ type Flow = Result<ControlFlow<()>, StoreError>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SourceKey<'a> {
     Source(&'a SourceName),
+    /// Who decides the maximum silence of the source with this number.
+    SilenceChoice(u64),
     /// A row of the source with this number.
     Row(u64, &'a RowName),
     /// A mark that this row is not applied.
@@ -44,6 +48,7 @@ impl SourceKey<'_> {
     pub(crate) fn key(self) -> Vec<u8> {
         match self {
             Self::Source(name) => [&[SOURCE], name.as_str().as_bytes()].concat(),
+            Self::SilenceChoice(number) => beginning(SILENCE_CHOICE, number),
             Self::Row(number, row) => numbered(ROW, number, row.as_str()),
             Self::Unapplied(number, row) => numbered(UNAPPLIED, number, row.as_str()),
             Self::Deleted(number, TimestampMs(at), row) => {
@@ -180,6 +185,7 @@ pub(crate) enum RowDataKind {
     /// Nothing: the row is not applied, or was deleted.
     Mark,
     Owners,
+    SilenceChoice,
 }
 
 impl RowDataKind {
@@ -190,6 +196,7 @@ impl RowDataKind {
             ROW => row_from(9).map(|_| Self::Row),
             UNAPPLIED => row_from(9).map(|_| Self::Mark),
             DELETED => row_from(17).map(|_| Self::Mark),
+            SILENCE_CHOICE => (key.len() == 9).then_some(Self::SilenceChoice),
             OWNERS => (key.len() > 9).then_some(Self::Owners),
             _ => None,
         }
@@ -205,7 +212,7 @@ pub fn visit_row_data(
     visit: KeyValueVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut flow = ControlFlow::Continue(());
-    for kind in [OWNERS, ROW, DELETED, UNAPPLIED] {
+    for kind in [SILENCE_CHOICE, OWNERS, ROW, DELETED, UNAPPLIED] {
         let (first, end) = ([kind], [kind + 1]);
         let (from, until) = (from.max(&first[..]), until.min(&end[..]));
         if from < until && flow.is_continue() {
@@ -239,6 +246,7 @@ mod tests {
             subject: SubjectRef::new("group", "eng", "member").unwrap(),
         };
         assert_eq!(SourceKey::Source(&source).key(), b"scrm");
+        assert_eq!(SourceKey::SilenceChoice(7).key(), b"l\0\0\0\0\0\0\0\x07");
         assert_eq!(SourceKey::Row(7, &row).key(), b"r\0\0\0\0\0\0\0\x07t\x001");
         assert_eq!(SourceKey::Unapplied(7, &row).key(), b"u\0\0\0\0\0\0\0\x07t\x001");
         assert_eq!(SourceKey::Deleted(7, TimestampMs(9), &row).key(), b"t\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09t\x001");

@@ -9,6 +9,7 @@
 mod command;
 mod keys;
 mod row;
+mod silence_choice;
 mod state;
 
 pub use command::{
@@ -19,6 +20,7 @@ pub(super) use keys::{RowDataKind, SourceKey, is_leftover};
 pub use keys::{SourceRows, leftovers, visit_row_data};
 pub use row::{Row, RowState, find_row, rows, unapplied_rows, unsent_rows};
 pub(super) use row::{put_qualifiers, take_qualifiers};
+pub use silence_choice::SilenceChoice;
 pub use state::{
     OwnedRelation, Phase, ReconcileReason, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceState,
     SourceSummary, find_source, sources, tombstones,

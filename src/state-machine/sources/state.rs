@@ -308,6 +308,8 @@ pub struct SourceSummary {
     pub findings: SourceFindings,
     /// The number of sources that have exceeded their maximum silence.
     pub unavailable: u64,
+    /// The number of sources that have been silent for over a third of their maximum silence, or have exceeded it.
+    pub overdue: u64,
     /// The number of rows that cannot be applied.
     pub failed_rows: u64,
 }
@@ -336,7 +338,10 @@ impl SourceSummary {
             {
                 found.add(&state, now);
                 let mut limits = table.silences.get(&of).into_iter().flat_map(|limits| limits.iter());
-                found.unavailable += u64::from(limits.any(|limit| limit.source == source && limit.is_exceeded(now)));
+                if let Some(limit) = limits.find(|limit| limit.source == source) {
+                    found.unavailable += u64::from(limit.is_exceeded(now));
+                    found.overdue += u64::from(now.0.saturating_sub(limit.counted_from.0) > limit.max_silence_ms / 3);
+                }
             }
         }
         Ok(found)

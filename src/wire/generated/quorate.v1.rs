@@ -3738,9 +3738,16 @@ pub struct SetMaxSilenceRequest {
     /// 5 seconds to 24 hours, in milliseconds; 0 lifts the limit.
     #[prost(uint64, tag = "2")]
     pub max_silence_ms: u64,
+    /// Put the connector's choice in force again. `max_silence_ms` must be 0.
+    #[prost(bool, tag = "3")]
+    pub clear: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetMaxSilenceResponse {}
+pub struct SetMaxSilenceResponse {
+    /// The limit that is in force now, in milliseconds; 0 for none.
+    #[prost(uint64, tag = "1")]
+    pub max_silence_ms: u64,
+}
 /// The numbers of a source's stored rows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceCounts {
@@ -3821,6 +3828,12 @@ pub struct Source {
     /// The source's job, while it is being staged or published.
     #[prost(message, optional, tag = "22")]
     pub job: ::core::option::Option<Job>,
+    /// Whether SetMaxSilence has set or lifted the limit, so that the connector's choice is not in force.
+    #[prost(bool, tag = "23")]
+    pub max_silence_overridden: bool,
+    /// The maximum silence that the connector chose, in milliseconds; 0 for none.
+    #[prost(uint64, tag = "24")]
+    pub chosen_max_silence_ms: u64,
 }
 /// The result of comparing a source with the cluster, for operators and alerts. A connector reports it in the field `findings`
 /// of its position, if the position is a JSON object:
@@ -4134,12 +4147,19 @@ pub struct IngestRequest {
     pub settled_below: u64,
     /// For a source with a maximum silence: `to` includes every change that the source had committed at this time. Compute the
     /// time from `cluster_time_ms` and a monotonic clock, before you ask the source where its log ends. 0 if unknown. Ignored
-    /// while a reconcile is due or running.
+    /// while a reconcile is due or running, unless `no_grant_is_missing` is set.
     #[prost(uint64, tag = "10")]
     pub current_at_ms: u64,
     /// While a job is open, `complete_to` does not count yet, and `current_at_ms` is ignored.
     #[prost(enumeration = "JobMark", tag = "11")]
     pub job: i32,
+    /// Lets `current_at_ms` count during a reconcile: no row or relationship that was not sent again can grant access.
+    #[prost(bool, tag = "12")]
+    pub no_grant_is_missing: bool,
+    /// The holder's choice of the source's maximum silence: 5 seconds to 24 hours in milliseconds, or 0 for none. Send the choice
+    /// until a response has `max_silence_accepted`. If unset, the earlier choice stays.
+    #[prost(uint64, optional, tag = "13")]
+    pub max_silence_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngestResponse {
@@ -4188,6 +4208,9 @@ pub struct IngestStored {
     /// Whether the cluster obeys `JobMark`.
     #[prost(bool, tag = "7")]
     pub stages_jobs: bool,
+    /// Whether the request had `max_silence_ms`, and the cluster has that choice. False below feature level 17.
+    #[prost(bool, tag = "8")]
+    pub max_silence_accepted: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngestElsewhere {
@@ -4368,6 +4391,9 @@ pub struct ReadSourceRowsResponse {
     /// Whether ConfirmSweep was called for the running reconcile.
     #[prost(bool, tag = "4")]
     pub confirmed: bool,
+    /// The source's maximum silence, in milliseconds; 0 for none.
+    #[prost(uint64, tag = "5")]
+    pub max_silence_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SourceRow {
@@ -4780,7 +4806,8 @@ pub mod connector_service_client {
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
         /// Sets or lifts the maximum silence of a source. Once the cluster has not known the source to be current for that long,
-        /// queries that depend on the source's relations fail with UNAVAILABLE.
+        /// queries that depend on the source's relations fail with UNAVAILABLE. For operators: the call overrides what the source's
+        /// connector chooses in Ingest, until a call with `clear`.
         pub async fn set_max_silence(
             &mut self,
             request: impl tonic::IntoRequest<super::SetMaxSilenceRequest>,
@@ -5059,7 +5086,8 @@ pub mod connector_service_server {
             tonic::Status,
         >> + Send;
         /// Sets or lifts the maximum silence of a source. Once the cluster has not known the source to be current for that long,
-        /// queries that depend on the source's relations fail with UNAVAILABLE.
+        /// queries that depend on the source's relations fail with UNAVAILABLE. For operators: the call overrides what the source's
+        /// connector chooses in Ingest, until a call with `clear`.
         fn set_max_silence(
             &self,
             request: tonic::Request<super::SetMaxSilenceRequest>,

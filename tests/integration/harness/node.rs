@@ -34,6 +34,8 @@ pub(crate) fn binary() -> Command {
     }
     // So the tests need no more than 2 GiB of free space. The reserve of a small disk is the same as by default.
     command.env("QUORATE_DISK_RESERVE_PERCENT", "1");
+    // Tests of a limit choose their own.
+    command.env("QUORATE_MAX_SILENCE", "off");
     command.stdin(Stdio::null());
     command
 }

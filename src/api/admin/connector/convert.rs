@@ -131,7 +131,7 @@ fn from_findings(findings: SourceFindings) -> wire::SourceFindings {
 }
 
 pub(super) fn from_source(source: ListedSource) -> wire::Source {
-    let ListedSource { name, state, is_held, silence_limit, is_unavailable, zookie } = source;
+    let ListedSource { name, state, is_held, silence_limit, silence_choice, is_unavailable, zookie } = source;
     let relation = |TypeRelation { object_type, relation }: &TypeRelation| wire::SourceRelation {
         object_type: object_type.to_string(),
         relation: relation.to_string(),
@@ -165,6 +165,8 @@ pub(super) fn from_source(source: ListedSource) -> wire::Source {
         max_silence_ms: silence_limit.as_ref().map_or(0, |limit| limit.max_silence_ms),
         unavailable_at: silence_limit.map(|limit| from_timestamp(limit.deadline())),
         unavailable: is_unavailable,
+        max_silence_overridden: silence_choice.is_overridden,
+        chosen_max_silence_ms: silence_choice.chosen_ms,
         job: None,
     }
 }
@@ -304,7 +306,11 @@ fn add_relationships(
     first
 }
 
-pub(super) fn from_ingested(ingested: IngestResult, cluster_time: Option<TimestampMs>) -> wire::IngestResponse {
+pub(super) fn from_ingested(
+    ingested: IngestResult,
+    cluster_time: Option<TimestampMs>,
+    max_silence_accepted: bool,
+) -> wire::IngestResponse {
     use wire::ingest_response::Result as Answer;
     let result = match ingested {
         IngestResult::Stored { zookie, repeated, outdated, counts } => {
@@ -316,6 +322,7 @@ pub(super) fn from_ingested(ingested: IngestResult, cluster_time: Option<Timesta
                 outdated,
                 counts,
                 cluster_time_ms,
+                max_silence_accepted,
                 job: None,
                 stages_jobs: false,
             })
@@ -384,10 +391,11 @@ pub(super) fn to_read(source: SourceName, request: wire::ReadSourceRowsRequest) 
     Ok(ReadRows { source, only_unapplied, table, named, after, limit })
 }
 
-pub(super) fn from_page(RowPage { rows, more, position, confirmed }: RowPage) -> wire::ReadSourceRowsResponse {
+pub(super) fn from_page(page: RowPage) -> wire::ReadSourceRowsResponse {
+    let RowPage { rows, more, position, confirmed, max_silence_ms } = page;
     let last = rows.last().filter(|_| more).map(|(name, _)| name.as_str().as_bytes().to_vec());
     let rows = rows.into_iter().map(|(name, row)| from_row(name, row)).collect();
-    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position, confirmed }
+    wire::ReadSourceRowsResponse { rows, cursor: last.unwrap_or_default(), position, confirmed, max_silence_ms }
 }
 
 fn from_row(name: RowName, row: Row) -> wire::SourceRow {

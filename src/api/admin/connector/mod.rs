@@ -135,10 +135,14 @@ impl ConnectorService for Connectors {
         request: Request<wire::SetMaxSilenceRequest>,
     ) -> Result<Response<wire::SetMaxSilenceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
-        let max_silence_ms = request.into_inner().max_silence_ms;
-        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::MaxSilence { max_silence_ms }));
-        self.services.sources.set_max_silence(call, source, max_silence_ms).await.map_err(to_status)?;
-        Ok(Response::new(wire::SetMaxSilenceResponse {}))
+        let wire::SetMaxSilenceRequest { source: _, max_silence_ms, clear } = request.into_inner();
+        note_request(|| RequestSummary::source(source.as_str(), SourceRequest::MaxSilence { max_silence_ms, clear }));
+        if clear && max_silence_ms > 0 {
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, "set either max_silence_ms or clear")));
+        }
+        let setting = (!clear).then_some(max_silence_ms);
+        let max_silence_ms = self.services.sources.set_max_silence(call, source, setting).await.map_err(to_status)?;
+        Ok(Response::new(wire::SetMaxSilenceResponse { max_silence_ms }))
     }
 
     async fn open_source(
@@ -172,6 +176,7 @@ impl ConnectorService for Connectors {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let binding = binding(&request)?;
         note_connector(&request, source.as_str(), &request.get_ref().holder);
+        let &wire::IngestRequest { max_silence_ms, no_grant_is_missing, .. } = request.get_ref();
         let current_at = Some(request.get_ref().current_at_ms).filter(|time| *time > 0).map(TimestampMs);
         let (ingest, remainders) = convert::to_ingest(call, source.clone(), request.into_inner()).map_err(to_status)?;
         let session = ingest.session.clone();
@@ -182,14 +187,21 @@ impl ConnectorService for Connectors {
         let given = ingest.changes.iter().flat_map(|change| change.state.tuples());
         let given = given.chain(remainders.values().flat_map(RowRemainder::tuples));
         binding.require_all(given.map(|tuple| &tuple.key.resource.object_type)).map_err(to_status)?;
+        let is_choice_accepted = match max_silence_ms {
+            Some(chosen) => {
+                let choosing = self.services.sources.choose_max_silence(call, source.clone(), session.clone(), chosen);
+                choosing.await.map_err(to_status)?
+            }
+            None => false,
+        };
         let ingested =
             self.services.sources.ingest_with_remainders(call, ingest, remainders).await.map_err(to_status)?;
         let cluster_time = if matches!(ingested, IngestResult::Stored { .. }) {
-            self.services.sources.report_current(call, source, session, current_at).await
+            self.services.sources.report_current(call, source, session, current_at, no_grant_is_missing).await
         } else {
             None
         };
-        Ok(Response::new(convert::from_ingested(ingested, cluster_time)))
+        Ok(Response::new(convert::from_ingested(ingested, cluster_time, is_choice_accepted)))
     }
 
     async fn begin_reconcile(

@@ -12,6 +12,7 @@ use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::ingest::{record_heartbeat, session};
 use super::ownership::{self, SourceTable};
+use super::silence::Decision;
 use super::{reconcile, refused, silence};
 use crate::sources::{
     ChangeSource, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowState, SourceChange, SourceKey,
@@ -74,13 +75,29 @@ pub(in crate::apply) fn change<B: StateBatch>(
             return remove(batch, table, draft, context, rows, others, *last);
         }
         SourceChange::SetMaxSilence { max_silence_ms } => {
-            silence::set(batch, table, context, &draft, *max_silence_ms)?;
+            silence::decide(batch, table, context, &draft, Decision::Operator(*max_silence_ms))?;
             None
         }
-        SourceChange::Current { session: by, time } => {
+        SourceChange::ClearMaxSilence => {
+            silence::decide(batch, table, context, &draft, Decision::Clear)?;
+            None
+        }
+        SourceChange::ChooseMaxSilence { session: by, max_silence_ms } => {
             let refusal = session(&draft.state, by);
-            // Until a reconcile has ended, rows that the source no longer has still grant access.
-            if refusal.is_none() && draft.state.phase == Phase::Idle {
+            if refusal.is_none() {
+                silence::decide(batch, table, context, &draft, Decision::Connector(*max_silence_ms))?;
+            }
+            refusal
+        }
+        SourceChange::Current { session: by, time } | SourceChange::CurrentInReconcile { session: by, time } => {
+            let refusal = session(&draft.state, by);
+            // Until a reconcile has ended, rows that the source no longer has may still grant access.
+            let is_settled = match draft.state.phase {
+                Phase::Idle => true,
+                Phase::Sending => matches!(change, SourceChange::CurrentInReconcile { .. }),
+                Phase::Due | Phase::Sweeping => false,
+            };
+            if refusal.is_none() && is_settled {
                 silence::record_current(batch, table, context, (*store, source), *time)?;
             }
             refusal
@@ -317,6 +334,7 @@ fn remove<B: StateBatch>(
     }
     if is_empty {
         batch.put_value(store, &SourceKey::Source(source).key(), None)?;
+        silence::forget_choice(batch, context, store, number)?;
         ownership::set(batch, table, store, source, std::iter::empty())?;
         report.finished = true;
     }

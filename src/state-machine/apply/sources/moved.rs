@@ -12,7 +12,7 @@ use super::super::command_context::CommandContext;
 use super::ownership::{self, SourceTable};
 use super::{reference_counts, silence};
 use crate::MovedSource;
-use crate::sources::{Row, RowDataKind, SourceKey, SourceLeaseToken, SourceRefusal, SourceState};
+use crate::sources::{Row, RowDataKind, SilenceChoice, SourceKey, SourceLeaseToken, SourceRefusal, SourceState};
 
 /// The holder of a source that has just moved. A connector that finds another holder opens its source again.
 const HOLDER: &str = "quorate store move";
@@ -23,6 +23,7 @@ pub fn is_row_data(key: &[u8], value: &[u8]) -> bool {
         Some(RowDataKind::Row) => Row::decode(value).is_ok(),
         Some(RowDataKind::Mark) => value.is_empty(),
         Some(RowDataKind::Owners) => reference_counts::decode(value).is_ok(),
+        Some(RowDataKind::SilenceChoice) => SilenceChoice::decode(Some(value), false).is_ok(),
         None => false,
     }
 }

@@ -14,12 +14,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_core::model::{Revision, SilenceLimit, SourceName, StoreId, TimestampMs};
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 
 use super::super::command_context::CommandContext;
 use super::change_set::ChangeSet;
 use super::ownership::SourceTable;
-use crate::codec;
+use crate::sources::{SilenceChoice, SourceKey};
+use crate::{FeatureLevel, codec};
 
 const PREFIX: u8 = b'S';
 
@@ -59,8 +61,59 @@ pub(super) fn update<B: StateBatch>(
     Ok(())
 }
 
+/// A decision about a source's limit. Limits are in milliseconds, and 0 is none.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Decision {
+    Connector(u64),
+    Operator(u64),
+    /// The operator leaves the limit to the connector again.
+    Clear,
+}
+
+/// Records a decision, and puts the limit in force that results from it.
+pub(super) fn decide<B: StateBatch>(
+    batch: &mut B,
+    table: &mut Arc<SourceTable>,
+    context: CommandContext<'_>,
+    draft: &ChangeSet<'_>,
+    decision: Decision,
+) -> Result<(), StoreError> {
+    let key = SourceKey::SilenceChoice(draft.state.number).key();
+    let has_limit = table.silences.get(&draft.store).is_some_and(|all| all.iter().any(|it| it.source == *draft.name));
+    let mut choice = SilenceChoice::decode(batch.value(draft.store, &key)?.as_deref(), has_limit)?;
+    match decision {
+        Decision::Connector(max_silence_ms) => choice.chosen_ms = max_silence_ms,
+        Decision::Operator(_) => choice.is_overridden = true,
+        Decision::Clear => choice.is_overridden = false,
+    }
+    if context.level >= FeatureLevel::CHOSEN_SILENCES {
+        batch.put_value(draft.store, &key, Some(&codec::encode(&choice)))?;
+    }
+    match decision {
+        Decision::Operator(max_silence_ms) => set(batch, table, context, draft, max_silence_ms),
+        Decision::Connector(chosen_ms) if Mutant::ChoiceBeatsOperator.is_on() => {
+            set(batch, table, context, draft, chosen_ms)
+        }
+        Decision::Connector(_) if choice.is_overridden => Ok(()),
+        Decision::Connector(_) | Decision::Clear => set(batch, table, context, draft, choice.chosen_ms),
+    }
+}
+
+/// Removes the choice of a source that is removed.
+pub(super) fn forget_choice<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    store: StoreId,
+    number: u64,
+) -> Result<(), StoreError> {
+    if context.level < FeatureLevel::CHOSEN_SILENCES {
+        return Ok(());
+    }
+    batch.put_value(store, &SourceKey::SilenceChoice(number).key(), None)
+}
+
 /// Sets a source's limit, or lifts it with 0. A first limit counts from now, so that the connector has time to report.
-pub(super) fn set<B: StateBatch>(
+fn set<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     context: CommandContext<'_>,

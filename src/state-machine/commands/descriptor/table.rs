@@ -258,6 +258,10 @@ fn change_source(ChangeSource { store, source, change }: &ChangeSource) -> Descr
         SourceChange::RemoveStep { .. } => Descriptor { exemption: Exemption::WhileSealed, ..of_rows },
         SourceChange::SetMaxSilence { .. } => Descriptor { level: FeatureLevel::MAX_SILENCE, ..of_source },
         SourceChange::Current { .. } => Descriptor { level: FeatureLevel::MAX_SILENCE, ..of_rows },
+        SourceChange::ChooseMaxSilence { .. } | SourceChange::ClearMaxSilence => {
+            Descriptor { level: FeatureLevel::CHOSEN_SILENCES, ..of_source }
+        }
+        SourceChange::CurrentInReconcile { .. } => Descriptor { level: FeatureLevel::CHOSEN_SILENCES, ..of_rows },
     }
 }
 

@@ -56,6 +56,45 @@ fn only_the_holder_of_a_reconciled_source_extends_the_deadline() {
     assert!(limits(&log)[0].is_exceeded(TimestampMs(16_000)), "a report at the wrong time proves nothing");
 }
 
+fn choose(epoch: u64, max_silence_ms: u64) -> CommandBody {
+    change(SourceChange::ChooseMaxSilence { session: session(epoch), max_silence_ms })
+}
+
+#[test]
+fn an_operators_limit_overrides_the_holders_choice_until_it_is_cleared() {
+    let mut log = limited();
+    assert!(matches!(log.apply(choose(1, 9_000)), Outcome::Refused(Refusal::WrongLevel { .. })));
+    assert_eq!(log.apply(raise(17, &[])), Outcome::Done);
+    assert!(matches!(log.refuse(choose(2, 9_000)), SourceRefusal::Lost(_)));
+    let clear = || change(SourceChange::ClearMaxSilence);
+    for (step, (command, expected)) in [
+        (choose(1, 9_000), Some(5_000)),
+        (clear(), Some(9_000)),
+        (choose(1, 8_000), Some(8_000)),
+        (set(0), None),
+        (choose(1, 7_000), None),
+        (clear(), Some(7_000)),
+        (choose(1, 0), None),
+        (set(6_000), Some(6_000)),
+        (clear(), None),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        log.take(command);
+        assert_eq!(limits(&log).first().map(|limit| limit.max_silence_ms), expected, "step {step}");
+    }
+}
+
+#[test]
+fn a_reconcile_that_lacks_no_grant_is_no_silence() {
+    let mut log = limited();
+    assert_eq!(log.apply(raise(17, &[])), Outcome::Done);
+    log.now = 3_000;
+    log.take(change(SourceChange::CurrentInReconcile { session: session(1), time: TimestampMs(2_000) }));
+    assert_eq!(deadline(&log), 7_000);
+}
+
 #[test]
 fn a_silence_limit_covers_the_owned_relations_and_ends_with_its_source() {
     let mut log = limited();
