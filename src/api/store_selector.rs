@@ -83,7 +83,7 @@ pub(crate) fn presumed_store(headers: &HeaderMap, bound: Option<&[StoreRef]>) ->
 pub(crate) struct StoreSelector {
     is_admitted: bool,
     /// Whether an incomplete store must refuse the call.
-    decides: bool,
+    needs_complete_store: bool,
     /// Whether a closed cluster must refuse the call.
     needs_open_cluster: bool,
     named: Result<Option<StoreRef>, Error>,
@@ -105,7 +105,7 @@ impl StoreSelector {
     pub(crate) fn from_call_info(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
         Self {
             is_admitted: called.is_some(),
-            decides: called.and_then(|called| called.method).is_none_or(Method::decides),
+            needs_complete_store: called.and_then(|called| called.method).is_none_or(Method::needs_complete_store),
             needs_open_cluster: called
                 .and_then(|called| called.method)
                 .is_some_and(|method| needs_open_cluster(method, metadata.as_ref())),
@@ -153,7 +153,7 @@ impl StoreSelector {
         }
         let found = look_up(services, call.deadline, self.named?, self.bound.as_deref()).await?;
         note_store(found.ulid, &found.name);
-        if self.decides && found.is_incomplete() {
+        if self.needs_complete_store && found.is_incomplete() {
             let message =
                 format!("the store {} is still being restored, and answers only when it is complete", found.name);
             return Err(Error::new(ErrorCode::WrongState, message));

@@ -148,6 +148,11 @@ impl Method {
         self.scope == Scope::Edge || self.kind == CallKind::Watch || self.has(Property::NoSnapshot)
     }
 
+    /// Whether a store that is being restored refuses the call: such a store may have grants without their bans.
+    pub(crate) fn needs_complete_store(&self) -> bool {
+        self.decides() || self.is_query() && self.store_use() == StoreUse::Data
+    }
+
     pub(crate) fn store_use(&self) -> StoreUse {
         if !self.is_of_one_store() || self.has(Property::AnyState) {
             return StoreUse::Administration;

@@ -79,6 +79,11 @@ impl NoWaitArgs {
         if self.no_wait { connection.clone() } else { connection.awaiting(WaitFor::Revocations) }
     }
 
+    /// Whether a change that can take access away is to be awaited.
+    pub fn waits(self) -> bool {
+        !self.no_wait
+    }
+
     /// Waits for the state `unchanged`, in which a command found nothing to do: an earlier run's wait may have failed.
     pub async fn await_unchanged(
         self,

@@ -7,7 +7,9 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, NodeClient};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
-use quorate_convert::Zookie;
+use quorate_cli_common::job::{Job, StoreOrder, delete_in_order, has_jobs};
+use quorate_cli_common::output::progress;
+use quorate_convert::{Zookie, to_json_text};
 use quorate_core::model::{Author, limits};
 use quorate_core::schema::spicedb;
 use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
@@ -15,7 +17,7 @@ use quorate_wire::authzed::v1::{
     DeleteRelationshipsRequest, RelationshipFilter, WriteRelationshipsRequest, WriteSchemaRequest,
 };
 use quorate_wire::metadata;
-use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
+use quorate_wire::quorate::v1::{GetStoreRequest, PlanSchemaRequest, PlanSchemaResponse, StoreState};
 use tonic::{Response, Status};
 
 use super::retry_budget::{RetryBudget, retry};
@@ -139,6 +141,56 @@ impl Destination {
         Ok(answer.written_at.unwrap_or_default().token)
     }
 
+    /// Writes the `parts` of one transaction, each with its key. Several are one job, if the cluster has jobs and the store answers
+    /// queries. Returns the zookie, which is empty without a part.
+    pub(super) async fn write_transaction(
+        &self,
+        parts: &[(WriteKey, WriteRelationshipsRequest)],
+        retries: &mut u64,
+    ) -> Result<String, CallError> {
+        if parts.len() > 1 && self.is_open().await? && has_jobs(&self.cluster, self.retry_timeout).await? {
+            // Metadata that JSON cannot express would be refused, and must not hold up revocations.
+            let metadata_json = to_json_text(parts[0].1.optional_transaction_metadata.as_ref()).unwrap_or_default();
+            let job = self.job().with_metadata(metadata_json);
+            if let Err(error) = job.stage(parts.iter().flat_map(|(_, part)| part.updates.clone()).collect()).await {
+                job.abandon().await;
+                return Err(error);
+            }
+            return Ok(job.publish(&progress(None)).await?.map(|published| published.zookie).unwrap_or_default());
+        }
+        let mut zookie = String::new();
+        for (key, part) in parts {
+            zookie = self.write(key, part, retries).await?;
+        }
+        Ok(zookie)
+    }
+
+    pub(super) fn job(&self) -> Job {
+        Job::new(&self.cluster, self.retry_timeout)
+    }
+
+    /// Whether the store answers queries while it is written, or may.
+    async fn is_open(&self) -> Result<bool, CallError> {
+        if self.is_of_move {
+            return Ok(false);
+        }
+        match retry(&self.cluster, self.retry_timeout, async |node| node.stores().get_store(GetStoreRequest {}).await)
+            .await
+        {
+            Ok(found) => Ok(found.store.is_none_or(|store| store.state() != StoreState::Receiving)),
+            Err(error) if error.is_transient() => Err(error),
+            Err(_) => Ok(true),
+        }
+    }
+
+    /// The order that writes to the store need; `None` if any will do, or the cluster has no jobs.
+    pub(super) async fn needed_order(&self) -> Result<Option<StoreOrder>, CallError> {
+        if !self.is_open().await? {
+            return Ok(None);
+        }
+        StoreOrder::if_needed(&self.cluster, self.retry_timeout).await
+    }
+
     /// The types of the existing schema, and one existing relationship, if there is any.
     pub(super) async fn content(&self) -> Result<(Vec<String>, Option<String>), Failure> {
         let Some(head) = self.reader.head().await? else { return Ok((Vec::new(), None)) };
@@ -157,13 +209,21 @@ impl Destination {
 
     /// Deletes all relationships of `types`, and returns their number.
     pub(super) async fn clear(&self, types: &[String]) -> Result<u64, Failure> {
+        let of_type =
+            |name: &String| RelationshipFilter { resource_type: name.clone(), ..RelationshipFilter::default() };
+        let filters: Vec<RelationshipFilter> = types.iter().map(of_type).collect();
         let mut deleted = 0;
-        for object_type in types {
+        if self.is_open().await? {
+            let job = self.job().revoking_early();
+            let ordered = delete_in_order(&self.cluster, &job, &filters, self.retry_timeout, &progress(None)).await;
+            if ordered.is_err() {
+                job.abandon().await;
+            }
+            deleted = ordered?.map_or(0, |ordered| ordered.count);
+        }
+        for filter in filters {
             let request = DeleteRelationshipsRequest {
-                relationship_filter: Some(RelationshipFilter {
-                    resource_type: object_type.clone(),
-                    ..RelationshipFilter::default()
-                }),
+                relationship_filter: Some(filter),
                 optional_limit: u32::try_from(limits::READ_LIMIT).expect("a thousand"),
                 optional_allow_partial_deletions: true,
                 ..DeleteRelationshipsRequest::default()

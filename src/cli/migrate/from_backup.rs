@@ -20,6 +20,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::destination::{Destination, types_of};
+use super::restrictions_first::RestrictionsFirst;
 use super::updates::changes;
 
 const EXAMPLES: &str = "\
@@ -77,11 +78,24 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
         note(format_args!("loading the state that {token} stood for there"));
     }
     let started = Instant::now();
+    let first = interrupt.unless_interrupted(RestrictionsFirst::if_needed(&destination)).await;
+    let first = first.ok_or_else(|| interrupt.stopped_in_preparation())??;
+    let mut zookie = String::new();
+    if let Some(first) = &first {
+        let mut batches = read_ahead(open(&args.file)?.0, size, args.skip);
+        let stage = async {
+            while let Some(batch) = first.while_waiting(batches.recv()).await? {
+                let batch = batch.map_err(|error| Failure::usage(format!("{}: {error}", args.file.display())))?;
+                first.stage(batch.relationships).await?;
+            }
+            Ok(())
+        };
+        zookie = first.publish_after(stage, &mut interrupt).await?;
+    }
     let mut batches = read_ahead(reader, size, args.skip);
     let mut on_their_way = FuturesOrdered::new();
     let mut done = args.skip;
     let mut retries = 0;
-    let mut zookie = String::new();
     let mut ended = None;
     let bar = progress(Some(size));
     while ended.is_none() || !on_their_way.is_empty() {
@@ -95,7 +109,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
             Some(written) = on_their_way.next() => match written {
                 Ok((batch, token, repeated)) => {
                     let Batch { last, bytes, .. } = batch;
-                    (done, zookie, retries) = (last, token, retries + repeated);
+                    (done, retries) = (last, retries + repeated);
+                    if !String::is_empty(&token) {
+                        zookie = token;
+                    }
                     bar.set_position(bytes);
                     bar.set_message(format!("{done} relationships"));
                 }
@@ -105,7 +122,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromBackupArgs) -> Re
                 }
             },
             batch = batches.recv(), if ended.is_none() && on_their_way.len() < IN_FLIGHT => match batch {
-                Some(Ok(batch)) => on_their_way.push_back(write(&destination, batch)),
+                Some(Ok(batch)) => on_their_way.push_back(write(&destination, first.as_ref(), batch)),
                 Some(Err(error)) => ended = Some(Err(error)),
                 None => ended = Some(Ok(())),
             },
@@ -249,14 +266,20 @@ fn read_ahead(
     receiver
 }
 
-async fn write(destination: &Destination, batch: Batch) -> Result<(Batch, String, u64), Failure> {
+/// Writes a batch, without what `first` has written.
+async fn write(
+    destination: &Destination,
+    first: Option<&RestrictionsFirst>,
+    batch: Batch,
+) -> Result<(Batch, String, u64), Failure> {
     let touch = |relationship: &Relationship| RelationshipUpdate {
         operation: Operation::Touch.into(),
         relationship: Some(relationship.clone()),
     };
     let mut retries = 0;
     let mut zookie = String::new();
-    for request in changes(batch.relationships.iter().map(touch).collect()) {
+    let left = batch.relationships.iter().filter(|relationship| first.is_none_or(|first| !first.has(relationship)));
+    for request in changes(left.map(touch).collect()) {
         zookie = destination.write(&WriteKey::random(), &request, &mut retries).await?;
     }
     Ok((batch, zookie, retries))

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_cli_common::complete_store::require_complete;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
@@ -198,6 +199,7 @@ async fn begin(
     args: &ReplicationArgs,
 ) -> Result<MigrationProgress, Failure> {
     let of_source = types_of(&head.schema)?;
+    require_complete(&source.connection()).await?;
     // With --replace, the only copy of the relationships would be deleted first.
     if let Some(own) = destination.reader().head().await?
         && order::are_of_one_store(&own.token, &head.token)

@@ -1,7 +1,7 @@
 //! The first part of a migration: copies all relationships of one state of the source, several pages at a time.
 //!
-//! Nobody else writes these relationships, and none occurs twice. So their order does not matter, and a page can be
-//! written again without an effect. The state file records the position up to which all pages are written.
+//! Nobody else writes these relationships, and none occurs twice. So a page can be written again without an effect, and
+//! once `restrictions_first` has written those that can take access away, the order does not matter. The state file records the position up to which all pages are written.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use quorate_cli_common::output::progress;
 use tokio::sync::mpsc;
 
 use super::destination::Destination;
+use super::restrictions_first::RestrictionsFirst;
 use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Page, Pages, Source, problem};
@@ -46,8 +47,22 @@ pub(super) async fn copy(
     let started = Instant::now();
     let mut copied = CopyResult::default();
     // Under a floor, the pages are of a later state. All changes since the start follow, so both sides still end up equal.
-    let mut pages = prefetch(source.export(&saved.start, types, saved.position.clone()).or_later(), retry_timeout);
+    let export = || prefetch(source.export(&saved.start, types, saved.position.clone()).or_later(), retry_timeout);
     let attributes = SingleAttributes::new(&saved.schema, source, retry_timeout)?;
+    let first = interrupt.unless_interrupted(RestrictionsFirst::if_needed(destination)).await;
+    let first = first.ok_or_else(|| interrupt.stopped_in_preparation())??;
+    if let Some(first) = &first {
+        let mut pages = export();
+        let stage = async {
+            while let Some(page) = first.while_waiting(pages.recv()).await? {
+                let page = page.map_err(|error| problem(&saved.source, error))?;
+                first.stage(attributes.resolve_page(page.relationships).await?).await?;
+            }
+            Ok(())
+        };
+        first.publish_after(stage, interrupt).await?;
+    }
+    let mut pages = export();
     let copy_id = format!("{}{}", saved.start, saved.salt);
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
@@ -84,7 +99,7 @@ pub(super) async fn copy(
             }
             page = pages.recv(), if !ended && on_their_way.len() < IN_FLIGHT => match page {
                 None => ended = true,
-                Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, copy_id.clone(), page)),
+                Some(Ok(page)) => on_their_way.push_back(write(destination, &attributes, first.as_ref(), copy_id.clone(), page)),
                 Some(Err(error)) => {
                     bar.finish_and_clear();
                     file.save(saved)?;
@@ -101,15 +116,18 @@ pub(super) async fn copy(
     Ok(copied)
 }
 
-/// Writes a page. Returns it with the number of retries.
-pub(super) async fn write(
+/// Writes a page, without what `first` has written. Returns the page with the number of retries.
+async fn write(
     destination: &Destination,
     attributes: &SingleAttributes,
+    first: Option<&RestrictionsFirst>,
     copy_id: String,
     page: Page,
 ) -> Result<(Page, u64), Failure> {
     let mut retries = 0;
-    for request in touches(attributes.resolve_page(page.relationships.clone()).await?) {
+    let mut relationships = attributes.resolve_page(page.relationships.clone()).await?;
+    relationships.retain(|relationship| first.is_none_or(|first| !first.has(relationship)));
+    for request in touches(relationships) {
         let key = WriteKey::from_parts(&[b"copy", copy_id.as_bytes(), &prost::Message::encode_to_vec(&request)]);
         destination.write(&key, &request, &mut retries).await?;
     }

@@ -18,6 +18,7 @@ mod openfga;
 mod order;
 mod replication;
 mod restrictions;
+mod restrictions_first;
 mod retry_budget;
 mod single_attributes;
 mod source;

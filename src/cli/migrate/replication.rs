@@ -1,7 +1,7 @@
 //! The second part of a migration, after the bulk copy: watches the source (the system that is migrated from), and
 //! writes its later transactions to the destination (this cluster), one after another, in the order of the source.
 //!
-//! Each transaction is one write, unless it is too large, with an idempotency key derived from its token (the source's
+//! A transaction that is too large for one write is a job. Any other is one write, with an idempotency key derived from its token (the source's
 //! revision) and content. So a write that a crash kept from being recorded is repeated without an effect, and readers
 //! of the destination see the states of the source in their order.
 //!
@@ -21,7 +21,7 @@ use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{note, progress};
-use quorate_wire::authzed::v1::WatchResponse;
+use quorate_wire::authzed::v1::{WatchResponse, WriteRelationshipsRequest};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
@@ -222,30 +222,28 @@ impl SourceReplication<'_> {
             let head = head.ok_or_else(|| Failure::new("the source no longer has a schema"))?;
             self.compare_schema(&head).await?;
         }
-        let mut writes = changes(self.attributes.resolve_changes(message.updates).await?);
+        let writes = changes(self.attributes.resolve_changes(message.updates).await?);
         if let Some(restrictions) = self.restrictions.as_mut().filter(|_| !writes.is_empty()) {
             let tightened = self.interrupt.unless_interrupted(restrictions.tighten_before(Some(&token))).await;
             tightened.ok_or(ReplicationStop::Interrupted)??;
         }
-        let mut count = 0u64;
-        for request in &mut writes {
+        let count: u64 = writes.iter().map(|request| request.updates.len() as u64).sum();
+        let keyed = |mut request: WriteRelationshipsRequest| {
             // Pass on the metadata of the transaction to those who watch the destination.
             request.optional_transaction_metadata.clone_from(&message.optional_transaction_metadata);
-        }
-        for request in &writes {
             let key = WriteKey::from_parts(&[b"follow", token.as_bytes(), &request.encode_to_vec()]);
             // After a restart, batches end elsewhere, so none may be skipped as a repetition.
-            let key = if self.goal.is_some() { WriteKey::random() } else { key };
-            let write = self.destination.write(&key, request, &mut followed.retries);
+            (if self.goal.is_some() { WriteKey::random() } else { key }, request)
+        };
+        let parts: Vec<_> = writes.into_iter().map(keyed).collect();
+        if !parts.is_empty() {
+            let write = self.destination.write_transaction(&parts, &mut followed.retries);
             followed.zookie = tokio::select! {
                 biased;
                 // The write may be abandoned in any state: the next run sends its changes again.
                 () = self.interrupt.asked() => return Err(ReplicationStop::Interrupted),
                 written = write => written.map_err(ReplicationStop::Refused)?,
             };
-            count += request.updates.len() as u64;
-        }
-        if !writes.is_empty() {
             (self.saved.transactions, followed.transactions) = (self.saved.transactions + 1, followed.transactions + 1);
             (self.saved.changes, followed.changes) = (self.saved.changes + count, followed.changes + count);
         }

@@ -4,6 +4,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_cli_common::complete_store::require_complete;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
@@ -110,6 +111,7 @@ async fn begin(cluster: &Source, retry_timeout: Duration) -> Result<(Head, Pages
 /// Writes the backup under the temporary name `part`, and renames it. Returns the number of relationships, and the token of their state.
 async fn write(connection: &ConnectionArgs, args: &ToBackupArgs, part: &Path) -> Result<(u64, String), Failure> {
     let cluster = Destination::open(connection, args.patience)?;
+    require_complete(&cluster.reader().connection()).await?;
     let (head, pages) = begin(cluster.reader(), args.patience).await?;
     let schema = spicedb::portable(&head.schema)
         .map_err(|error| Failure::new(format!("the schema cannot go into a backup for SpiceDB: {error}")))?;

@@ -14,6 +14,7 @@ use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceCli
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use quorate_wire::quorate::v1::history_service_client::HistoryServiceClient;
+use quorate_wire::quorate::v1::job_service_client::JobServiceClient;
 use quorate_wire::quorate::v1::key_service_client::KeyServiceClient;
 use quorate_wire::quorate::v1::object_service_client::ObjectServiceClient;
 use quorate_wire::quorate::v1::relation_service_client::RelationServiceClient;
@@ -67,6 +68,10 @@ impl NodeClient {
     /// A client for plans of schema changes.
     pub fn schema_plans(self) -> SchemaPlanServiceClient<NodeChannel> {
         SchemaPlanServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
+    }
+
+    pub fn jobs(self) -> JobServiceClient<NodeChannel> {
+        JobServiceClient::new(self.0)
     }
 
     pub fn keys(self) -> KeyServiceClient<NodeChannel> {

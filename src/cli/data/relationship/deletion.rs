@@ -1,8 +1,8 @@
 //! Deletes the relationships that match a filter: counts them and asks for confirmation, then deletes them at once or in
-//! steps, until it is done or interrupted.
+//! steps, until it is done or interrupted. If the matches may have bans, a job deletes them before the first step.
 
 use std::io::{self, IsTerminal as _};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use quorate_cli_common::await_enforced::keep_waiting;
@@ -11,6 +11,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
+use quorate_cli_common::job::{Job, OrderedDeletion, delete_in_order};
 use quorate_cli_common::output::{confirm, note, progress};
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
@@ -27,6 +28,8 @@ use super::written_range::WrittenRange;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The time to wait for the current call after a request to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the calls of a job are retried: long enough for an election and a restart.
+const PATIENCE: Duration = Duration::from_secs(20);
 /// The number of relationships that are shown before the confirmation.
 pub(super) const SHOWN: usize = 5;
 /// The maximum number of relationships that are counted before the confirmation.
@@ -128,6 +131,37 @@ pub(super) fn step_of(request: DeleteRelationshipsRequest) -> DeleteRelationship
     DeleteRelationshipsRequest { optional_limit: STEP, optional_allow_partial_deletions: true, ..request }
 }
 
+/// Deletes the matches of `filters` as a job, if several writes would otherwise lift a ban before its grant is gone. Returns their
+/// number. The filters must be sent afterwards.
+pub(super) async fn delete_as_job(
+    cluster: &Connection,
+    filters: &[RelationshipFilter],
+    written: &WrittenRange,
+    asked_to_stop: Pin<&mut impl Future<Output = Exit>>,
+) -> Result<u64, Failure> {
+    let (job, bar) = (Job::new(cluster, PATIENCE).revoking_early(), progress(None));
+    let deleted = tokio::select! {
+        biased;
+        by = asked_to_stop => Err(Failure::with_exit(by, "interrupted before all matching relationships were deleted")
+            .hint("repeat the command to delete the rest")),
+        deleted = delete_in_order(cluster, &job, filters, PATIENCE, &bar) => deleted,
+    };
+    bar.finish_and_clear();
+    job.zookie_before().inspect(|before| written.add_after(before));
+    match deleted {
+        Ok(None) => Ok(0),
+        Ok(Some(OrderedDeletion { count, published })) => {
+            written.add(&published.zookie);
+            Ok(count)
+        }
+        Err(failure) if job.has_begun() => {
+            job.abandon().await;
+            Err(failure.without(NOTHING_WRITTEN).and("grants may be deleted, and no ban is deleted before them"))
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Deletes all matching relationships: with `request` on `cluster`, or, if they are too many, in steps on `steps`. Each step
 /// begins where the previous one ended, and has its own key, so repeating it has no effect. After a request to stop,
 /// which `asked_to_stop` returns, ends with the current call and begins no further step. It does not wait long for the
@@ -144,7 +178,11 @@ pub(super) async fn delete(
     let mut stopped = None;
     let mut count = 0;
     let mut number = 0;
-    let bar = progress(None);
+    let filters: Vec<RelationshipFilter> = request.relationship_filter.iter().cloned().collect();
+    if request.optional_allow_partial_deletions {
+        count = delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?;
+    }
+    let mut bar = progress(None);
     loop {
         let step = key.part(number);
         let answer = {
@@ -177,6 +215,9 @@ pub(super) async fn delete(
                 return Err(Failure::with_exit(by, "interrupted before any relationship was deleted")
                     .hint("repeat the command to delete them"));
             }
+            bar.finish_and_clear();
+            count += delete_as_job(steps, &filters, written, asked_to_stop.as_mut()).await?;
+            bar = progress(None);
             cluster = steps;
             number += 1;
             request = step_of(request);

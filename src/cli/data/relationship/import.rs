@@ -5,6 +5,9 @@
 //! true, and an interrupted import can continue with `--skip N`. If several lines describe the same relationship, the
 //! last one counts.
 //!
+//! If a line can take access away, `import_staging` first writes all such lines as one job. Only grants are then left for the
+//! batches, and `--skip N` stays right.
+//!
 //! A batch that is refused for lack of space only grants access. Later batches may have bans, so they are still sent.
 
 use std::path::PathBuf;
@@ -15,9 +18,9 @@ use std::time::{Duration, Instant};
 use quorate_cli_common::await_enforced::{NoWaitArgs, require_enforced};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::id_spelling;
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::{StoreOrder, is_lack_of_space};
 use quorate_cli_common::output::{counted, note, print_line, progress};
 use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
@@ -25,16 +28,15 @@ use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
 use quorate_validation::text_format::dates::DateOrder;
 use quorate_validation::text_format::fields::FieldRules;
 use quorate_validation::text_format::line_reader::LineError;
-use quorate_wire::authzed::v1::relationship_update::Operation;
 use tokio::runtime::Handle;
 
 use super::deletion::interrupted_wait;
 use super::format::{self, AddressCase, Capitals, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
 use super::import_batches::InFlightBatches;
+use super::import_staging::{PATIENCE, StagedWrite, Staging, StagingStop, touches};
 use super::import_stats::ImportStats;
 use super::narrow::{self, RefusedBatch};
-use super::write::write_request;
 use super::written_range::WrittenRange;
 use crate::batch_reader::{Batches, Duplicates};
 use crate::value_speller::{SpelledValues, ValueSpeller};
@@ -56,10 +58,15 @@ are detected: the output of `relationship read --json`, the `relationships` of a
 backup of zed, and tables (CSV) with the columns resource_type, resource_id, relation, subject_type, subject_id and, \
 if needed, subject_relation, caveat_name, caveat_context, expires_at (also as 2030-12-31 18:00 or 31.12.2030). The \
 tuple files of OpenFGA's tools can be imported as well.
-A file is not one transaction: the lines before a wrong line are written. If several lines describe the same \
+No check allows what neither the store before the import nor the store after it allows: the lines that can take access \
+away are staged until the whole file is read, and the grants follow them. Meanwhile, TMPDIR needs room for the grants. If the import \
+stops, the error says what is written, and how to continue. If several lines describe the same \
 relationship, or give an attribute its one value, the last one counts. Importing a file again is safe, but it restores \
 relationships that were deleted since. \
 A batch with an unknown outcome is sent again with the same idempotency key, and takes effect once.";
+
+const REPEAT: &str = "repeat the command to continue; importing the same relationships again is safe";
+const MAY_BE_PUBLISHED: &str = "the lines that can take access away may still be written, all of them or none";
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time to wait for open batches after a request to stop.
@@ -121,25 +128,71 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     }
     let written = &WrittenRange::new(&WriteKey::random());
     let cluster = args.waits.ask(&written.tag(&args.reason.add_to(connection))).open(TIMEOUT)?;
-    let RelationshipFile { records, size, unit } = args.open(values)?;
+    let RelationshipFile { mut records, mut size, unit } = args.open(values)?;
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.
     let mut interrupt = Interrupt::listen()?;
-    let batches = Batches::from_records(records, usize::from(args.batch), Duplicates::Drop, args.skip);
-    let in_flight = usize::from(args.in_flight);
     let cluster = &cluster;
+    let started = Instant::now();
+    let mut summary = ImportStats::new(args.skip);
+    // The first batch that was refused for lack of space. Progress is counted up to it.
+    let mut skipped = None;
     // Unlike the summary, this includes batches after a refused one, and the parts of a batch.
     let stored = &AtomicU64::new(0);
     let needs_wait = &AtomicBool::new(false);
+    let order = interrupt.unless_interrupted(StoreOrder::if_needed(cluster, PATIENCE)).await;
+    let mut last_line = args.skip;
+    if let Some(order) = order.ok_or_else(|| stopped_in_staging(&interrupt, false))?? {
+        let mut staging = Staging::new(connection, cluster, values, order, args.skip);
+        let staged = interrupt.unless_interrupted(staging.write(records, size, usize::from(args.batch))).await;
+        match staged {
+            Some(Ok(StagedWrite::Nothing)) => {}
+            Some(Ok(StagedWrite::Batch(sent))) => {
+                needs_wait.store(sent.needs_wait, Ordering::Relaxed);
+                sent.zookie.iter().for_each(|zookie| written.add(&zookie.token));
+            }
+            Some(Ok(StagedWrite::Job(published))) => {
+                needs_wait.store(args.waits.waits(), Ordering::Relaxed);
+                written.add_after(&published.zookie_before);
+                written.add(&published.zookie);
+            }
+            Some(Err(stop)) => {
+                staging.abandon().await;
+                return Err(with_nothing_stored(explain_staging(stop, &args, unit, &staging)));
+            }
+            None => {
+                staging.abandon().await;
+                return Err(with_nothing_stored(stopped_in_staging(&interrupt, staging.has_ended)));
+            }
+        }
+        stored.store(staging.count, Ordering::Relaxed);
+        let later = interrupt.unless_interrupted(staging.later_grants()).await;
+        let later = later.unwrap_or_else(|| Err(Failure::with_exit(interrupt.exit(), "stopped")));
+        let later = later.and_then(|later| {
+            last_line = later.last_line;
+            later.into_records().map_err(|error| Failure::new(error.to_string()))
+        });
+        records = Box::new(later.map_err(|failure| {
+            let failure =
+                failure.and("the lines that can take access away are written, but not all grants").hint(REPEAT);
+            written
+                .explain(connection, failure)
+                .with("relationships", staging.count)
+                .with("zookie", written.last_zookie())
+        })?);
+        size = Some(last_line);
+        (summary, skipped) = (staging.summary, staging.skipped);
+        summary.set_last_line(args.skip);
+    }
+    let batches = Batches::from_records(records, usize::from(args.batch), Duplicates::Drop, args.skip);
+    let in_flight = usize::from(args.in_flight);
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
-            let items = values.last_values(items).await;
-            let request = write_request(&items, Operation::Touch);
-            let warning = id_spelling::first_warning(request.updates.iter().filter_map(|it| it.relationship.as_ref()));
-            id_spelling::warn(connection, warning).await;
+            let request = touches(connection, values, items).await;
+            let count = request.updates.len() as u64;
             let sent = import_batches::send(cluster, request).await;
             sent.inspect(|sent| {
-                stored.fetch_add(items.len() as u64, Ordering::Relaxed);
+                stored.fetch_add(count, Ordering::Relaxed);
                 needs_wait.fetch_or(sent.needs_wait, Ordering::Relaxed);
                 sent.zookie.iter().for_each(|zookie| written.add(&zookie.token));
             })
@@ -148,11 +201,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         (batch, sent)
     });
 
-    let started = Instant::now();
-    let mut summary = ImportStats::new(args.skip);
     let bar = progress(size);
-    // The first batch that was refused for lack of space. Progress is counted up to it.
-    let mut skipped = None;
     let stop = loop {
         let answer = tokio::select! {
             biased;
@@ -162,9 +211,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         match answer {
             None => break None,
             Some(Err(error)) => break Some(ImportStop::Line(error)),
-            Some(Ok((batch, Err(refused))))
-                if matches!(refused.error.detail("limit_of").as_deref(), Some("disk" | "relationships")) =>
-            {
+            Some(Ok((batch, Err(refused)))) if is_lack_of_space(&refused.error) => {
                 bar.set_position(batch.bytes);
                 skipped.get_or_insert(refused);
             }
@@ -210,7 +257,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     if let Some(stop) = stop {
         let count = stored.load(Ordering::Relaxed);
         let says_count = matches!(stop, ImportStop::Asked) && count == summary.relationships();
-        let mut failure = written.explain(connection, stop.explain(&args, unit, &summary));
+        let mut failure = written.explain(connection, stop.explain(&args, unit, &summary, summary.relationships() > 0));
         if count > 0 && !says_count {
             let count = counted(count, "relationship was", "relationships were");
             failure = failure.and(format_args!("in all, {count} written"));
@@ -229,6 +276,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     if let Some(last) = written.last_zookie() {
         summary.zookie = last;
     }
+    summary.set_last_line(summary.last_line().max(last_line));
     summary.expired.warn();
     let took = started.elapsed();
     if connection.json {
@@ -256,6 +304,28 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     Ok(Exit::Done)
 }
 
+/// Adds the fields of every stopped import to a failure before the first write.
+fn with_nothing_stored(failure: Failure) -> Failure {
+    failure.with("relationships", 0).with("zookie", serde_json::Value::Null)
+}
+
+/// The failure after a request to stop, before any grant has followed the staged lines.
+fn stopped_in_staging(interrupt: &Interrupt, has_ended: bool) -> Failure {
+    let left = if has_ended { MAY_BE_PUBLISHED } else { "nothing was written" };
+    Failure::with_exit(interrupt.exit(), "stopped").and(left).hint(REPEAT)
+}
+
+fn explain_staging(stop: StagingStop, args: &ImportArgs, unit: &str, staging: &Staging<'_>) -> Failure {
+    let explain = |stop: ImportStop| stop.explain(args, unit, &ImportStats::new(args.skip), staging.has_records);
+    let failure = match stop {
+        StagingStop::Line(error) => explain(ImportStop::Line(error)),
+        StagingStop::Refused(refused) => explain(ImportStop::Refused(refused)),
+        StagingStop::Failed(error) => Failure::from(error),
+    };
+    let failure = failure.without(NOTHING_WRITTEN);
+    if staging.has_ended { failure.and(MAY_BE_PUBLISHED).hint(REPEAT) } else { failure.and("nothing was written") }
+}
+
 /// Why an import stopped.
 enum ImportStop {
     /// After a request to stop.
@@ -267,8 +337,8 @@ enum ImportStop {
 }
 
 impl ImportStop {
-    /// Explains the stop, with the progress in `summary`.
-    fn explain(self, args: &ImportArgs, unit: &str, summary: &ImportStats) -> Failure {
+    /// Explains the stop, with the progress in `summary`, and whether the file had a relationship before.
+    fn explain(self, args: &ImportArgs, unit: &str, summary: &ImportStats, has_records: bool) -> Failure {
         let mut done = summary.last_line();
         let failure = match self {
             Self::Asked => {
@@ -276,7 +346,7 @@ impl ImportStop {
                 Failure::with_exit(Exit::Interrupted, format!("stopped after {count} relationships were written"))
             }
             Self::Line(error) => {
-                let is_first = summary.relationships() == 0 && args.format.is_none();
+                let is_first = !has_records && args.format.is_none();
                 let failure = Failure::usage(error.to_string());
                 match error {
                     LineError::Reference { .. } if is_first => failure
@@ -303,14 +373,7 @@ impl ImportStop {
         if done <= args.skip {
             let some = summary.relationships() > 0;
             // The written relationships are in a line that is not complete, so `--skip` cannot continue after them.
-            return if some {
-                failure.hint(
-                    "repeat the command to continue; importing the same relationships again is \
-                                           safe",
-                )
-            } else {
-                failure
-            };
+            return if some { failure.hint(REPEAT) } else { failure };
         }
         failure.hint(format!(
             "everything up to {unit} {done} is written; to continue from there, repeat the command with --skip {done}"
@@ -343,7 +406,7 @@ mod tests {
         for (has_begun, is_written) in [(false, false), (true, true)] {
             let error = CallError::new(CallKind::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));
             let stop = ImportStop::Refused(RefusedBatch { line: Some(2), done: 1, has_begun, error });
-            let message = stop.explain(&args, "line", &ImportStats::new(0)).whole();
+            let message = stop.explain(&args, "line", &ImportStats::new(0), false).whole();
             assert!(message.starts_with("line 2: said"), "{message}");
             assert_eq!(message.contains("everything up to line 1 is written"), is_written, "{message}");
         }

@@ -61,6 +61,11 @@ impl ImportStats {
         self.latency.saturating_record(u64::try_from(sent.took.as_micros()).unwrap_or(u64::MAX));
     }
 
+    /// Corrects the line up to which everything is written, after batches that were not consecutive.
+    pub(super) fn set_last_line(&mut self, line: u64) {
+        self.last_line = line;
+    }
+
     pub(super) fn relationships(&self) -> u64 {
         self.relationships
     }

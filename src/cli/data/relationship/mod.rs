@@ -12,6 +12,8 @@ mod import;
 mod import_batches;
 mod import_check;
 mod import_conflicts;
+mod import_split;
+mod import_staging;
 mod import_stats;
 mod log;
 mod move_relation;

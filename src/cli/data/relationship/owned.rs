@@ -3,9 +3,11 @@
 //!
 //! A source owns whole relations, and a deletion that touches an owned relation is refused. So each other relation that
 //! the filter can match gets its own deletion, even if nothing matches there now: no later undo may bring a match back.
+//! If the matches may have bans, a job deletes them before these deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::pin::pin;
 
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::call_error::CallError;
@@ -22,7 +24,9 @@ use quorate_wire::authzed::v1::{ReadRelationshipsRequest, RelationshipFilter};
 use quorate_wire::quorate::v1::ListSourcesRequest;
 use serde_json::{Value, json};
 
-use super::deletion::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, interrupted_wait};
+use super::deletion::{
+    SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, delete_as_job, interrupted_wait,
+};
 use super::undo::latest_zookie;
 use super::written_range::WrittenRange;
 
@@ -167,6 +171,14 @@ pub(super) async fn delete_others(
     let mut zookie = String::new();
     let mut cut_short = None;
     let mut interrupt = Interrupt::listen()?;
+    if matches.deletable.len() > 1 {
+        let asked_to_stop = pin!(async {
+            interrupt.asked().await;
+            interrupt.exit()
+        });
+        let deleted = delete_as_job(&cluster, &matches.deletable, written, asked_to_stop).await;
+        count = deleted.map_err(|failure| written.explain(connection, failure))?;
+    }
     for (number, filter) in matches.deletable.iter().enumerate() {
         let mut stopped = None;
         let asked_to_stop = async {

@@ -4,7 +4,8 @@
 
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, NO_TIME_LIMIT, arriving};
+use quorate_cli_common::complete_store::require_complete;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, NO_TIME_LIMIT, arriving};
 use quorate_cli_common::consistency::{ConsistencyArgs, exported_at};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
@@ -109,6 +110,9 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     args.filter.spell(connection).await?;
     let cluster = connection.open(NO_TIME_LIMIT)?;
     let request = args.request()?;
+    if args.all {
+        require_complete(&connection.open(DEFAULT_TIMEOUT)?).await?;
+    }
     let mut pages = arriving(open(&cluster, request.clone(), None)).await?;
     let mut cursor: Option<Cursor> = None;
     let mut interrupt = Interrupt::listen()?;

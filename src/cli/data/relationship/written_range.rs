@@ -40,6 +40,12 @@ impl WrittenRange {
         last.revision = last.revision.max(zookie.revision);
     }
 
+    /// Adds the start of a job, whose writes come after the state `zookie_before`.
+    pub(super) fn add_after(&self, zookie_before: &str) {
+        let Ok(before) = Zookie::decode(zookie_before) else { return };
+        self.add(&Zookie { revision: Revision::new(before.revision.index() + 1), ..before }.encode());
+    }
+
     /// The zookie of before, and the command that takes all back. After a failure, writes that were not answered may
     /// have followed the last one.
     fn undo_command(&self, connection: &ConnectionArgs, is_complete: bool) -> Option<(String, String)> {

@@ -11,8 +11,8 @@ use quorate_core::model::{Lineage, limits};
 use quorate_wire::metadata;
 use quorate_wire::openfga::v1::{
     Assertion, AuthorizationModel, ConsistencyPreference, CreateStoreRequest, ListStoresRequest, ReadAssertionsRequest,
-    ReadAuthorizationModelsRequest, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadResponse, Store,
-    WriteAssertionsRequest, WriteAuthorizationModelRequest, WriteRequest,
+    ReadAuthorizationModelsRequest, ReadChangesRequest, ReadChangesResponse, ReadRequest, ReadRequestTupleKey,
+    ReadResponse, Store, TupleKey, WriteAssertionsRequest, WriteAuthorizationModelRequest, WriteRequest,
 };
 use quorate_wire::quorate::v1::GetStoreRequest;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -25,7 +25,7 @@ use crate::store_state::latest_zookie;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum page size of the protocol.
-const PAGE: i32 = 100;
+pub(super) const PAGE: i32 = 100;
 /// The number of models on a page, which is one message. OpenFGA allows models of 256 KiB by default, and operators can
 /// allow more.
 const MODELS: i32 = 10;
@@ -62,6 +62,11 @@ impl OpenfgaEndpoint {
             role: EndpointRole::Cluster,
             retry_timeout,
         })
+    }
+
+    /// Whether this is the cluster that the command connects to.
+    pub(super) fn is_cluster(&self) -> bool {
+        matches!(self.role, EndpointRole::Cluster)
     }
 
     /// The connection, for the calls about one store that only Quorate has.
@@ -259,12 +264,29 @@ impl OpenfgaEndpoint {
 
     /// Reads a page of tuples, from `token` on.
     pub(super) async fn read(&self, store: &str, token: String) -> Result<ReadResponse, Failure> {
+        self.read_matching(store, None, token).await
+    }
+
+    /// The stored tuple with the user, the relation and the object of `tuple`.
+    pub(super) async fn read_one(&self, store: &str, tuple: &TupleKey) -> Result<Option<TupleKey>, Failure> {
+        let TupleKey { user, relation, object, condition: _ } = tuple.clone();
+        let page =
+            self.read_matching(store, Some(ReadRequestTupleKey { user, relation, object }), String::new()).await?;
+        Ok(page.tuples.into_iter().find_map(|tuple| tuple.key))
+    }
+
+    async fn read_matching(
+        &self,
+        store: &str,
+        tuple_key: Option<ReadRequestTupleKey>,
+        token: String,
+    ) -> Result<ReadResponse, Failure> {
         let request = &ReadRequest {
             store_id: store.to_owned(),
             page_size: Some(PAGE),
             continuation_token: token,
             consistency: ConsistencyPreference::HigherConsistency.into(),
-            tuple_key: None,
+            tuple_key,
         };
         let read = self.ask(|mut it| async move { it.read(request.clone()).await }).await;
         read.map_err(|error| self.explain(error))

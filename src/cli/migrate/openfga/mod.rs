@@ -26,10 +26,16 @@ use super::restrictions::{RestrictionArgs, tighten_at_stop};
 use super::source::SourceArgs;
 
 mod client;
+mod difference;
+mod full_copy;
 mod id_map;
+mod model_barrier;
 mod progress;
 mod store_copy;
 pub(super) mod store_move;
+mod tuple_hashes;
+mod tuple_writer;
+mod write_order;
 
 const MOD_EXAMPLES: &str = "\
 Examples:
@@ -72,6 +78,9 @@ pub(super) struct CopyArgs {
     patience: Duration,
     #[command(flatten)]
     restrictions: RestrictionArgs,
+    /// Whether the destination is the target of `quorate store move`.
+    #[arg(skip)]
+    is_move: bool,
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: FromOpenfgaArgs) -> Result<Exit, Failure> {

@@ -23,6 +23,9 @@ pub(super) struct StoreProgress {
     pub(super) start: SystemTime,
     /// The token of the next page of tuples to copy; `None` once all are copied.
     pub(super) next_page: Option<String>,
+    /// Whether the pages from `next_page` on are copied, apart from their new grants.
+    #[serde(default)]
+    pub(super) has_only_grants_left: bool,
     /// The token after the last change that was applied; empty before the first.
     pub(super) changes_token: String,
     /// A hash of the assertions that were copied, by the id of their model.
@@ -36,6 +39,7 @@ impl StoreProgress {
             format: FORMAT,
             start: SystemTime::now() - CLOCK_SKEW_MARGIN,
             next_page: Some(String::new()),
+            has_only_grants_left: false,
             changes_token: String::new(),
             assertions: BTreeMap::new(),
         }

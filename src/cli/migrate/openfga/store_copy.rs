@@ -1,47 +1,36 @@
 //! Copies one store: its models, its tuples, and the changes since.
-//! Also compares the contents of two stores, by a hash for each tuple.
+//! Also compares the contents of two stores.
 //!
 //! Invariant: in a store that others can write to, each tuple and each change of the source is applied once, apart from those of
 //! an interrupted batch. Applied again, a grant would undo a later revocation in the copy.
+//!
+//! Invariant: no state of the copy allows what no state of the source allows, unless the command has warned of it.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
-use futures::{TryStreamExt as _, stream};
-use prost_types::Timestamp;
-use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::complete_store::require_complete;
 use quorate_cli_common::failure::Failure;
-use quorate_cli_common::output::{note, progress};
-use quorate_convert::to_json_text;
+use quorate_cli_common::output::note;
 use quorate_core::model::Language;
-use quorate_wire::openfga::v1::{
-    Assertion, Store, Tuple, TupleChange, TupleKey, TupleKeyWithoutCondition, TupleOperation, WriteRequest,
-    WriteRequestDeletes, WriteRequestWrites,
-};
+use quorate_wire::openfga::v1::{Assertion, Store, TupleChange};
 
 use super::CopyArgs;
-use super::client::OpenfgaEndpoint;
+use super::client::{OpenfgaEndpoint, PAGE};
+use super::difference::{Change, net_changes};
 use super::id_map::{CopiedStore, IdMap};
+use super::model_barrier::SourceModels;
 use super::progress::{ProgressArgs, ProgressFile, StoreProgress};
+use super::tuple_hashes::{ChangedTuples, TupleHashes};
+use super::tuple_writer::TupleWriter;
 use crate::restrictions::RestrictionCopy;
 
-/// The maximum number of tuples in one write.
-const PER_WRITE: usize = 100;
-/// The maximum number of changes that are processed together.
+/// The number of changes from which on they are applied before further ones are read.
 const MAX_CHANGES: usize = 1_000_000;
-/// The number of simultaneous writes.
-const IN_FLIGHT: usize = 8;
+/// After this many pages that were not full, the end of the changes counts as reached: a busy source never has an empty one.
+const SHORT_PAGES: usize = 3;
 /// The time between two comparisons of sides that differ.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The shortest time between two saves while the tuples are copied.
-const SAVE_EVERY: Duration = Duration::from_millis(200);
-/// The number of differing tuples that a failure names for each side.
-const SHOWN: usize = 10;
-const IGNORE: &str = "ignore";
-
-/// A tuple, and when it was written at the source.
-type Dated = (TupleKey, Option<Timestamp>);
 
 #[derive(Debug, Default)]
 pub(super) struct StoreCopyResult {
@@ -60,18 +49,22 @@ pub(super) struct StoreCopy {
     /// The ids of its copy.
     pub(super) copied: CopiedStore,
     pub(super) restrictions: RestrictionCopy,
-    /// The latest model that both sides have, by its id at the source.
-    latest: String,
+    pub(super) source_models: SourceModels,
+    /// The tuples of the copy, apart from what others have written since they were last read.
+    pub(super) held: TupleHashes,
+    /// False for the target of a move, which answers no query, and so needs no order.
+    is_queried: bool,
+    patience: Duration,
     /// The ids of all models at the destination, latest first.
     models: Vec<String>,
     /// The position in `models` of the earlier model that last accepted tuples which the latest one refused; 0 if none
     /// did.
     earlier: AtomicUsize,
-    progress: StoreProgress,
+    pub(super) progress: StoreProgress,
     /// Where the progress is saved; `None` if each run repairs the copy.
     file: Option<ProgressFile>,
     /// Whether the progress is that of an earlier run, after which others may have changed the copy.
-    is_resumed: bool,
+    pub(super) is_resumed: bool,
     /// The tuples that change while both sides are compared.
     touched: Option<ChangedTuples>,
 }
@@ -90,7 +83,10 @@ impl StoreCopy {
             restrictions: RestrictionCopy::new(from, Some(to), Language::Openfga, args.patience, args.restrictions),
             moved: StoreCopyResult { id: store.id, name: store.name, ..StoreCopyResult::default() },
             copied,
-            latest: String::new(),
+            source_models: SourceModels::default(),
+            held: TupleHashes::default(),
+            is_queried: !args.is_move,
+            patience: args.patience,
             models: Vec::new(),
             earlier: AtomicUsize::new(0),
             progress: StoreProgress::begin(),
@@ -110,6 +106,7 @@ impl StoreCopy {
         args: &CopyArgs,
         saved: Option<&ProgressArgs>,
     ) -> Result<Self, Failure> {
+        require_complete(&source.in_store(&store.id)).await?;
         let there = destination.stores().await?;
         let found = ids.copy_of(&store.id).filter(|copied| there.iter().any(|known| known.id == copied.id));
         let is_new = found.is_none();
@@ -124,13 +121,12 @@ impl StoreCopy {
         }
         // First, so that no tuple ever counts there without them.
         moving.restrictions.tighten().await.map_err(|failure| failure.at(format_args!("store {}", moving.moved.id)))?;
-        moving.copy_models(source, destination, ids).await?;
-        let there = moving.copy_tuples(source, destination).await?;
-        if !moving.is_resumed {
-            moving.delete_others(destination, &there).await?;
+        moving.held = TupleHashes::read(destination, &moving.copied.id).await?;
+        moving.read_models(source, destination).await?;
+        moving.write_models(source, destination, ids, moving.source_models.copied).await?;
+        if let Some(first) = moving.progress.next_page.clone() {
+            moving.copy_all(source, destination, ids, first).await?;
         }
-        moving.progress.next_page = None;
-        moving.save()?;
         Ok(moving)
     }
 
@@ -163,31 +159,52 @@ impl StoreCopy {
         self.save()
     }
 
-    fn save(&self) -> Result<(), Failure> {
-        self.file.as_ref().map_or(Ok(()), |file| file.save(&self.progress))
+    pub(super) fn save(&self) -> Result<(), Failure> {
+        self.save_as(&self.progress)
+    }
+
+    pub(super) fn save_as(&self, progress: &StoreProgress) -> Result<(), Failure> {
+        self.file.as_ref().map_or(Ok(()), |file| file.save(progress))
     }
 
     /// Completes the failure of a read at the source, whose saved token may have expired.
-    fn explain_read(&self, failure: Failure) -> Failure {
+    pub(super) fn explain_read(&self, failure: Failure) -> Failure {
         let Some(file) = self.file.as_ref().filter(|_| self.is_resumed) else { return failure };
         let advice = failure.advice().map(|advice| format!("{advice}; ")).unwrap_or_default();
         failure.hint(format!("{advice}if the source refuses the saved token: {}", file.how_to_begin_again()))
     }
 
-    /// Copies missing models with their assertions. Begins with the oldest, so that the latest model is the same on
-    /// both sides.
-    pub(super) async fn copy_models(
+    /// Reads the models of the source, and finds out how many of them the copy has.
+    pub(super) async fn read_models(
+        &mut self,
+        source: &OpenfgaEndpoint,
+        destination: &OpenfgaEndpoint,
+    ) -> Result<(), Failure> {
+        let all: Vec<_> = source.models(&self.moved.id).await?.into_iter().rev().collect();
+        let known = destination.models(&self.copied.id).await?;
+        let copies = all.iter().map(|model| self.copied.models.get(&model.id).unwrap_or(&model.id));
+        self.source_models.copied = copies.take_while(|copy| known.iter().any(|it| it.id == **copy)).count();
+        self.source_models.all = all;
+        if self.is_queried {
+            self.source_models.compile();
+        }
+        Ok(())
+    }
+
+    /// Copies those of the oldest `count` models that are missing, and the assertions of all these. Begins with the oldest, so
+    /// that the latest model is the same on both sides.
+    pub(super) async fn write_models(
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
+        count: usize,
     ) -> Result<(), Failure> {
         let from = &self.moved.id;
         let to = self.copied.id.clone();
-        let wanted = source.models(from).await?;
         let known = destination.models(&to).await?;
         self.models.clear();
-        for model in wanted.iter().rev() {
+        for model in &self.source_models.all[..count] {
             let copy = self.copied.models.get(&model.id).unwrap_or(&model.id).clone();
             let is_there = known.iter().any(|it| it.id == copy);
             let copy = if is_there { copy } else { destination.write_model(&to, model).await? };
@@ -203,117 +220,103 @@ impl StoreCopy {
             }
             self.models.insert(0, copy);
         }
+        self.source_models.copied = count;
+        if self.is_queried {
+            self.source_models.compile();
+        }
         // A model that was written there would decide instead.
         let latest = destination.latest_model(&to).await?;
-        if self.models.first().is_some_and(|copy| *copy != latest) {
+        if self.source_models.is_complete() && self.models.first().is_some_and(|copy| *copy != latest) {
             let message =
                 format!("the latest model of the copy {to} is {latest}, which is not the latest one of the source");
             return Err(Failure::new(message).hint(
                 "at the source, write the model that shall decide, even if it is the same, and repeat the command",
             ));
         }
-        self.moved.models = wanted.len();
-        self.latest = wanted.into_iter().next().map(|model| model.id).unwrap_or_default();
+        self.moved.models = count;
         self.save()
     }
 
-    /// Copies the pages of tuples that are still missing, and returns their tuples.
-    async fn copy_tuples(
-        &self,
+    pub(super) fn writer<'a>(&'a self, destination: &'a OpenfgaEndpoint) -> TupleWriter<'a> {
+        let Self { copied, source_models, models, earlier, patience, .. } = self;
+        TupleWriter { destination, store: &copied.id, source_models, models, earlier, patience: *patience }
+    }
+
+    /// Applies a net difference to the copy.
+    pub(super) async fn apply(
+        &mut self,
+        destination: &OpenfgaEndpoint,
+        difference: Vec<Change>,
+    ) -> Result<(), Failure> {
+        // After a failure, the copy is not used any further.
+        self.held.apply(&difference);
+        self.writer(destination).apply(difference).await
+    }
+
+    /// Reads the changes after the saved token, and the models that they may have been written under. Returns them with the token
+    /// after them, and whether they are all. They end between two writes of the source, soon after `limit` at the latest.
+    pub(super) async fn read_changes(
+        &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
-    ) -> Result<TupleHashes, Failure> {
-        let mut all = TupleHashes::default();
-        let bar = progress(None);
-        let pages = stream::try_unfold(self.progress.next_page.clone(), |token| async move {
-            let Some(token) = token else { return Ok::<_, Failure>(None) };
-            let page = source.read(&self.moved.id, token).await.map_err(|failure| self.explain_read(failure))?;
-            let next = Some(page.continuation_token).filter(|token| !token.is_empty());
-            let dated = |tuple: Tuple| Some((tuple.key?, tuple.timestamp));
-            let tuples: Vec<Dated> = page.tuples.into_iter().filter_map(dated).collect();
-            Ok(Some(((tuples, next.clone()), next)))
-        });
-        let writes = pages.map_ok(|(tuples, next_page)| async move {
-            self.put(destination, tuples.clone()).await?;
-            Ok((tuples, next_page))
-        });
-        let mut written = std::pin::pin!(writes.try_buffered(IN_FLIGHT));
-        let mut saved_at = Instant::now();
-        while let Some((tuples, next_page)) = written.try_next().await? {
-            if let Some(file) = self.file.as_ref().filter(|_| next_page.is_some() && saved_at.elapsed() >= SAVE_EVERY) {
-                file.save(&StoreProgress { next_page, ..self.progress.clone() })?;
-                saved_at = Instant::now();
-            }
-            tuples.iter().for_each(|(tuple, _)| all.add(tuple));
-            bar.set_message(format!(
-                "{}: {} tuples copied",
-                quorate_core::text_encoding::printable(&self.moved.name),
-                all.count()
-            ));
-        }
-        bar.finish_and_clear();
-        Ok(all)
-    }
-
-    /// Deletes tuples that only the destination has: the source may have deleted them since an earlier run.
-    async fn delete_others(&mut self, destination: &OpenfgaEndpoint, there: &TupleHashes) -> Result<(), Failure> {
-        let mut token = String::new();
-        let mut others = Vec::new();
+        limit: usize,
+    ) -> Result<(Vec<TupleChange>, String, bool), Failure> {
+        let mut changes: Vec<TupleChange> = Vec::new();
+        let mut token = self.progress.changes_token.clone();
         loop {
-            let page = destination.read(&self.copied.id, token).await?;
-            others.extend(page.tuples.into_iter().filter_map(|tuple| tuple.key).filter(|tuple| !there.has(tuple)));
-            token = page.continuation_token;
-            if token.is_empty() {
-                break;
+            let (mut short_pages, mut is_all) = (0, true);
+            while short_pages < SHORT_PAGES {
+                let page = source.changes(&self.moved.id, token.clone(), Some(self.progress.start.into())).await;
+                let page = page.map_err(|failure| self.explain_read(failure))?;
+                let is_next_write =
+                    page.changes.first().map(|it| it.timestamp) != changes.last().map(|it| it.timestamp);
+                if changes.len() >= limit && is_next_write {
+                    is_all = page.changes.is_empty();
+                    break;
+                }
+                short_pages +=
+                    if page.changes.is_empty() { SHORT_PAGES } else { usize::from(page.changes.len() < PAGE as usize) };
+                changes.extend(page.changes);
+                if !page.continuation_token.is_empty() {
+                    token = page.continuation_token;
+                }
             }
+            // A model that is newer than the last page may be newer than further changes too.
+            if source.latest_model(&self.moved.id).await? == self.source_models.newest() {
+                return Ok((changes, token, is_all));
+            }
+            self.read_models(source, destination).await?;
         }
-        self.moved.deleted = others.len();
-        for part in others.chunks(PER_WRITE) {
-            self.delete(destination, part).await?;
-        }
-        Ok(())
     }
 
-    /// Applies the new changes of the source, and returns their number. Only the last change of each tuple counts:
-    /// intermediate states are skipped, so that revoked access never returns, not even for a moment.
+    /// Applies the new changes and models of the source, and returns the number of changes.
     pub(super) async fn catch_up(
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
         ids: &mut IdMap,
     ) -> Result<usize, Failure> {
-        let mut changes = Vec::new();
-        let mut token = self.progress.changes_token.clone();
-        loop {
-            let page = source.changes(&self.moved.id, token.clone(), Some(self.progress.start.into())).await;
-            let page = page.map_err(|failure| self.explain_read(failure))?;
-            let is_last = page.changes.is_empty();
-            changes.extend(page.changes);
-            if !page.continuation_token.is_empty() {
-                token = page.continuation_token;
-            }
-            if is_last || changes.len() >= MAX_CHANGES {
-                break;
-            }
-        }
-        // A new model is not among the changes. Tuples may have been written under it.
-        if source.latest_model(&self.moved.id).await? != self.latest {
-            self.copy_models(source, destination, ids).await?;
-        }
+        let (mut changes, token, is_all) = self.read_changes(source, destination, MAX_CHANGES).await?;
         let count = changes.len();
-        if count > 0 {
+        if count > 0 || !self.source_models.is_complete() {
             self.restrictions.tighten_before(None).await?;
         }
         if let Some(touched) = &mut self.touched {
             changes.iter().filter_map(|change| change.tuple_key.as_ref()).for_each(|key| touched.add(key));
         }
-        let (deletes, writes) = final_changes(changes);
-        for part in deletes.chunks(PER_WRITE) {
-            self.delete(destination, part).await?;
+        let others_write = self.file.is_some();
+        while !self.source_models.is_complete() {
+            let older = if self.is_queried { self.source_models.take_older(&mut changes) } else { Vec::new() };
+            self.apply(destination, net_changes(&self.held, older, others_write)).await?;
+            // Changes that are not read yet may be older than the model too.
+            if changes.is_empty() && !is_all {
+                break;
+            }
+            let models = &self.source_models;
+            let through = if changes.is_empty() || !self.is_queried { models.all.len() } else { models.copied + 1 };
+            self.write_models(source, destination, ids, through).await?;
         }
-        for part in writes.chunks(PER_WRITE) {
-            self.put(destination, part.to_vec()).await?;
-        }
+        self.apply(destination, net_changes(&self.held, changes, others_write)).await?;
         if token != self.progress.changes_token {
             self.progress.changes_token = token;
             self.save()?;
@@ -393,234 +396,9 @@ impl StoreCopy {
              reports changes late, repeat the command; {again}"
         )))
     }
-
-    /// Writes tuples that may already exist, also with another condition. Tuples that the latest model refuses were
-    /// written under an earlier one, so the earlier models are tried for them.
-    async fn put(&self, destination: &OpenfgaEndpoint, tuples: Vec<Dated>) -> Result<(), Failure> {
-        let mut parts = if tuples.is_empty() { Vec::new() } else { vec![tuples] };
-        while let Some(mut part) = parts.pop() {
-            let earlier = self.earlier.load(Ordering::Relaxed);
-            let mut refused = self.put_under(destination, 0, &part).await?;
-            if refused.is_some() && earlier > 0 && self.put_under(destination, earlier, &part).await?.is_none() {
-                continue;
-            }
-            if refused.is_some() && part.len() > 1 {
-                let rest = part.split_off(part.len() / 2);
-                parts.extend([rest, part]);
-                continue;
-            }
-            for index in 1..self.models.len() {
-                if refused.is_some() && self.put_under(destination, index, &part).await?.is_none() {
-                    self.earlier.store(index, Ordering::Relaxed);
-                    refused = None;
-                }
-            }
-            if let Some(error) = refused {
-                return Err(destination.explain(error));
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes tuples under the model at `index` in `models`. Returns the error if the model refuses them.
-    async fn put_under(
-        &self,
-        destination: &OpenfgaEndpoint,
-        index: usize,
-        tuples: &[Dated],
-    ) -> Result<Option<CallError>, Failure> {
-        // An empty id means the latest model, also if a newer one exists by now.
-        let model = if index == 0 { "" } else { self.models.get(index).map_or("", String::as_str) };
-        let (keys, times): (Vec<TupleKey>, Vec<Option<Timestamp>>) = tuples.iter().cloned().unzip();
-        let write = || self.request(model, Vec::new(), keys.clone());
-        let written = match destination.write(&write(), &times).await {
-            Err(error) if error.code() == tonic::Code::Aborted => {
-                self.delete(destination, &keys).await?;
-                destination.write(&write(), &times).await
-            }
-            written => written,
-        };
-        match written {
-            Ok(()) => Ok(None),
-            Err(error) if error.is_transient() => Err(destination.explain(error)),
-            Err(error) => Ok(Some(error)),
-        }
-    }
-
-    async fn delete(&self, destination: &OpenfgaEndpoint, tuples: &[TupleKey]) -> Result<(), Failure> {
-        let deleted = destination.write(&self.request("", tuples.to_vec(), Vec::new()), &[]).await;
-        deleted.map_err(|error| destination.explain(error))
-    }
-
-    fn request(&self, model: &str, deletes: Vec<TupleKey>, writes: Vec<TupleKey>) -> WriteRequest {
-        let plain =
-            |TupleKey { user, relation, object, condition: _ }| TupleKeyWithoutCondition { user, relation, object };
-        let deletes =
-            WriteRequestDeletes { tuple_keys: deletes.into_iter().map(plain).collect(), on_missing: IGNORE.to_owned() };
-        let writes = WriteRequestWrites { tuple_keys: writes, on_duplicate: IGNORE.to_owned() };
-        WriteRequest {
-            store_id: self.copied.id.clone(),
-            writes: Some(writes).filter(|writes| !writes.tuple_keys.is_empty()),
-            deletes: Some(deletes).filter(|deletes| !deletes.tuple_keys.is_empty()),
-            authorization_model_id: model.to_owned(),
-        }
-    }
-}
-
-/// Returns the final state of each tuple: first the deleted ones, then the written ones.
-fn final_changes(changes: Vec<TupleChange>) -> (Vec<TupleKey>, Vec<Dated>) {
-    let mut last = HashMap::new();
-    for (at, change) in changes.into_iter().enumerate() {
-        let is_deleted = change.operation() == TupleOperation::Delete;
-        let Some(key) = change.tuple_key else { continue };
-        let index = (key.user.clone(), key.relation.clone(), key.object.clone());
-        last.insert(index, (at, is_deleted, (key, change.timestamp)));
-    }
-    let mut last: Vec<_> = last.into_values().collect();
-    last.sort_unstable_by_key(|(at, _, _)| *at);
-    let (deleted, written): (Vec<_>, Vec<_>) = last.into_iter().partition(|(_, is_deleted, _)| *is_deleted);
-    let deleted = deleted.into_iter().map(|(_, _, (key, _))| key).collect();
-    (deleted, written.into_iter().map(|(_, _, dated)| dated).collect())
-}
-
-// The contents of a store, as a hash for each tuple: used to compare two sides, and to find tuples that only one side
-// has.
-
-/// The tuples of a store: maps the hash of user, relation and object to the hash of the whole tuple.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TupleHashes(HashMap<u128, u128>);
-
-/// The tuples that changed during a comparison, by the hash of user, relation and object.
-#[derive(Debug, Default)]
-pub(super) struct ChangedTuples(HashSet<u128>);
-
-impl ChangedTuples {
-    pub(super) fn add(&mut self, tuple: &TupleKey) {
-        self.0.insert(about(tuple));
-    }
-}
-
-impl TupleHashes {
-    pub(super) async fn read(side: &OpenfgaEndpoint, store: &str) -> Result<Self, Failure> {
-        let mut all = Self::default();
-        let mut token = String::new();
-        loop {
-            let page = side.read(store, token).await?;
-            page.tuples.iter().filter_map(|tuple| tuple.key.as_ref()).for_each(|key| all.add(key));
-            token = page.continuation_token;
-            if token.is_empty() {
-                return Ok(all);
-            }
-        }
-    }
-
-    /// The first tuples of `store` at `side` that are not among these, as text.
-    async fn first_missing(&self, side: &OpenfgaEndpoint, store: &str) -> Result<Vec<String>, Failure> {
-        let mut missing = Vec::new();
-        let mut token = String::new();
-        loop {
-            let page = side.read(store, token).await?;
-            let keys = page.tuples.into_iter().filter_map(|tuple| tuple.key).filter(|key| !self.has(key));
-            missing.extend(keys.map(|key| format!("{}#{}@{}", key.object, key.relation, key.user)));
-            token = page.continuation_token;
-            if token.is_empty() || missing.len() >= SHOWN {
-                missing.truncate(SHOWN);
-                return Ok(missing);
-            }
-        }
-    }
-
-    pub(super) fn add(&mut self, tuple: &TupleKey) {
-        self.0.insert(about(tuple), whole(tuple));
-    }
-
-    pub(super) fn has(&self, tuple: &TupleKey) -> bool {
-        self.0.get(&about(tuple)) == Some(&whole(tuple))
-    }
-
-    pub(super) fn count(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Counts the tuples that only one side has, or that differ. Ignores those in `touched`.
-    pub(super) fn differences(&self, other: &Self, touched: &ChangedTuples) -> usize {
-        let lacks = |one: &Self, it: &(&u128, &u128)| one.0.get(it.0) != Some(it.1) && !touched.0.contains(it.0);
-        let missing = self.0.iter().filter(|it| lacks(other, it)).count();
-        missing + other.0.iter().filter(|it| !self.0.contains_key(it.0) && lacks(self, it)).count()
-    }
-}
-
-fn about(TupleKey { user, relation, object, condition: _ }: &TupleKey) -> u128 {
-    hash(&[user, relation, object])
-}
-
-/// Hashes the whole tuple. A missing context counts as an empty one.
-fn whole(TupleKey { user, relation, object, condition }: &TupleKey) -> u128 {
-    let Some(condition) = condition else { return hash(&[user, relation, object]) };
-    let context = condition.context.as_ref().filter(|context| !context.fields.is_empty());
-    hash(&[user, relation, object, &condition.name, &to_json_text(context).unwrap_or_default()])
 }
 
 fn hash_of_assertions(assertions: &[Assertion]) -> String {
     let encoded: Vec<u8> = assertions.iter().flat_map(prost::Message::encode_length_delimited_to_vec).collect();
     blake3::hash(&encoded).to_hex().to_string()
-}
-
-fn hash(parts: &[&str]) -> u128 {
-    let mut hasher = blake3::Hasher::new();
-    for part in parts {
-        hasher.update(&(part.len() as u64).to_le_bytes());
-        hasher.update(part.as_bytes());
-    }
-    let mut first = [0; 16];
-    first.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-    u128::from_le_bytes(first)
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_wire::openfga::v1::RelationshipCondition;
-
-    use super::*;
-
-    #[test]
-    fn of_several_changes_to_a_tuple_the_last_one_counts() {
-        let change = |user: &str, operation: TupleOperation| TupleChange {
-            tuple_key: Some(TupleKey { user: user.to_owned(), ..TupleKey::default() }),
-            operation: operation.into(),
-            timestamp: None,
-        };
-        use TupleOperation::{Delete, Write};
-        let changes = [("a", Write), ("b", Write), ("a", Delete), ("c", Delete), ("c", Write)];
-        let (deleted, written) = final_changes(changes.map(|(user, operation)| change(user, operation)).to_vec());
-        let users = |keys: Vec<TupleKey>| keys.into_iter().map(|key| key.user).collect::<Vec<_>>();
-        let written = written.into_iter().map(|(key, _)| key).collect();
-        assert_eq!((users(deleted), users(written)), (vec!["a".to_owned()], vec!["b".to_owned(), "c".to_owned()]));
-    }
-
-    #[test]
-    fn tuple_hashes_detect_different_users_and_conditions() {
-        let tuple = |user: &str, condition: Option<&str>| TupleKey {
-            user: user.to_owned(),
-            relation: "viewer".to_owned(),
-            object: "document:1".to_owned(),
-            condition: condition.map(|name| RelationshipCondition { name: name.to_owned(), context: None }),
-        };
-        let mut one = TupleHashes::default();
-        let mut other = TupleHashes::default();
-        one.add(&tuple("user:a", None));
-        other.add(&tuple("user:a", Some("low")));
-        let mut touched = ChangedTuples::default();
-        assert_eq!((one.differences(&other, &touched), one.count()), (1, 1));
-        let mut same = tuple("user:a", Some("low"));
-        same.condition.as_mut().expect("there").context = Some(Default::default());
-        assert!(other.has(&same) && !other.has(&tuple("user:b", None)));
-        one.add(&same);
-        assert_eq!(one, other);
-        one.add(&tuple("user:b", None));
-        other.add(&tuple("user:c", None));
-        assert_eq!((one.differences(&other, &touched), other.differences(&one, &touched)), (2, 2));
-        touched.add(&tuple("user:b", Some("low")));
-        assert_eq!(one.differences(&other, &touched), 1, "it is on its way");
-    }
 }

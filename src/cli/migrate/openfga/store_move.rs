@@ -14,13 +14,19 @@ pub(crate) async fn copy(
     store: &wire::Store,
 ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
     let (source, target) = (OpenfgaEndpoint::cluster(source, PATIENCE)?, OpenfgaEndpoint::cluster(target, PATIENCE)?);
-    let args = CopyArgs { only: Vec::new(), follow: true, patience: PATIENCE, restrictions: Default::default() };
+    let args = CopyArgs {
+        only: Vec::new(),
+        follow: true,
+        patience: PATIENCE,
+        restrictions: Default::default(),
+        is_move: true,
+    };
     let store = Store { id: store.id.clone(), name: store.name.clone(), ..Store::default() };
     let mut copy = StoreCopy::begin(&source, &target, &mut IdMap::Same, store, &args, None).await?;
     copy.settle(&source, &target, &mut IdMap::Same, true, PATIENCE).await?;
     Ok(async move {
         while copy.catch_up(&source, &target, &mut IdMap::Same).await? > 0 {}
         // Assertions are not among the changes.
-        copy.copy_models(&source, &target, &mut IdMap::Same).await
+        copy.write_models(&source, &target, &mut IdMap::Same, copy.source_models.all.len()).await
     })
 }

@@ -1,0 +1,246 @@
+//! The first part of an import whose lines can take access away: reads the whole file, stages those lines, and has the cluster
+//! publish them. Until then nothing is written, so a wrong line or an interruption leaves the store as it was.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs, WatchEvent, WatchOptions};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::id_spelling;
+use quorate_cli_common::job::{Job, Published, StoreOrder, is_lack_of_space};
+use quorate_cli_common::output::progress;
+use quorate_convert::{Zookie, to_stored_tuple};
+use quorate_core::model::{Tuple, limits};
+use quorate_validation::text_format::line_reader::{LineError, Records};
+use quorate_wire::authzed::v1::relationship_update::Operation;
+use quorate_wire::authzed::v1::{WatchKind, WatchRequest, WriteRelationshipsRequest, ZedToken};
+use tokio::runtime::Handle;
+
+use super::import_batches::{self, WrittenBatch};
+use super::import_split::{LaterGrants, StagedLines, filter_of};
+use super::import_stats::ImportStats;
+use super::narrow::{self, RefusedBatch};
+use super::undo::latest_zookie;
+use super::write::write_request;
+use crate::batch_reader::{Batch, Batches, Duplicates};
+use crate::value_speller::ValueSpeller;
+
+/// Long enough for an election and a restart.
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+/// The number of batches that are read ahead.
+const AHEAD: usize = 4;
+/// The time between two updates of the progress while no line is staged.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The request that writes `items`.
+pub(super) async fn touches(
+    connection: &ConnectionArgs,
+    values: &ValueSpeller,
+    items: Vec<Tuple>,
+) -> WriteRelationshipsRequest {
+    let request = write_request(&values.last_values(items).await, Operation::Touch);
+    let warning = id_spelling::first_warning(request.updates.iter().filter_map(|it| it.relationship.as_ref()));
+    id_spelling::warn(connection, warning).await;
+    request
+}
+
+/// Why the staged lines were not written.
+pub(super) enum StagingStop {
+    /// At a line that is not a relationship.
+    Line(LineError),
+    Refused(RefusedBatch),
+    /// The job failed as a whole.
+    Failed(CallError),
+}
+
+/// What the first part has written.
+pub(super) enum StagedWrite {
+    Nothing,
+    /// The lines fit into one write, and needed no job.
+    Batch(WrittenBatch),
+    Job(Published),
+}
+
+/// The first part of one import.
+pub(super) struct Staging<'a> {
+    connection: &'a ConnectionArgs,
+    cluster: &'a Connection,
+    values: &'a ValueSpeller,
+    order: Arc<StoreOrder>,
+    later: Arc<Mutex<LaterGrants>>,
+    job: Job,
+    /// The lines that are staged.
+    pub(super) summary: ImportStats,
+    /// The number of their relationships, without values that a later one has replaced.
+    pub(super) count: u64,
+    /// The first batch that was refused for lack of space.
+    pub(super) skipped: Option<RefusedBatch>,
+    /// Whether the file has had a relationship.
+    pub(super) has_records: bool,
+    /// Whether the cluster may have been asked to write the lines.
+    pub(super) has_ended: bool,
+}
+
+impl<'a> Staging<'a> {
+    pub(super) fn new(
+        connection: &'a ConnectionArgs,
+        cluster: &'a Connection,
+        values: &'a ValueSpeller,
+        order: StoreOrder,
+        skip: u64,
+    ) -> Self {
+        Self {
+            connection,
+            cluster,
+            values,
+            order: Arc::new(order),
+            later: Arc::default(),
+            job: Job::new(cluster, PATIENCE),
+            summary: ImportStats::new(skip),
+            count: 0,
+            skipped: None,
+            has_records: false,
+            has_ended: false,
+        }
+    }
+
+    /// Writes the lines of `records` that can take access away, all or none, apart from batches that lack space.
+    pub(super) async fn write(
+        &mut self,
+        records: impl Records<Item = Tuple> + Send + 'static,
+        file_bytes: Option<u64>,
+        batch: usize,
+    ) -> Result<StagedWrite, StagingStop> {
+        let (order, later, cluster) = (Arc::clone(&self.order), Arc::clone(&self.later), self.cluster.clone());
+        let batch = batch.min(limits::job_entry_changes());
+        let lines = StagedLines { records, order, later, leading: batch, cluster, runtime: Handle::current() };
+        let mut batches = Batches::from_records(lines, batch, Duplicates::Drop, self.summary.last_line()).ahead(AHEAD);
+        let bar = progress(file_bytes);
+        // A batch is held until the next one shows that a job is needed.
+        let mut held = None;
+        loop {
+            let next = self.job.while_waiting(tokio::time::timeout(PROGRESS_INTERVAL, batches.next())).await;
+            match next.map_err(StagingStop::Failed)? {
+                Ok(None) => break,
+                Ok(Some(Ok(batch))) => {
+                    self.has_records = true;
+                    if let Some(earlier) = held.replace(batch) {
+                        self.stage(&earlier).await?;
+                    }
+                }
+                Ok(Some(Err(error))) => {
+                    // An earlier line may be wrong too.
+                    if let Some(earlier) = held {
+                        self.stage(&earlier).await?;
+                    }
+                    return Err(StagingStop::Line(error));
+                }
+                Err(_) => {}
+            }
+            let later = self.later.lock();
+            bar.set_position(later.bytes);
+            bar.set_message(format!("{} relationships staged, {} to follow", self.count, later.count));
+        }
+        let Some(last) = held else { return Ok(StagedWrite::Nothing) };
+        if !self.job.has_begun()
+            && let Some(written) = self.write_at_once(&last).await?
+        {
+            return Ok(written);
+        }
+        self.stage(&last).await?;
+        self.has_ended = true;
+        let published = self.job.publish(&bar).await.map_err(StagingStop::Failed)?;
+        bar.finish_and_clear();
+        Ok(published.map_or(StagedWrite::Nothing, StagedWrite::Job))
+    }
+
+    /// `None` if the cluster refuses the batch. Staging its parts then finds the line, and writes none before it.
+    async fn write_at_once(&mut self, batch: &Batch<Tuple>) -> Result<Option<StagedWrite>, StagingStop> {
+        let request = touches(self.connection, self.values, batch.items.clone()).await;
+        let count = request.updates.len() as u64;
+        self.has_ended = true;
+        let sent = import_batches::send(self.cluster, request).await;
+        self.has_ended = !sent.as_ref().is_err_and(|error| !error.outcome_unknown());
+        let refused = |line, error| RefusedBatch { line, done: 0, has_begun: false, error };
+        match sent {
+            Ok(sent) => {
+                self.count += count;
+                self.summary.add(batch, WrittenBatch { zookie: None, ..sent });
+                Ok(Some(StagedWrite::Batch(sent)))
+            }
+            Err(error) if is_lack_of_space(&error) => {
+                self.skipped = Some(refused(None, error));
+                Ok(Some(StagedWrite::Nothing))
+            }
+            Err(error) if error.is_refusal() && batch.items.len() > 1 => Ok(None),
+            Err(error) => Err(StagingStop::Refused(refused(error.is_refusal().then(|| batch.lines[0]), error))),
+        }
+    }
+
+    async fn stage(&mut self, batch: &Batch<Tuple>) -> Result<(), StagingStop> {
+        let (connection, values, job, count) = (self.connection, self.values, &self.job, &Mutex::new(0));
+        let stage = |items: Vec<Tuple>| async move {
+            let (began, updates) = (Instant::now(), touches(connection, values, items).await.updates);
+            let staged = updates.len() as u64;
+            job.stage(updates).await?;
+            *count.lock() += staged;
+            Ok(WrittenBatch { zookie: None, needs_wait: false, took: began.elapsed(), retries: 0 })
+        };
+        let staged = narrow::send(batch, stage).await;
+        self.count += *count.lock();
+        match staged.map_err(|refused| RefusedBatch { done: 0, has_begun: false, ..refused }) {
+            Ok(staged) => self.summary.add(batch, staged),
+            Err(refused) if is_lack_of_space(&refused.error) => _ = self.skipped.get_or_insert(refused),
+            Err(refused) => return Err(StagingStop::Refused(refused)),
+        }
+        Ok(())
+    }
+
+    /// Discards the staged lines after a failure.
+    pub(super) async fn abandon(&self) {
+        self.job.abandon().await;
+    }
+
+    /// The grants that remain to be written, without those that somebody has revoked since the import began.
+    pub(super) async fn later_grants(&self) -> Result<LaterGrants, Failure> {
+        let mut later = std::mem::take(&mut *self.later.lock());
+        let mut filters: Vec<_> = later.relations_in_use().map(filter_of).collect();
+        let Some(start) = self.order.zookie().filter(|_| !filters.is_empty()) else { return Ok(later) };
+        if filters.len() > limits::WATCH_FILTERS {
+            filters.clear();
+        }
+        let revision = |token: &str| Zookie::decode(token).ok().map(|zookie| zookie.revision);
+        let end = revision(&latest_zookie(self.cluster).await?);
+        let kinds = [WatchKind::IncludeRelationshipUpdates, WatchKind::IncludeCheckpoints];
+        let request = WatchRequest {
+            optional_start_cursor: Some(ZedToken { token: start.to_owned() }),
+            optional_relationship_filters: filters,
+            optional_update_kinds: kinds.map(i32::from).to_vec(),
+            ..WatchRequest::default()
+        };
+        let mut watch =
+            self.connection.open_streams()?.watch(WatchOptions { patience: PATIENCE, ..WatchOptions::new(request) });
+        let mut through = revision(start);
+        while through < end {
+            let message = match watch.next().await.expect("the events of a watch have no end") {
+                WatchEvent::Message(message) => message,
+                WatchEvent::Opened | WatchEvent::Interrupted(_) => continue,
+                WatchEvent::Failed(error) => {
+                    return Err(Failure::from(CallError::from(error)).at("the revocations since the import began"));
+                }
+            };
+            for update in message.updates {
+                let is_deleted = update.operation() == Operation::Delete;
+                let Ok(tuple) = to_stored_tuple(update.relationship.unwrap_or_default()) else { continue };
+                if is_deleted || !tuple.qualifiers.is_empty() {
+                    later.leave_out(&tuple.key);
+                }
+            }
+            through = through.max(revision(&message.changes_through.unwrap_or_default().token));
+        }
+        Ok(later)
+    }
+}

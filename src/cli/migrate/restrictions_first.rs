@@ -1,0 +1,77 @@
+//! Loads a store that answers queries in two passes over the input. The first writes the relationships that can take access away,
+//! as one job. The second writes the rest, which only grants, and so may stop anywhere.
+
+use indicatif::ProgressBar;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::{Job, StoreOrder};
+use quorate_cli_common::output::progress;
+use quorate_wire::authzed::v1::Relationship;
+use quorate_wire::authzed::v1::RelationshipUpdate;
+use quorate_wire::authzed::v1::relationship_update::Operation;
+
+use super::destination::Destination;
+use super::updates::changes;
+
+pub(super) struct RestrictionsFirst {
+    order: StoreOrder,
+    /// Whether the store has relationships, which a caveat or an expiration of the input may narrow.
+    is_in_use: bool,
+    job: Job,
+    bar: ProgressBar,
+}
+
+impl RestrictionsFirst {
+    /// `None` if the order does not matter, or the cluster has no jobs.
+    pub(super) async fn if_needed(destination: &Destination) -> Result<Option<Self>, Failure> {
+        let Some(order) = destination.needed_order().await? else { return Ok(None) };
+        let is_in_use = destination.content().await?.1.is_some();
+        let is_needed = is_in_use || order.may_match_restriction(&Default::default());
+        Ok(is_needed.then(|| Self { order, is_in_use, job: destination.job(), bar: progress(None) }))
+    }
+
+    /// Whether the first pass writes the relationship.
+    pub(super) fn has(&self, relationship: &Relationship) -> bool {
+        let Relationship { resource, relation, optional_caveat, optional_expires_at, subject: _ } = relationship;
+        self.order.may_restrict(resource.as_ref().map_or("", |it| &it.object_type), relation)
+            || self.is_in_use && (optional_caveat.is_some() || optional_expires_at.is_some())
+    }
+
+    /// Waits for more input, however long that takes.
+    pub(super) async fn while_waiting<T>(&self, input: impl Future<Output = T>) -> Result<T, Failure> {
+        Ok(self.job.while_waiting(input).await?)
+    }
+
+    /// Stages those of `relationships` that belong to the first pass.
+    pub(super) async fn stage(&self, relationships: Vec<Relationship>) -> Result<(), Failure> {
+        self.bar.inc(relationships.len() as u64);
+        self.bar.set_message(format!("staging the restrictions among {} relationships", self.bar.position()));
+        let touch = |it| RelationshipUpdate { operation: Operation::Touch.into(), relationship: Some(it) };
+        for part in changes(relationships.into_iter().filter(|it| self.has(it)).map(touch).collect()) {
+            self.job.stage(part.updates).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes what `staging` stages, unless that fails. Returns the zookie, which is empty if nothing was staged.
+    pub(super) async fn publish_after(
+        &self,
+        staging: impl Future<Output = Result<(), Failure>>,
+        interrupt: &mut Interrupt,
+    ) -> Result<String, Failure> {
+        let publish = async {
+            staging.await?;
+            Ok::<_, Failure>(self.job.publish(&self.bar).await?)
+        };
+        let published = interrupt.unless_interrupted(publish).await;
+        self.bar.finish_and_clear();
+        let stopped = || Failure::with_exit(interrupt.exit(), "stopped").hint("repeat the command to continue");
+        match published.unwrap_or_else(|| Err(stopped())) {
+            Ok(published) => Ok(published.map(|published| published.zookie).unwrap_or_default()),
+            Err(failure) => {
+                self.job.abandon().await;
+                Err(failure.and("this run has written no grant"))
+            }
+        }
+    }
+}
