@@ -27,6 +27,8 @@ const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What a pause waits for that needs nobody's help.
 const PUBLISHING: &str = "publishing";
+/// The interval between reports that a source with a maximum silence is current.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Which process claims which source, and how.
 #[derive(Debug, Clone)]
@@ -38,6 +40,8 @@ pub struct SourceClaim {
     pub lapses_after: Duration,
     /// Take over the source from its current holder.
     pub take_over: bool,
+    /// The maximum silence to set, or 0 for none. `None` leaves the source's limit as it is.
+    pub max_silence_ms: Option<u64>,
 }
 
 /// The new position of a source, and up to where its changes are complete.
@@ -64,7 +68,12 @@ pub(crate) struct ClusterTime {
 impl ClusterTime {
     /// The cluster's time is at least this now.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.time_ms.saturating_add(millis(self.heard.elapsed()))
+        self.at_ms(Instant::now())
+    }
+
+    fn at_ms(&self, at: Instant) -> u64 {
+        let (after, before) = (at.saturating_duration_since(self.heard), self.heard.saturating_duration_since(at));
+        self.time_ms.saturating_add(millis(after)).saturating_sub(millis(before))
     }
 }
 
@@ -79,6 +88,10 @@ pub struct SourceLease<'c, C> {
     counts: wire::SourceCounts,
     last_heard: Instant,
     heartbeat: Duration,
+    /// The claim's maximum silence, until the cluster has accepted it.
+    unaccepted_choice: Option<u64>,
+    /// When [`Self::report_current`] last called the cluster.
+    reported: Option<Instant>,
     /// What is stored with the next position, for people.
     pub(crate) findings: SourceFindings,
     /// `None` while the source has no maximum silence.
@@ -138,6 +151,8 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     counts: opened.counts.unwrap_or_default(),
                     last_heard: Instant::now(),
                     heartbeat: MAX_HEARTBEAT_INTERVAL.min(claim.lapses_after / 3),
+                    unaccepted_choice: claim.max_silence_ms,
+                    reported: None,
                     findings: SourceFindings::of(&opened.position),
                     cluster_time: watch::Sender::new(None),
                     current_at_ms: 0,
@@ -265,6 +280,38 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         self.send(self.request(to)).await.map(drop)
     }
 
+    /// Whether the source had a maximum silence at the cluster's last response.
+    pub(crate) fn has_max_silence(&self) -> bool {
+        self.cluster_time.borrow().is_some()
+    }
+
+    pub(crate) fn is_report_due(&self) -> bool {
+        self.has_max_silence() && self.reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+    }
+
+    /// Reports that the cluster has every change that the source had `at` that time. During a reconcile, the report counts only
+    /// with `no_grant_is_missing`.
+    pub(crate) async fn report_current(
+        &mut self,
+        at: Instant,
+        no_grant_is_missing: bool,
+    ) -> Result<(), ConnectorError> {
+        let Some(current_at_ms) = self.cluster_time.borrow().as_ref().map(|time| time.at_ms(at)) else { return Ok(()) };
+        self.reported = Some(Instant::now());
+        // The report does not stand in for a heartbeat, which carries the progress.
+        let last_heard = self.last_heard;
+        self.send(wire::IngestRequest { current_at_ms, no_grant_is_missing, ..self.request(self.position.clone()) })
+            .await?;
+        self.last_heard = last_heard;
+        Ok(())
+    }
+
+    /// The report of a run that ends by itself, which may not have heard yet whether the source has a maximum silence.
+    pub(crate) async fn report_last(&mut self, at: Instant) -> Result<(), ConnectorError> {
+        self.wait_for(String::new()).await?;
+        self.report_current(at, false).await
+    }
+
     fn request(&self, to: Vec<u8>) -> wire::IngestRequest {
         wire::IngestRequest {
             source: self.source.clone(),
@@ -272,6 +319,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             holder: self.holder.clone(),
             from: self.position.clone(),
             to,
+            max_silence_ms: self.unaccepted_choice,
             ..wire::IngestRequest::default()
         }
     }
@@ -327,6 +375,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
             Some(ingest_response::Result::Stored(stored)) => {
                 self.position = request.to;
                 self.counts = stored.counts.unwrap_or_default();
+                self.unaccepted_choice.take_if(|_| stored.max_silence_accepted);
                 self.stages_jobs = stored.stages_jobs;
                 self.job = stored.job.as_ref().map(wire::Job::phase);
                 self.last_heard = Instant::now();

@@ -97,7 +97,7 @@ impl Registration {
                 return Err(refusal);
             }
         }
-        let (lease, opened) = SourceLease::open(cluster, claim, digest, lineage, self.relations.clone()).await?;
+        let (mut lease, opened) = SourceLease::open(cluster, claim, digest, lineage, self.relations.clone()).await?;
         // A key that may not list the source learns of a change only now. The reload that is due has not removed anything yet.
         let is_changed = opened.reasons().any(|reason| reason == wire::ReconcileReason::MappingChanged);
         if is_changed
@@ -109,6 +109,10 @@ impl Registration {
             return Err(refusal);
         }
         *has_opened = true;
+        if claim.max_silence_ms.is_some() {
+            // Sets the limit now, since the first rows may be long in coming.
+            lease.wait_for(String::new()).await?;
+        }
         Ok((lease, opened))
     }
 

@@ -8,6 +8,7 @@
 
 mod check;
 mod exported_rows;
+mod max_silence;
 mod out;
 mod rows;
 mod run;
@@ -148,6 +149,9 @@ impl ConnectorApi for ConnectorClient {
         id_spelling::warn(&self.1, warning).await;
         let since = Instant::now();
         let answer = call!(self, request, ingest);
+        if let Ok(answer) = &answer {
+            max_silence::warn_unless_accepted(&request, answer);
+        }
         let has_timed_out = answer.as_ref().is_err_and(|error| error.is_transient) && since.elapsed() >= CALL_TIMEOUT;
         let Some(bytes) = ingest_bytes_if_large(&request).filter(|_| has_timed_out) else { return answer };
         // Smaller calls would fit the time limit, but would not become visible together.

@@ -14,6 +14,7 @@ use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::max_silence::{MaxSilence, MaxSilenceArgs};
 use quorate_cli_common::output::note;
 use quorate_cli_common::shutdown::stop_without_parent;
 use quorate_connect::error::ConnectorError;
@@ -27,12 +28,14 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::check::{await_cluster, for_store};
+use super::max_silence;
 use super::scim::ScimArgs;
 use super::source_args::{Location, SourceArgs, failed, host_name, invalid_mapping, missing};
 use crate::ConnectorClient;
 
 const EXAMPLES: &str = "\
 Examples:
+  export QUORATE_MAX_SILENCE=15m
   quorate connect run crm.toml --source postgresql://quorate@db.internal/crm
   quorate connect run crm.toml --source kafka://quorate@broker.internal:9092/crm
   quorate connect run idp.toml       serves SCIM, if the mapping has [scim]
@@ -42,6 +45,9 @@ Examples:
 The first run reads all rows, then every change. A later run continues where the last one stopped, on any machine. For high \
 availability, run several connectors for the same source: one is active, and a standby takes over when the active one stops.
 
+A connector that keeps following needs --max-silence, unless its source has a limit already. A run that ends by itself leaves \
+the limit as it is.
+
 The password comes from PGPASSWORD, KAFKA_PASSWORD or --password-file. Ctrl-C stops after the current rows are \
 stored.";
 
@@ -50,6 +56,8 @@ stored.";
 pub(super) struct RunArgs {
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    max_silence: MaxSilenceArgs,
     /// Name of this connector; after a crash, one with the same name continues at once [default: a new one]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     name: Option<String>,
@@ -113,8 +121,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     }
     let cluster = Metered { cluster: ConnectorClient::open(connection)?, metrics: Arc::clone(&metrics) };
     let holder = args.name.clone().unwrap_or_else(|| format!("{}:{:08x}", host_name(), rand::random::<u32>()));
-    let claim =
-        SourceClaim { source: mapping.source().to_owned(), holder, lapses_after: args.takeover, take_over: false };
+    let follows = !args.once && !(args.full && matches!(location, Location::Lines(_) | Location::Scim(_)));
+    let max_silence_ms = args.max_silence.chosen().filter(|_| follows).map(MaxSilence::millis);
+    let source = mapping.source().to_owned();
+    let claim = SourceClaim { source, holder, lapses_after: args.takeover, take_over: false, max_silence_ms };
     let stop = CancellationToken::new();
     let listening = stop_when_asked(stop.clone())?;
     if args.exit_with_parent {
@@ -122,6 +132,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     }
     let has_arrays = matches!(location, Location::Postgres(_) | Location::Kafka(_));
     let reading = async {
+        if follows && max_silence_ms.is_none() {
+            max_silence::require_limit(&cluster, &claim.source).await?;
+        }
         if has_arrays && mapping.has_context_columns() {
             await_cluster(connection).await?;
         }
@@ -176,14 +189,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
             } else {
                 |text| parse_tuple(text).map_err(|error| error.to_string())
             };
-            let job = json_lines::JsonLinesConnector {
-                file,
-                mapping,
-                claim,
-                parse,
-                is_full: args.full,
-                follows: !args.once && !args.full,
-            };
+            let job = json_lines::JsonLinesConnector { file, mapping, claim, parse, is_full: args.full, follows };
             job.follow(&cluster, &on_event, &stop).await
         }
     };

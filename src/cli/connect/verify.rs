@@ -140,7 +140,13 @@ pub(super) async fn run(connection: &ConnectionArgs, args: VerifyArgs) -> Result
 /// The claim with which this command takes the source from its connector.
 fn take_over(mapping: &Mapping, purpose: &str) -> SourceClaim {
     let holder = format!("{purpose}:{:08x}", rand::random::<u32>());
-    SourceClaim { source: mapping.source().to_owned(), holder, lapses_after: Duration::from_secs(10), take_over: true }
+    SourceClaim {
+        source: mapping.source().to_owned(),
+        holder,
+        lapses_after: Duration::from_secs(10),
+        take_over: true,
+        max_silence_ms: None,
+    }
 }
 
 fn show(json: bool, found: &Comparison) -> Result<(), Failure> {

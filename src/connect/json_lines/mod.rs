@@ -15,7 +15,7 @@ mod tests;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use line::LineChange;
 use quorate_core::model::Tuple;
@@ -30,7 +30,7 @@ use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::Mapping;
 use crate::retry::{AttemptProgress, Connector, follow_with_retries};
 use crate::row_relationships::{PREFERRED_CALL_ROWS, calls};
-use crate::source_lease::{PositionUpdate, SourceClaim, SourceLease, SweepResult};
+use crate::source_lease::{PositionUpdate, REPORT_INTERVAL, SourceClaim, SourceLease, SweepResult};
 use crate::source_registration::Registration;
 
 /// The table name under which the rows of lines are stored.
@@ -161,13 +161,14 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             self.store(Vec::new()).await?;
         }
         loop {
+            let since = Instant::now();
             let lines = tokio::select! {
                 // After a stop during the sweep, no line may end its job.
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 lines = reader.next(PREFERRED_CALL_ROWS) => lines,
-                () = tokio::time::sleep(self.lease.heartbeat()) => {
-                    self.store(Vec::new()).await?;
+                () = tokio::time::sleep(self.lease.heartbeat().min(REPORT_INTERVAL)) => {
+                    self.idle(&reader, since).await?;
                     continue;
                 }
             };
@@ -178,7 +179,14 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
                 Err(text) => return Err(ConnectorError::Setup(format!("{}: {text}", self.job.file.display()))),
             };
             match read {
-                Some((changes, lines)) => self.store_lines(changes, &lines).await?,
+                Some((changes, lines)) => {
+                    self.store_lines(changes, &lines).await?;
+                    if self.lease.is_report_due()
+                        && let Ok(Some(at)) = reader.current_at(None).await
+                    {
+                        self.lease.report_current(at, false).await?;
+                    }
+                }
                 // What is under the file's name now may have further lines.
                 None if self.job.follows => {
                     reader = LineReader::open(&self.job.file, true).await.map_err(ConnectorError::Setup)?;
@@ -186,7 +194,28 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
                 None => break,
             }
         }
-        if self.job.is_full { self.sweep(stop).await } else { Ok(()) }
+        if self.job.is_full {
+            self.sweep(stop).await?;
+        }
+        match reader.current_at(None).await {
+            Ok(Some(at)) if !stop.is_cancelled() => self.lease.report_last(at).await,
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Renews the lease, and reports that the source is current, while no line has come `since` that time.
+    async fn idle(&mut self, reader: &LineReader, since: Instant) -> Result<(), ConnectorError> {
+        let current = if self.lease.has_max_silence() { reader.current_at(Some(since)).await } else { Ok(None) };
+        let is_heartbeat_due = self.lease.silence() >= self.lease.heartbeat();
+        match current {
+            Err(trouble) if is_heartbeat_due => {
+                (self.listener)(ConnectorEvent::Note(trouble.clone()));
+                return self.lease.wait_for(trouble).await;
+            }
+            Ok(Some(at)) => self.lease.report_current(at, false).await?,
+            Ok(None) | Err(_) => {}
+        }
+        if is_heartbeat_due { self.store(Vec::new()).await } else { Ok(()) }
     }
 
     /// The change of each row in `lines`: that with the greatest version, wherever its line is.

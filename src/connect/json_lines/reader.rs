@@ -5,8 +5,9 @@ use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quorate_core::mutant::Mutant;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 
@@ -20,6 +21,8 @@ const LINE_END_BYTES: usize = 8 << 10;
 const BUFFER_BYTES: usize = 1 << 20;
 /// How often the end of a file is checked for more.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A read that returns less has emptied its input: a file or a full pipe would have given more.
+const SHORT_READ_BYTES: usize = 16 << 10;
 
 /// A line, and its number from 1.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,6 +49,12 @@ pub(super) struct LineReader {
     follows: bool,
     /// `None` for standard input, and for a file that is read only once.
     followed: Option<FollowedFile>,
+    /// When the read began that has not returned yet.
+    read_began: Option<Instant>,
+    /// When the last read began that emptied the input.
+    emptied_at: Option<Instant>,
+    /// Whether standard input is followed, and its writer has gone.
+    is_closed: bool,
 }
 
 struct FollowedFile {
@@ -72,7 +81,17 @@ impl LineReader {
 
     fn new(input: Box<dyn AsyncRead + Send + Sync + Unpin>, follows: bool, followed: Option<FollowedFile>) -> Self {
         let input = BufReader::with_capacity(BUFFER_BYTES, input);
-        Self { input, partial: Vec::new(), is_cut: false, lines: 0, follows, followed }
+        Self {
+            input,
+            partial: Vec::new(),
+            is_cut: false,
+            lines: 0,
+            follows,
+            followed,
+            read_began: None,
+            emptied_at: None,
+            is_closed: false,
+        }
     }
 
     async fn open_file(path: &Path, follows: bool) -> io::Result<Self> {
@@ -120,6 +139,30 @@ impl LineReader {
         Ok(lines)
     }
 
+    /// A time at which the input had no other lines than those that were returned, if one is known; or else why revocations may be
+    /// held up. `idle_since` is when a call of [`Self::next`] began that has returned nothing until now.
+    pub(super) async fn current_at(&self, idle_since: Option<Instant>) -> Result<Option<Instant>, String> {
+        if self.is_closed {
+            return Err("standard input was closed; start its writer and the connector again".to_owned());
+        }
+        let is_unfinished = idle_since.is_some() && !self.partial.trim_ascii().is_empty();
+        if is_unfinished && !Mutant::UnfinishedLineIsCurrent.is_on() {
+            return Err(format!("line {} is not applied until it ends with a line break", self.lines + 1));
+        }
+        if self.input.buffer().contains(&b'\n') {
+            return Ok(None);
+        }
+        match &self.followed {
+            Some(FollowedFile { path, id, .. }) => {
+                let now = tokio::fs::metadata(path).await;
+                let now = now.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+                Ok(self.emptied_at.filter(|_| id_of(&now) == *id))
+            }
+            // A read of an empty pipe does not return.
+            None => Ok(self.emptied_at.max(idle_since.filter(|_| self.read_began.is_some()))),
+        }
+    }
+
     fn take_line(&mut self) -> Result<Line, String> {
         let bytes = std::mem::take(&mut self.partial);
         self.lines += 1;
@@ -140,8 +183,15 @@ impl LineReader {
     /// Reads a line into `partial`; returns false if the line may still be incomplete.
     async fn fill(&mut self) -> Result<bool, String> {
         while !self.partial.ends_with(b"\n") {
+            if self.input.buffer().is_empty() {
+                self.read_began.get_or_insert_with(Instant::now);
+            }
             let available = self.input.fill_buf().await.map_err(|error| format!("cannot read further: {error}"))?;
+            if let Some(began) = self.read_began.take().filter(|_| available.len() < SHORT_READ_BYTES) {
+                self.emptied_at = Some(began);
+            }
             if available.is_empty() {
+                self.is_closed = self.follows && self.followed.is_none();
                 return Ok(!self.follows);
             }
             let length = available.iter().position(|byte| *byte == b'\n').map_or(available.len(), |at| at + 1);

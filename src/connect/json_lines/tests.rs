@@ -105,7 +105,7 @@ fn connector() -> JsonLinesConnector {
     let source = "hr".to_owned();
     let holder = "first".to_owned();
     let lapses_after = Duration::from_secs(10);
-    let claim = SourceClaim { source, holder, lapses_after, take_over: false };
+    let claim = SourceClaim { source, holder, lapses_after, take_over: false, max_silence_ms: None };
     JsonLinesConnector {
         file: PathBuf::new(),
         mapping: Arc::new(mapping),

@@ -185,7 +185,7 @@ impl Connector for Attempts {
             PartitionMerge::new(&found.broker, &job.address.prefix, found.topics.clone(), &next, &position).await?;
         let (comparison, calls) = DailyComparison::new(&job.address, &job.mapping, ingester.lease.findings.compared_at);
         let ended = tokio::select! {
-            ended = job.tail(&found, reader, builder, ingester, comparison, stop) => ended,
+            ended = job.tail((&found, &opened), reader, builder, ingester, comparison, stop) => ended,
             never = serve_calls(cluster, calls) => match never {},
             never = health.log_trouble(listener) => match never {},
             () = health.watch_address(|| found.is_at(&job.address), listener) => {
@@ -207,7 +207,7 @@ impl KafkaConnector {
     /// Follows new messages. Reads the next batch while one is stored.
     async fn tail<C: ConnectorApi>(
         &self,
-        found: &BrokerState,
+        (found, opened): (&BrokerState, &wire::SourceOpened),
         mut reader: PartitionMerge<'_>,
         mut builder: BatchBuilder,
         mut ingester: TopicIngester<'_, C>,
@@ -216,18 +216,21 @@ impl KafkaConnector {
     ) -> Result<(), ConnectorError> {
         let since = now();
         let mut had_news = false;
+        let mut has_same_relations = opened.reasons.is_empty();
         while !stop.is_cancelled() {
             let has_removals = ingester.sweeping.is_some() || ingester.source.late.are_expected();
             if self.once && ingester.position.complete_to >= since && !has_removals && !ingester.lease.has_job() {
                 break;
             }
-            let batch = builder.take();
+            let (batch, reached_at) = (builder.take(), reader.reached_at());
             // A client that waits for a point in time should not have to wait for the next heartbeat.
             let is_awaited = self.once || std::mem::replace(&mut had_news, batch.messages > 0);
             ingester.source.behind = reader.behind();
             let is_read = CancellationToken::new();
             let storing = async {
                 ingester.work(batch, is_awaited).await?;
+                has_same_relations |= ingester.sweeping.is_none();
+                ingester.report_current(reached_at, has_same_relations).await?;
                 // Sends heartbeats during long reads, so that no other connector takes over.
                 while is_read.run_until_cancelled(tokio::time::sleep(ingester.lease.heartbeat())).await.is_some() {
                     ingester.send_heartbeat().await?;

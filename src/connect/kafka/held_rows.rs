@@ -320,6 +320,12 @@ impl Topics {
         ))
     }
 
+    /// Whether rows wait for a confirmation, and all of them can only take access away.
+    pub(super) fn holds_only_restrictions(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.mixed.is_empty() && held.others.is_empty())
+            && !self.reconcile.held_below.keys().any(|table| self.effects.is_looked_up(table))
+    }
+
     pub(super) fn is_held(&self, row: &wire::SourceRow) -> bool {
         self.held.as_ref().is_some_and(|held| held.contains(row))
     }

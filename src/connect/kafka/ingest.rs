@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use jiff::Timestamp;
 use quorate_wire::quorate::v1 as wire;
@@ -245,6 +246,23 @@ impl<C: ConnectorApi> TopicIngester<'_, C> {
         }
         self.end_job().await?;
         self.report_unapplied();
+        Ok(())
+    }
+
+    /// Reports that the source was current at `reached_at`, up to which all messages are stored. `has_same_relations` rules out
+    /// that the open reconcile also waits to remove relationships that no row gives.
+    pub(super) async fn report_current(
+        &mut self,
+        reached_at: Option<Instant>,
+        has_same_relations: bool,
+    ) -> Result<(), ConnectorError> {
+        let Some(at) = reached_at.filter(|_| self.lease.is_report_due()) else { return Ok(()) };
+        let source = &self.source;
+        let no_grant_is_missing = has_same_relations && source.holds_only_restrictions();
+        let has_all_revocations = source.skipped.is_empty() && (self.sweeping.is_none() || no_grant_is_missing);
+        if has_all_revocations && source.health.assess().is_reliable {
+            self.lease.report_current(at, no_grant_is_missing).await?;
+        }
         Ok(())
     }
 

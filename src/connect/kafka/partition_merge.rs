@@ -39,10 +39,13 @@ pub(super) struct PartitionMerge<'b> {
     parts: BTreeMap<(String, usize), Part>,
     /// The time at which the ends of the partitions were last read.
     time: u64,
+    /// The same by the monotonic clock, and the last such time whose high watermarks are reached.
+    ends_read_at: Instant,
+    reached_at: Option<Instant>,
     /// The high watermarks at that time, and the oldest ones that are not reached yet, with their time. While transactions
     /// overlap, the newest are never reached.
     watermarks: Offsets,
-    awaited: Option<(u64, Offsets)>,
+    awaited: Option<(u64, Instant, Offsets)>,
     /// Whether messages before these ends remain.
     has_more: bool,
     /// The messages of each transaction, if Debezium reports them.
@@ -156,6 +159,8 @@ impl<'b> PartitionMerge<'b> {
             log,
             parts,
             time: 0,
+            ends_read_at: Instant::now(),
+            reached_at: None,
             watermarks: Offsets::new(),
             awaited: None,
             has_more: false,
@@ -181,6 +186,11 @@ impl<'b> PartitionMerge<'b> {
         found.is_ok_and(|topics| !topics.is_empty())
     }
 
+    /// A time at which the topics had no other messages than those that were passed on.
+    pub(super) fn reached_at(&self) -> Option<Instant> {
+        self.reached_at
+    }
+
     /// The number of existing messages that were not passed on.
     pub(super) fn behind(&self) -> u64 {
         let left = |(partition, part): (&(String, usize), &Part)| {
@@ -196,7 +206,7 @@ impl<'b> PartitionMerge<'b> {
             if self.time > 0 && self.parts.values().all(|part| part.waiting.is_empty()) {
                 self.poll(false).await?;
             }
-            self.time = now();
+            (self.time, self.ends_read_at) = (now(), Instant::now());
             self.watermarks = self.broker.offsets(&self.topics, PartitionEnd::HighWatermark).await?;
             self.read_end_offsets().await?;
             self.parts.values_mut().for_each(|part| part.end = part.latest_end);
@@ -280,12 +290,15 @@ impl<'b> PartitionMerge<'b> {
         }
         let is_reached =
             |ends: &Offsets| self.parts.iter().all(|(at, part)| ends.get(at).is_some_and(|end| part.passed() >= *end));
-        let earlier = self.awaited.take_if(|(_, ends)| is_reached(ends));
+        let earlier = self.awaited.take_if(|(.., ends)| is_reached(ends));
         if is_reached(&self.watermarks) {
+            self.reached_at = Some(self.ends_read_at);
             return self.time;
         }
-        self.awaited.get_or_insert_with(|| (self.time, self.watermarks.clone()));
-        earlier.map_or(0, |(time, _)| time)
+        self.awaited.get_or_insert_with(|| (self.time, self.ends_read_at, self.watermarks.clone()));
+        let Some((time, at, _)) = earlier else { return 0 };
+        self.reached_at = Some(at);
+        time
     }
 
     /// Reads the current ends of the partitions, which settles all messages that were known to exist.

@@ -9,6 +9,7 @@ use quorate_core::model::{
     CaveatUse, Language, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey, UtcTime, escape_id,
     limits, needs_escape,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::AttributeType;
 use serde_json::{Map, Value as Json};
 
@@ -499,6 +500,9 @@ impl BoundTable {
         values: &[ColumnValue],
         row: &mut DerivedRow,
     ) -> Result<Option<ObjectId>, RowError> {
+        if Mutant::InvalidIdLiftsBan.is_on() {
+            return self.id(parts, values);
+        }
         let error = match self.id(parts, values) {
             Err(error) if self.check_characters(parts, values).is_ok() => error,
             id => return id,

@@ -13,12 +13,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use quorate_wire::quorate::v1 as wire;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::address::Address;
 use super::comparison_page::{PageReader, log_end, visible};
 use super::comparison_requests::{ComparisonRequest, ComparisonRequests};
 use super::connection::{Connection, Purpose};
+use super::ddl_detection::DdlDetector;
 use super::error::PostgresError;
 use super::session::Session;
 use super::stream_journal::{ComparisonSummary, PageState, Repairs, StreamJournal, SuspectRows};
@@ -32,14 +33,18 @@ use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
 use crate::row_relationships::row_change;
+use crate::source_lease::ClusterTime;
 
 /// The rows of a page. Where rows look something up, the writer compares all of them, so pages are smaller.
 const PAGE_ROWS: usize = 2_000;
 const LINKED_PAGE_ROWS: usize = 1_000;
+/// The rows of a page of an urgent scan: the most that the cluster returns in one call.
+const URGENT_PAGE_ROWS: usize = 10_000;
 /// The most keys that the cluster takes in one call.
 const MAX_KEYS_PER_CALL: usize = 1_000;
 /// The most keys of a table that are remembered from the first side, eight bytes each. The cluster is asked for the others.
 const MAX_KNOWN_KEYS: usize = 4 << 20;
+const MAX_URGENT_KNOWN_KEYS: usize = 16 << 20;
 /// The rows of one side that are read in a second: a million rows take less than ten minutes, and less than 2 % of a core.
 const ROWS_PER_SECOND: u32 = 4_000;
 /// The least time between the beginnings of two passes.
@@ -71,6 +76,9 @@ pub(super) struct RowComparison<'c, C> {
     pub(super) cluster: &'c C,
     pub(super) journal: StreamJournal,
     pub(super) requests: ComparisonRequests,
+    pub(super) catalog: &'c DdlDetector,
+    /// `None` while the source has no maximum silence.
+    pub(super) cluster_time: watch::Receiver<Option<ClusterTime>>,
     /// Whether rows are compared at all; otherwise, only the end of the server's log is read.
     pub(super) is_on: bool,
     pub(super) listener: EventListener<'c>,
@@ -98,8 +106,8 @@ struct KnownKeys {
 }
 
 impl KnownKeys {
-    fn add(&mut self, key: &str) {
-        if self.hashes.len() < MAX_KNOWN_KEYS {
+    fn add(&mut self, key: &str, max_keys: usize) {
+        if self.hashes.len() < max_keys {
             self.hashes.push(self.hasher.hash_one(key));
         }
     }
@@ -211,9 +219,11 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
             let Some(scan) = scans.last_mut() else { break };
             let since = Instant::now();
             let duty = scan.duty();
+            // The source is silent until such scans have ended, so they run at full speed.
+            let is_urgent = scan.request.is_some() && self.catalog.has_gap() && self.cluster_time.borrow().is_some();
             self.health.begin(duty.clone(), None);
             let compared = match self.connected(connection, is_first).await {
-                Ok(open) => self.page(open, scan, &mut pass).await,
+                Ok(open) => self.page(open, scan, is_urgent, &mut pass).await,
                 Err(error) => Err(error.into()),
             };
             match compared {
@@ -227,7 +237,9 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                         answered.push(request);
                     }
                     let pace = Duration::from_secs(1) * u32::try_from(rows).unwrap_or(u32::MAX) / ROWS_PER_SECOND;
-                    tokio::time::sleep(pace.saturating_sub(since.elapsed())).await;
+                    if !is_urgent {
+                        tokio::time::sleep(pace.saturating_sub(since.elapsed())).await;
+                    }
                 }
                 Err(error) => {
                     *connection = None;
@@ -273,11 +285,16 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
         &self,
         connection: &mut Connection,
         scan: &mut TableScan<'_>,
+        is_urgent: bool,
         pass: &mut Pass,
     ) -> Result<(usize, bool), PageError> {
         // The catalogue is read for each page: the table's key may have changed by now.
         let reader = PageReader::new(connection, self.tables, scan.table).await?;
-        let max_rows = if scan.table.is_linked() { LINKED_PAGE_ROWS } else { PAGE_ROWS };
+        let (max_rows, max_keys, max_known_keys) = match scan.table.is_linked() {
+            _ if is_urgent => (URGENT_PAGE_ROWS, URGENT_PAGE_ROWS, MAX_URGENT_KNOWN_KEYS),
+            true => (LINKED_PAGE_ROWS, PAGE_ROWS, MAX_KNOWN_KEYS),
+            false => (PAGE_ROWS, PAGE_ROWS, MAX_KNOWN_KEYS),
+        };
         match &mut scan.side {
             ScanSide::Cluster(cursor) => {
                 self.journal.begin();
@@ -290,7 +307,7 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                 };
                 let page = self.cluster.rows(request).await?;
                 let rows = page.rows.len();
-                page.rows.iter().for_each(|row| scan.known.add(&row.key));
+                page.rows.iter().for_each(|row| scan.known.add(&row.key, max_known_keys));
                 let stored = page.rows.into_iter().map(|row| (RowKey::stored(&row.key), Some(row))).collect();
                 self.compare_rows(connection, &reader, stored, pass).await?;
                 pass.rows += rows as u64;
@@ -303,7 +320,7 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                 Ok((rows, false))
             }
             ScanSide::Database(after) => {
-                let keys = reader.keys(connection, after.as_deref(), PAGE_ROWS).await?;
+                let keys = reader.keys(connection, after.as_deref(), max_keys).await?;
                 let missing = self.missing(&reader, &keys, &scan.known).await?;
                 if !missing.is_empty() {
                     self.journal.begin();
@@ -311,7 +328,7 @@ impl<'c, C: ConnectorApi> RowComparison<'c, C> {
                     self.compare_rows(connection, &reader, missing, pass).await?;
                 }
                 let rows = keys.len();
-                let is_done = keys.len() < PAGE_ROWS;
+                let is_done = keys.len() < max_keys;
                 *after = keys.into_iter().next_back();
                 Ok((rows, is_done))
             }

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
@@ -78,7 +79,7 @@ impl Connector for Follower {
         reload_reason: Option<&str>,
         progress: &mut AttemptProgress,
     ) -> Result<(), ConnectorError> {
-        let job = &self.job;
+        let (job, began) = (&self.job, Instant::now());
         let prepared = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             prepared = PreparedDatabase::make(self, cluster, listener, &mut progress.is_registered) => prepared?,
@@ -140,6 +141,8 @@ impl Connector for Follower {
             cluster,
             journal: journal.clone(),
             requests: followed.requests().clone(),
+            catalog: followed,
+            cluster_time: ingester.lease.cluster_time.subscribe(),
             is_on: job.compares && !job.once,
             listener,
         };
@@ -164,7 +167,12 @@ impl Connector for Follower {
         };
         progress.has_all = are_all_stored.is_cancelled();
         progress.follows = are_all_stored.is_cancelled();
-        ended?.lease.release().await;
+        let mut lease = ended?.lease;
+        let is_at_end = job.once && !stop.is_cancelled() && !prepared.is_standby;
+        if is_at_end && !followed.has_gap() && health.assess().is_reliable {
+            lease.report_last(began).await?;
+        }
+        lease.release().await;
         Ok(())
     }
 }
@@ -209,6 +217,7 @@ pub(super) struct PreparedDatabase {
     pub(super) tables: Tables,
     pub(super) names: ServerObjects,
     pub(super) server: ServerIdentity,
+    is_standby: bool,
     host: SlotHost,
     registration: Registration,
 }
@@ -262,6 +271,14 @@ impl PreparedDatabase {
         let timeline = known.and_then(|known| stored_timeline(known, &server));
         let must_reload = *is_registered && timeline < server.timeline.parse::<u32>().ok();
         let host = slots.accept(&mut connection, &job.address, &names.slot, must_reload).await?;
+        let is_standby = connection.is_true("pg_is_in_recovery()").await?;
+        if is_standby && job.claim.max_silence_ms.is_some_and(|limit| limit > 0) {
+            return Err(ConnectorError::Setup(format!(
+                "{} leads to a standby, which cannot show that it has all of the primary's changes, so the source would never be \
+                 known to be current: follow the primary, or choose --max-silence off",
+                job.address
+            )));
+        }
         for note in notes {
             if logged.lock().unwrap_or_else(PoisonError::into_inner).insert(note.clone()) {
                 listener(ConnectorEvent::Note(note));
@@ -289,7 +306,7 @@ impl PreparedDatabase {
             }
         }
         connection.close().await;
-        Ok(Self { tables, names, server, host, registration })
+        Ok(Self { tables, names, server, is_standby, host, registration })
     }
 
     /// Identifies the database. One that was reset to an earlier state counts as another.

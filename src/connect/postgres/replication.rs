@@ -153,6 +153,7 @@ impl Replication {
                 message = self.connection.message(), if self.builder.has_room() => {
                     message.and_then(|message| self.receive(message)).map_err(stream_failure)?;
                 }
+                () = self.journal.submitted() => {}
                 // Also runs during long work: the server closes a connection that is silent for a minute.
                 _ = ticks.tick() => if self.confirmed.elapsed() > MAX_CONFIRM_INTERVAL { self.confirm().await? },
             }
@@ -195,7 +196,9 @@ impl Replication {
         let silence = ingester.lease.silence();
         if self.builder.is_empty() {
             let is_ahead = self.sent > ingester.position.lsn;
-            if is_ahead && (self.is_asked || silence > MIN_ADVANCE_INTERVAL) {
+            let ends_silence =
+                ingester.lease.has_max_silence() && self.journal.has_page() && ingester.source.followed().has_gap();
+            if is_ahead && (self.is_asked || ends_silence || silence > MIN_ADVANCE_INTERVAL) {
                 return Some(IngestStep::Advance(self.sent));
             }
         }

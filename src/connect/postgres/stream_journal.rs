@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::pgoutput::Lsn;
 use crate::change::Change;
@@ -24,7 +24,7 @@ const MAX_JOURNAL_ENTRIES: usize = 1_000_000;
 
 /// The record of a stream, shared with the comparison beside it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct StreamJournal(Arc<Mutex<Journal>>);
+pub(super) struct StreamJournal(Arc<Mutex<Journal>>, Arc<Notify>);
 
 #[derive(Debug, Default)]
 struct Journal {
@@ -208,6 +208,17 @@ impl StreamJournal {
 
     pub(super) fn submit(&self, page: SuspectRows) {
         self.open().page = Some(page);
+        self.1.notify_one();
+    }
+
+    /// Returns when rows were submitted.
+    pub(super) async fn submitted(&self) {
+        self.1.notified().await;
+    }
+
+    /// Whether submitted rows wait for the stream.
+    pub(super) fn has_page(&self) -> bool {
+        self.open().page.is_some()
     }
 
     /// The rows that can be compared at `position`.

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use quorate_core::model::limits;
+use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1 as wire;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -335,6 +336,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
             self.keep().await?;
             if jobs.is_empty() {
                 self.maintain().await?;
+                self.report_current().await?;
                 // Upkeep that takes longer than its interval would be due again at once, and no request would get its turn.
                 looks.reset();
             } else {
@@ -344,6 +346,18 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi + AdoptionApi> Session<'_,
                 self.perform_all(jobs).await?;
             }
         }
+    }
+
+    /// The source is current while it is served, unless rows or relationships that the provider has not sent wait for their removal.
+    async fn report_current(&mut self) -> Result<(), ConnectorError> {
+        let findings = &self.lease.findings;
+        let has_unsent = findings.unconfirmed > 0 && !Mutant::UnsentRowsAreCurrent.is_on();
+        let no_grant_is_missing =
+            findings.incomplete && !has_unsent && !self.position.adopts && !self.position.is_deriving;
+        if self.lease.is_report_due() && (self.is_settled || no_grant_is_missing) {
+            self.lease.report_current(Instant::now(), no_grant_is_missing).await?;
+        }
+        Ok(())
     }
 
     fn operations(&mut self) -> Operations<'_> {

@@ -1,6 +1,8 @@
 //! Tests that ordinary mistakes with a source lift no ban: a misspelled mapping, an invalid id, an export that breaks off, a line
 //! that is too large, and a file that is replaced.
 
+mod max_silence;
+
 use std::io::Write as _;
 use std::process::Stdio;
 

@@ -123,22 +123,28 @@ async fn a_source_whose_deletions_were_not_published_is_silent_until_its_rows_ar
     let clients = bench.cluster.clients();
     let permissions = "relation viewer: user\n permission view = viewer";
     clients[0].write_schema(&SCHEMA.replace("relation viewer: user", permissions)).await.unwrap();
-    // A comparison is throttled: so many rows take longer than the limit.
+    // More than one page of an urgent comparison.
     bench
         .postgres
         .sql("INSERT INTO grants VALUES (1, 1, 'tom'); INSERT INTO folders SELECT generate_series(1000, 25000)");
-    let _connector = bench.connector_with(&["--no-comparison"]);
+    let _connector = bench.connector_with(&["--no-comparison", "--max-silence=5s"]);
     bench.compare("the first rows").await;
-    assert_eq!(limit(&bench.cluster, &["--max-silence", "5s"]).await.code, Some(0));
     stays_current(&clients[0]).await;
     answers(&clients, VIEW, true).await;
 
-    // The connector repairs its own publication, and so lists no trouble.
+    // The lock holds up the comparison. The connector repairs its own publication, and so lists no trouble.
+    let mut session = bench.postgres.psql().stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    writeln!(session.stdin.as_ref().unwrap(), "BEGIN; LOCK folders;").unwrap();
+    let lock =
+        "SELECT 1 FROM pg_locks WHERE relation = 'folders'::regclass AND mode = 'AccessExclusiveLock' AND granted";
+    eventually("the table is locked", SETTLE_LIMIT, async || bench.postgres.sql(lock).parse::<u8>()).await;
     let publication = bench.postgres.sql("SELECT pubname FROM pg_publication");
     bench
         .postgres
         .sql(&format!("ALTER PUBLICATION {publication} SET (publish = 'insert, update'); DELETE FROM grants"));
     refuse(&clients).await;
+    // Waiting closes the session's input.
+    assert!(session.wait().unwrap().success());
     eventually("the rows are compared", SETTLE_LIMIT * 4, async || clients[0].check(VIEW, None).await).await;
     answers(&clients, VIEW, false).await;
 }
@@ -217,14 +223,12 @@ async fn every_protocol_refuses_only_the_queries_that_depend_on_a_silent_source(
     assert_eq!(written.code, Some(0), "{written:?}");
 
     let five_seconds = ["--max-silence", "5s", "--store", store];
-    for lineage in ["", "kafka crm", "lines", "scim"] {
-        open_source(&client, store, lineage).await;
-        let refused = limit(&cluster, &five_seconds).await;
-        assert!(refused.err.contains("cannot have a maximum silence"), "{lineage}: {refused:?}");
-    }
+    open_source(&client, store, "").await;
+    let refused = limit(&cluster, &five_seconds).await;
+    assert!(refused.err.contains("no connector has opened the source"), "{refused:?}");
     open_source(&client, store, "a connector of the user's").await;
     let refused = limit(&cluster, &["--max-silence", "1s", "--store", store]).await;
-    assert!(refused.err.contains("5 seconds to 24 hours"), "{refused:?}");
+    assert!(refused.err.contains("5s to 24h"), "{refused:?}");
     let flags = [&EDGE[..], &["--store", store]].concat();
     let edge = Edge::follow(&cluster.nodes[0].client_address, KEY, &flags).await;
     assert_eq!(limit(&cluster, &five_seconds).await.code, Some(0));

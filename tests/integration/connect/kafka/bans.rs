@@ -141,6 +141,39 @@ async fn the_bans_of_a_deleted_topic_wait_for_a_confirmation_of_that_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quiet_topics_and_missing_bans_are_current_and_missing_grants_are_silence() {
+    let bench = Bench::with_grants(MAPPING, 1, &["grants", "vetoes"]).await;
+    bench.send(row("vetoes", "bob")).await;
+    let _connector = bench.spawn(bench.command(&["run", "--max-silence=5s"], ""));
+    let listed = async || run_at(&bench.cluster, 0, &["connect", "sources", "list", "--json"]).await.json();
+    let is_current_again = async |when: &str| {
+        let before = listed().await["unavailable_at"].clone();
+        eventually(when, 2 * SETTLE_LIMIT, async || {
+            let now = listed().await;
+            if now["unavailable_at"] != before && now["unavailable"] == false {
+                Ok(())
+            } else {
+                Err((now, bench.log()))
+            }
+        })
+        .await;
+    };
+    bench.bans_at(&["following"]).await;
+    is_current_again("the topics are quiet").await;
+    assert!(bench.broker.delete_topic("vetoes"));
+    bench.bans_at(&["1 rows that were not seen"]).await;
+    is_current_again("only a ban is missing").await;
+
+    assert!(bench.broker.delete_topic("grants"));
+    assert_eq!(bench.bans_at(&["A revocation is pending", "exceeded its maximum silence"]).await, ["bob"]);
+    let refused = bench.cluster.client(0).check("doc:plan#view@user:u1", fully()).await.unwrap_err();
+    assert!(refused.message().contains("the source crm"), "{refused}");
+    bench.confirm().await;
+    is_current_again("the removal is confirmed").await;
+    assert!(bench.users("viewer").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connector_that_deletes_unseen_bans_is_caught() {
     let bench = Bench::with_grants(MAPPING, 1, &["grants", "vetoes"]).await;
     bench.send(row("vetoes", "bob")).await;
