@@ -232,6 +232,13 @@ groups:
         annotations:
           summary: A source of relationships is {{ $labels.state }}, so revocations in it have no effect.
           runbook_url: docs/runbook.md#a-source-has-stalled
+      - alert: QuorateSourceOverdue
+        expr: max by (cluster, namespace) (quorate_sources_overdue) > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: A source of relationships has been silent for a third of its maximum silence, after which queries fail.
+          runbook_url: docs/runbook.md#a-source-has-exceeded-its-maximum-silence
       - alert: QuorateSourceUnavailable
         expr: max by (cluster, namespace) (quorate_sources_unavailable) > 0
         for: 1m

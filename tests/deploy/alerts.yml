@@ -145,7 +145,16 @@ tests:
   - interval: 15s
     input_series:
       - { series: 'quorate_sources_unavailable{instance="a",job="quorate"}', values: "0x4 1 0x14 1x20" }
+      - { series: 'quorate_sources_overdue{instance="a",job="quorate"}', values: "0x4 1 0x6 1x28" }
     alert_rule_test:
+      - { eval_time: 2m, alertname: QuorateSourceOverdue, exp_alerts: [] }
+      - eval_time: 5m
+        alertname: QuorateSourceOverdue
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: A source of relationships has been silent for a third of its maximum silence, after which queries fail.
+              runbook_url: docs/runbook.md#a-source-has-exceeded-its-maximum-silence
       - { eval_time: 3m, alertname: QuorateSourceUnavailable, exp_alerts: [] }
       - eval_time: 8m
         alertname: QuorateSourceUnavailable
