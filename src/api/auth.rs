@@ -83,10 +83,22 @@ impl RequireKey {
             WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
         })?;
         let rates = self.quotas.stores();
+        let may_copy_suspensions = method.is_some_and(|method| method.has(crate::methods::Property::CopiesSuspensions))
+            && self.keyring.admit(bearer(headers), Scope::Suspend).is_ok();
         let KeyHolder { name, token, usage: _, stores, sources, points, binding } = holder;
         let read_store = read_store(&self.keyring, headers, method, stores.as_deref());
-        let called =
-            CallInfo { method, key: Some(name), token, bound: stores, read_store, sources, points, rates, binding };
+        let called = CallInfo {
+            may_copy_suspensions,
+            method,
+            key: Some(name),
+            token,
+            bound: stores,
+            read_store,
+            sources,
+            points,
+            rates,
+            binding,
+        };
         Ok(Admission { called, permit: admitted })
     }
 

@@ -33,6 +33,8 @@ pub(crate) struct CallInfo {
     pub(crate) rates: Option<Arc<StoreRates>>,
     /// The types and calls that this key is limited to.
     pub(crate) binding: KeyBinding,
+    /// Whether the call can carry suspensions between a primary and its copy, and the key has the scope for them.
+    pub(crate) may_copy_suspensions: bool,
 }
 
 impl CallInfo {
@@ -54,6 +56,7 @@ impl CallInfo {
             points: Arc::default(),
             rates: None,
             binding: KeyBinding::unlimited(),
+            may_copy_suspensions: false,
         }
     }
 }

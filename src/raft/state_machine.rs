@@ -415,6 +415,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         // Each row with the relationships that it gave before, and those that it gives now.
         CommandBody::Ingest(ingest) => Some(2 * ingest.changes.len()),
         CommandBody::Modelled(change) => Some(change.tuples()),
+        CommandBody::ChangeCopy(copy) => copy.change.tuples(),
         CommandBody::Authored(authored) => named_tuples(&authored.change),
         CommandBody::UndoTuples(undo) => Some(2 * undo.write.updates.len()),
         CommandBody::MoveTuples(step) => Some(2 * step.write.updates.len()),

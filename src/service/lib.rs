@@ -106,7 +106,8 @@ pub use sources::{
     SweepAnswer, SweepRequest, WaitForSource,
 };
 pub use stores::{
-    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords, StoreService,
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords,
+    StoreService, check_max_silence,
 };
 pub use stream_sender::StreamReceiver;
 pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};

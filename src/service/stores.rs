@@ -1,6 +1,8 @@
 //! Lists, finds, creates and deletes stores. A *store* is one schema with its relationships: a namespace for a tenant
 //! or an application. An *incomplete* store is still being filled by a restore, and decides nothing until then.
 
+mod copy_steps;
+mod copy_stream;
 mod moving;
 mod read_only;
 mod records;
@@ -9,6 +11,8 @@ mod restore;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use copy_steps::check_max_silence;
+pub(crate) use copy_steps::refusal_error as copy_refusal_error;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};

@@ -103,6 +103,8 @@ impl FeatureLevel {
     pub const COPIED_SCHEMA_VERSIONS: Self = Self(16);
     /// A restored or recovered cluster is closed to queries until an operator opens it.
     pub const CLOSED_CLUSTERS: Self = Self(17);
+    /// A read-only store keeps the position of its primary, and can have a maximum silence.
+    pub const COPY_POSITIONS: Self = Self(17);
     /// A connector chooses the maximum silence of its source, and can report during a reconcile that the source is current.
     pub const CHOSEN_SILENCES: Self = Self(17);
     /// The state has API keys, and the names of deleted stores.

@@ -18,11 +18,11 @@ mod testing;
 mod trail;
 
 pub use apply::{
-    BackupRecord, BackupTable, ClusterKeys, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, FormerStore,
-    HolderRecord, HolderTable, InitialAccess, IntentSearch, KeySelection, KeySummary, MigrationTarget, PointRecord,
-    PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState,
-    StoreStatus, UndoIntent, is_row_data, last_noted, log_time, long_paused_stores, read_backups, read_full_backups,
-    recall, stored_revision, timed_since,
+    BackupRecord, BackupTable, ClusterKeys, ClusterSettings, CopyPhase, CopyRecord, DeletedCopy, DeletedStore,
+    FloorTable, Following, FormerStore, FrozenPosition, HolderRecord, HolderTable, InitialAccess, IntentSearch,
+    KeySelection, KeySummary, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow,
+    ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted,
+    log_time, long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};
@@ -30,6 +30,9 @@ pub use commands::cluster_keys::{ChangeKeys, KeyChange, KeyRefusal};
 pub use commands::command::{
     ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
     Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, WriteSchema, WriteTuples,
+};
+pub use commands::copies::{
+    ChangeCopy, CopiedRollout, CopyChange, CopyContent, CopyRefusal, CopyStep, PrimaryPosition,
 };
 pub use commands::enforcement_points::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
 pub use commands::history::{AuthoredChange, GuardedUndo, UndoTuples};

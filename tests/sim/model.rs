@@ -322,6 +322,7 @@ impl State {
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
             | CommandBody::OpenCluster
+            | CommandBody::ChangeCopy(_)
             | CommandBody::ChangeKeys(_)
             | CommandBody::DeleteObject(_)
             | CommandBody::SetTuples(_)

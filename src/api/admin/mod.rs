@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod connector;
 mod consistency;
+mod copies;
 mod edge;
 mod filter;
 mod history;

@@ -5,13 +5,14 @@ use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
 use quorate_runtime::request_attributes::note_request;
 use quorate_service::{
-    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState, StoreStatus,
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StalenessBound, StoreList, StoreState,
+    StoreStatus, check_max_silence,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
 use tonic::{Request, Response, Status};
 
-use super::Handlers;
+use super::{Handlers, copies};
 use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
 use crate::call_info::CallInfo;
 use crate::headers::{awaits, idempotency_key};
@@ -41,6 +42,7 @@ impl Handlers {
             relationships: size.relationships(),
             relationship_limit: size.limit,
             origin_id,
+            copy: self.services.stores.copy_status(store.id)?,
             only_writer: self.services.stores.only_writer(store.id)?,
             ..from_store(store)
         })
@@ -48,6 +50,29 @@ impl Handlers {
 }
 
 impl StoreService for Handlers {
+    type WatchStoreStream = copies::StoreChanges;
+
+    async fn watch_store(
+        &self,
+        request: Request<wire::WatchStoreRequest>,
+    ) -> Result<Response<Self::WatchStoreStream>, Status> {
+        copies::watch_store(&self.services, request).await
+    }
+
+    async fn write_copy(
+        &self,
+        request: Request<wire::WriteCopyRequest>,
+    ) -> Result<Response<wire::WriteCopyResponse>, Status> {
+        copies::write_copy(&self.services, request).await
+    }
+
+    async fn report_copy(
+        &self,
+        request: Request<wire::ReportCopyRequest>,
+    ) -> Result<Response<wire::ReportCopyResponse>, Status> {
+        copies::report_copy(&self.services, request).await
+    }
+
     async fn get_store(
         &self,
         request: Request<wire::GetStoreRequest>,
@@ -173,7 +198,10 @@ impl StoreService for Handlers {
     ) -> Result<Response<wire::SetStoreReadOnlyResponse>, Status> {
         let call = cluster_call(&self.services, &request);
         let own_key = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.key.clone();
-        let wire::SetStoreReadOnlyRequest { store, read_only, writer } = request.into_inner();
+        let wire::SetStoreReadOnlyRequest { store, read_only, writer, max_silence_ms, lose_uncopied_bans } =
+            request.into_inner();
+        let max_silence_ms =
+            max_silence_ms.filter(|_| read_only).map(check_max_silence).transpose().map_err(to_status)?;
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         if writer.len() > WRITER_BYTES || writer.contains(char::is_control) || !(read_only || writer.is_empty()) {
             let message = format!(
@@ -184,10 +212,22 @@ impl StoreService for Handlers {
         let writer = if writer.is_empty() { own_key.as_deref().unwrap_or_default().to_owned() } else { writer };
         let only_writer = read_only.then_some(writer);
         note_request(|| AdminRequest::StoreReadOnly { store: called.to_string(), only_writer: only_writer.clone() });
-        let store =
-            self.services.stores.set_only_writer(call, &called, only_writer.clone()).await.map_err(to_status)?;
-        // This node may not have applied the change yet.
-        let store = wire::Store { only_writer, ..self.with_size(store).map_err(to_status)? };
+        let stores = &self.services.stores;
+        let store = if lose_uncopied_bans && !read_only {
+            stores.promote_anyway(call, &called).await
+        } else {
+            stores.set_only_writer(call, &called, only_writer.clone()).await
+        };
+        let store = store.map_err(to_status)?;
+        let has_limit = match max_silence_ms {
+            Some(limit) => stores.set_max_silence(call, store.id, limit).await.map_err(to_status)?,
+            None => false,
+        };
+        // This node may not have applied the changes yet.
+        let mut store = wire::Store { only_writer, ..self.with_size(store).map_err(to_status)? };
+        if has_limit {
+            store.copy.get_or_insert_default().max_silence_ms = max_silence_ms;
+        }
         Ok(Response::new(wire::SetStoreReadOnlyResponse { store: Some(store) }))
     }
 

@@ -10,9 +10,9 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Compiles, Contextual, DecidesNothing, Evaluates, Idempotency,
-    Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past, ReadOnly, Repeatable,
-    Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Compiles, Contextual, CopiesSuspensions, DecidesNothing,
+    Evaluates, Idempotency, Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past,
+    ReadOnly, Repeatable, Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -88,6 +88,8 @@ pub(crate) enum Property {
     AlsoReads,
     /// The call writes relationships and schemas, so the key needs the scopes `write` and `schema` too.
     AlsoWrites,
+    /// The call carries suspensions too, if the key has the scope `suspend`.
+    CopiesSuspensions,
     /// The call tells what `quorate-await` tells about a write, so any key that can await a write may make it.
     AnyWriter,
     /// The call is about settings or history, so it may read a sealed store.
@@ -252,6 +254,10 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("SetStoreState", Admin, Cluster, AllTypes, &[Await]),
         ("ExportStore", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
         ("ImportStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
+        ("WatchStore", Read, Store, AllTypes, &[Kind(Watch), Unsampled, CopiesSuspensions]),
+        ("WriteCopy", Schema, Store, AllTypes, &[AlsoWrites, CopiesSuspensions]),
+        // A sign of life, several times a second: it changes nothing that an auditor asks about.
+        ("ReportCopy", Schema, Store, AllTypes, &[AlsoWrites, ReadOnly]),
     ]),
     ("quorate.v1.BackupService", &[
         ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),

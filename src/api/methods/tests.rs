@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::*;
 
 const OPENFGA: &str = "openfga.v1.OpenFGAService";
-const READ_ONLY: [&str; 10] = [
+const READ_ONLY: [&str; 11] = [
+    "ReportCopy",
     "ExportStore",
     "Report",
     "ReadLog",
@@ -56,7 +57,10 @@ fn a_closed_cluster_serves_no_read_but_those_of_schemas_and_settings() {
          ReadAuthorizationModels ReadSchema ReadSchemaVersion ReflectSchema Status ValidateFiles WaitEnforced WaitForSource"
     );
     assert_eq!(names(|method| method.decides() && !method.is_query()), "");
-    assert_eq!(names(|method| method.is_query() && method.feeds_copy()), "DigestScope Follow ReadChanges Watch");
+    assert_eq!(
+        names(|method| method.is_query() && method.feeds_copy()),
+        "DigestScope Follow ReadChanges Watch WatchStore"
+    );
 }
 
 /// A new call must get a row in the table.
@@ -80,7 +84,7 @@ fn every_served_call_has_one_row_in_the_table() {
     let apart = |kind| all.iter().filter(|method| method.kind == kind).count();
     assert_eq!(
         [CallKind::Watch, CallKind::Follow, CallKind::Import, CallKind::Reports, CallKind::Evaluated].map(apart),
-        [1, 1, 2, 1, 11]
+        [2, 1, 2, 1, 11]
     );
     assert!(all.iter().filter(|method| method.is_administration()).count() >= 8);
     // A key that is bound to a store cannot make calls about others.
@@ -153,7 +157,7 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
         assert!(writes, "{of}/{name}");
     }
     for (of, name) in calls(Scope::Schema) {
-        let changes = ["Schema", "Counter", "Shadow", "Rollout", "AuthorizationModel", "Assertions", "Source"]
+        let changes = ["Schema", "Counter", "Shadow", "Rollout", "AuthorizationModel", "Assertions", "Source", "Copy"]
             .iter()
             .any(|end| name.ends_with(end));
         assert!(changes || READ_ONLY.contains(&name), "{of}/{name}");

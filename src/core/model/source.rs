@@ -35,6 +35,25 @@ pub struct SilenceLimit {
 }
 
 impl SilenceLimit {
+    /// The source that stands for whatever a read-only store is a copy of.
+    const OF_COPY: &str = "primary-store";
+
+    /// The limit of a read-only store. It names no relation, since it holds for all.
+    pub fn of_copy(max_silence_ms: u64, counted_from: TimestampMs) -> Self {
+        let source = SourceName::new(Self::OF_COPY).expect("letters and a hyphen");
+        Self { source, relations: Vec::new(), max_silence_ms, counted_from, resumed_at: Revision::ZERO }
+    }
+
+    /// Whether this is the limit of a read-only store, as its nodes have it.
+    pub fn is_of_copy(&self) -> bool {
+        self.relations.is_empty() && self.names_primary()
+    }
+
+    /// The same, also for an enforcement point, which is sent the relations that it follows.
+    pub fn names_primary(&self) -> bool {
+        self.source.as_str() == Self::OF_COPY
+    }
+
     /// When queries begin to fail, unless the connector reports again.
     pub fn deadline(&self) -> TimestampMs {
         TimestampMs(self.counted_from.0.saturating_add(self.max_silence_ms))

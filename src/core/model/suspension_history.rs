@@ -47,9 +47,25 @@ pub struct SuspensionTerms {
 }
 
 impl SuspensionTerms {
+    /// No API key has this name, since it has a space.
+    const PRIMARY_KEY: &str = "the primary";
+
+    /// The terms of a suspension that a read-only copy has from its primary.
+    pub fn of_primary(origin: Option<SourceName>, reason: String, until: Option<TimestampMs>) -> Self {
+        Self { origin, key: Self::PRIMARY_KEY.to_owned(), reason, until }
+    }
+
+    /// Whether only the primary can end the suspension. The copy may lack a revocation that came before its end, so neither a
+    /// call nor the clock does.
+    pub fn is_of_primary(&self) -> bool {
+        self.key == Self::PRIMARY_KEY
+    }
+
     /// Whether `new` would replace these terms, and end the suspension earlier.
     pub fn outlasts(&self, new: &Self) -> bool {
-        self.origin == new.origin && new.until.is_some_and(|end| self.until.is_none_or(|own| own > end))
+        !self.is_of_primary()
+            && self.origin == new.origin
+            && new.until.is_some_and(|end| self.until.is_none_or(|own| own > end))
     }
 }
 
@@ -129,7 +145,7 @@ impl SuspensionHistory {
             self.ended.insert_mut((*to, *from, subject.clone()), Arc::clone(&suspension));
         } else {
             (of_scope.in_force, self.in_force) = (of_scope.in_force + 1, self.in_force + 1);
-            if let Some(until) = terms.until {
+            if let Some(until) = terms.until.filter(|_| !terms.is_of_primary()) {
                 self.timed.insert_mut((until, *from, subject.clone()), Arc::clone(&suspension));
             }
         }
@@ -216,6 +232,14 @@ impl SuspensionHistory {
         let mut in_force: Vec<_> = all.into_iter().flatten().filter(|it| it.to.is_none()).cloned().collect();
         in_force.sort_by_key(|suspension| suspension.from);
         in_force
+    }
+
+    /// The suspensions of exactly this spelling of `subject` that hold in `store` in the state `at`, oldest first.
+    pub fn holding(&self, store: StoreId, subject: &ObjectRef, at: Revision) -> Vec<Arc<Suspension>> {
+        let all = self.covering(store).filter_map(|of_scope| of_scope.by_subject.get(subject)).flatten();
+        let mut holding: Vec<_> = all.filter(|suspension| suspension.holds_at(at)).cloned().collect();
+        holding.sort_by_key(|suspension| suspension.from);
+        holding
     }
 
     fn covering(&self, store: StoreId) -> impl Iterator<Item = &ScopeSuspensions> {

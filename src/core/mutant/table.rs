@@ -332,6 +332,16 @@ mutants! {
         ReadOnlyDeletesObjects,
         /// A promoted store still takes the writes of its migration.
         PromotedTakesMigration,
+        /// A copy's migration writes a new schema before the older changes that it has already read.
+        CopyTakesSchemaEarly,
+        /// A copy's migration leaves suspensions out.
+        CopyWithoutSuspensions,
+        /// A copy's migration writes the parts of a large transaction in the order in which they came.
+        CopySplitsInAnyOrder,
+        /// A copy takes a step that does not continue from its position.
+        CopyIgnoresPosition,
+        /// A copy that is being filled can be promoted.
+        IncompleteCopyIsPromoted,
         /// A store that is restored lacks the suspensions and floors of today.
         RestoredStoreForgetsToday,
         /// A deleted store that is restored lacks the suspensions that it had last.

@@ -52,7 +52,17 @@ impl SilentSources {
             read.retain(|(of, _)| of == object_type);
         }
         let is_read = |owned: &TypeRelation| read.contains(&(owned.object_type.clone(), owned.relation.clone()));
-        let Some(limit) = self.0.iter().find(|limit| limit.relations.iter().any(is_read)) else { return Ok(()) };
+        let Some(limit) = self.0.iter().find(|limit| limit.is_of_copy() || limit.relations.iter().any(is_read)) else {
+            return Ok(());
+        };
+        if limit.names_primary() {
+            let message = format!(
+                "the store is a read-only copy that has exceeded its maximum silence of {:?}: revocations may be missing; ask \
+                 its primary, or start its migration; see `quorate store show`",
+                Duration::from_millis(limit.max_silence_ms)
+            );
+            return Err(Error::new(ErrorCode::Unavailable, message).with("source", &limit.source));
+        }
         if limit.is_gate() {
             let message = format!(
                 "{object_type}#{permission} depends on a large job, of whose restrictions this state has only a part; ask \

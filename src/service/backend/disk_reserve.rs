@@ -11,8 +11,8 @@ use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleUpdate,
 use quorate_core::mutant::Mutant;
 use quorate_raft::DiskShortage;
 use quorate_state_machine::{
-    Applied, CommandBody, GuardedUndo, MovedState, OpenfgaChange, PrescannedChange, ReleaseChange, StoreAlteration,
-    StoreSize, SuspensionChange, TupleChange,
+    Applied, ChangeCopy, CommandBody, CopyChange, CopyContent, GuardedUndo, MovedState, OpenfgaChange,
+    PrescannedChange, ReleaseChange, StoreAlteration, StoreSize, SuspensionChange, TupleChange,
 };
 
 use super::{Backend, ReadContext};
@@ -117,6 +117,10 @@ fn adds_data(body: &CommandBody) -> bool {
         }
         CommandBody::Modelled(_) | CommandBody::WriteSchema(_) | CommandBody::Ingest(_) => true,
         CommandBody::ChangeReleases(releases) => !matches!(releases.change, ReleaseChange::Retire { .. }),
+        CommandBody::ChangeCopy(ChangeCopy { change: CopyChange::Step(step), .. }) => {
+            let adds = |update: &TupleUpdate| update.kind != UpdateKind::Delete;
+            matches!(&step.content, CopyContent::Tuples { updates, .. } if updates.iter().any(adds))
+        }
         CommandBody::ChangeCounter(counter) => counter.filter.is_some(),
         CommandBody::ChangeSuspensions(suspensions) | CommandBody::KeyedSuspensions { change: suspensions, .. } => {
             matches!(suspensions.change, SuspensionChange::Suspend(_) | SuspensionChange::Extend(_))

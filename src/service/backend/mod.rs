@@ -207,6 +207,7 @@ fn read_only_error(applied: &Applied) -> Option<Error> {
                 .to_owned(),
         ),
         quorate_state_machine::Refusal::MoveSuperseded => ("read_only", "a later run of the move has taken over".to_owned()),
+        quorate_state_machine::Refusal::Copy(refusal) => return Some(crate::stores::copy_refusal_error(*refusal)),
         quorate_state_machine::Refusal::StoreNotOpen(state) => return Some(store_state::not_open(*state)),
         _ => return None,
     };

@@ -47,7 +47,7 @@ pub(super) fn not_open(state: StoreState) -> Error {
             "the store has moved, and this copy is sealed; send the request to the store's new cluster"
         }
         StoreState::Receiving => {
-            "this copy of the store is incomplete; send the request to the cluster that it moves from"
+            "this copy of the store is incomplete; send the request to the cluster that it is copied from"
         }
         StoreState::Open | StoreState::Paused => "writes are paused until `quorate store move` ends; try again",
     };

@@ -403,8 +403,14 @@ impl PointFeed {
     fn followed_silences(&self) -> Option<FollowedSilences> {
         let is_held = |owned: &TypeRelation| self.held.contains(&(owned.object_type.clone(), owned.relation.clone()));
         let all = self.views.silence_limits(self.call.store)?;
+        // A point knows only limits that name relations.
+        let with_relations = |limit: &SilenceLimit| {
+            let held = self.held.iter().cloned().map(|(object_type, relation)| TypeRelation { object_type, relation });
+            let relations = if limit.is_of_copy() { held.collect() } else { limit.relations.clone() };
+            SilenceLimit { relations, ..limit.clone() }
+        };
         let limits: Vec<SilenceLimit> =
-            all.iter().filter(|limit| limit.relations.iter().any(is_held)).cloned().collect();
+            all.iter().map(with_relations).filter(|limit| limit.relations.iter().any(is_held)).collect();
         let substituted_types = self.schemas.types().filter(|_| !limits.is_empty()).cloned().collect();
         Some(FollowedSilences { limits, substituted_types })
     }

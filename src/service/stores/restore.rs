@@ -171,7 +171,7 @@ fn command(state: &ReadContext, language: Language, encoded: &[u8]) -> Result<Co
         }
         (StoreRecords::Relationships(page), _) => {
             let (tuples, times): (Vec<Tuple>, _) = page.into_iter().unzip();
-            check_page(&tuples)?;
+            check_page(tuples.iter())?;
             // An attempt that arrives late must not bring back what was deleted in the complete store.
             let digest = blake3::hash(encoded);
             let key = IdempotencyKey::new(&format!("restore-{}", digest.to_hex()))?;
@@ -203,8 +203,8 @@ fn command(state: &ReadContext, language: Language, encoded: &[u8]) -> Result<Co
 }
 
 /// Refuses relationships that one log entry cannot carry, or that a node cannot store.
-fn check_page(tuples: &[Tuple]) -> Result<(), Error> {
-    let bytes: usize = tuples.iter().map(Tuple::text_bytes).sum();
+pub(super) fn check_page<'t>(tuples: impl ExactSizeIterator<Item = &'t Tuple> + Clone) -> Result<(), Error> {
+    let bytes: usize = tuples.clone().map(Tuple::text_bytes).sum();
     if tuples.len() > limits::IMPORT_ENTRY_TUPLES || bytes > limits::IMPORT_ENTRY_BYTES {
         return Err(invalid(format_args!("{} relationships of {bytes} bytes are too many for one call", tuples.len())));
     }

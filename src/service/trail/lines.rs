@@ -206,6 +206,7 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         }
         CommandBody::ChangeKeys(keys) => (Cluster, describe_keys(&keys.change)),
         CommandBody::OpenCluster => (Cluster, json!({ "action": "open" })),
+        CommandBody::ChangeCopy(copy) => (Store, describe_copy(&copy.change)?),
         CommandBody::RepairTime(repair) => {
             (Cluster, json!({ "action": "repair_time", "from": time_text(repair.from), "to": time_text(repair.to) }))
         }
@@ -253,6 +254,25 @@ fn describe_keys(change: &KeyChange) -> Value {
         }),
         KeyChange::Remove { name } => json!({ "action": "remove_key", "name": name }),
     }
+}
+
+fn describe_copy(change: &quorate_state_machine::CopyChange) -> Option<Value> {
+    use quorate_state_machine::{CopyChange, CopyContent};
+    Some(match change {
+        CopyChange::SetMaxSilence { max_silence_ms } | CopyChange::OfferMaxSilence { max_silence_ms } => {
+            json!({ "action": "max_silence", "max_silence_ms": max_silence_ms })
+        }
+        CopyChange::Begin { position, .. } => {
+            json!({ "action": "begin_copy", "primary": text(&position.lineage), "index": position.index.index() })
+        }
+        CopyChange::Forget => json!({ "action": "forget_primary" }),
+        CopyChange::PromoteAnyway => json!({ "action": "promote", "incomplete": true }),
+        CopyChange::Step(step) if step.content == CopyContent::Rollout(None) => {
+            json!({ "action": "end_copied_rollout" })
+        }
+        CopyChange::Step(step) => json!({ "action": "complete_copy", "index": step.to.index.index() }),
+        CopyChange::Current { .. } => return None,
+    })
 }
 
 fn describe_release(change: &ReleaseChange) -> Option<Value> {

@@ -6,7 +6,7 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError};
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
 use super::{
-    backups, closure, cluster_keys, cluster_settings, counters, enforcement_points, floors, history, openfga,
+    backups, closure, cluster_keys, cluster_settings, copies, counters, enforcement_points, floors, history, openfga,
     read_leases, relations, schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
 };
 use crate::{CommandBody, Outcome};
@@ -75,9 +75,8 @@ pub(super) fn execute<S: StateStore>(
             read_leases::change(batch, &mut state.holders, &state.settings, context, change)
         }
         CommandBody::ChangeBackups(change) => backups::change(batch, context, change),
-        CommandBody::AlterStore(alter) => {
-            stores::alter(store, batch, (&mut state.applied, &mut state.sources), context, alter)
-        }
+        CommandBody::AlterStore(alter) => copies::alter_store(store, batch, state, context, alter),
+        CommandBody::ChangeCopy(change) => copies::change(store, batch, state, context, change),
         CommandBody::Modelled(change) => openfga::change(store, batch, context, change),
         CommandBody::Authored(authored) => execute(store, batch, state, context, &authored.change),
         CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),

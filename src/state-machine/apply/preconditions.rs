@@ -68,9 +68,14 @@ pub(super) fn schema<B: StateBatch>(
     store: StoreId,
     expected: Option<Revision>,
 ) -> Result<Option<Refusal>, StoreError> {
-    let stricter_since = batch.releases(store)?.map(|releases| releases.stricter_since);
-    let current = batch.schema_revision(store)?.map(|schema| schema.max(stricter_since.unwrap_or_default()));
+    let current = schema_in_force(batch, store)?;
     Ok((current != expected).then_some(Refusal::SchemaChanged { current }))
+}
+
+/// The revision by which commands name the versions of the schema that validate a relationship.
+pub(super) fn schema_in_force<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Option<Revision>, StoreError> {
+    let stricter_since = batch.releases(store)?.map(|releases| releases.stricter_since);
+    Ok(batch.schema_revision(store)?.map(|schema| schema.max(stricter_since.unwrap_or_default())))
 }
 
 /// Refuses when a CREATE meets an existing tuple.

@@ -11,9 +11,10 @@ use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::command_context::CommandContext;
+use super::copies;
 use super::store_states::{self, StoreState, StoreStatus};
 use crate::commands::descriptor::Exemption;
-use crate::{FeatureLevel, Outcome, Refusal, codec};
+use crate::{CopyRefusal, FeatureLevel, Outcome, Refusal, codec};
 
 const KEY: u8 = b'M';
 
@@ -44,6 +45,15 @@ pub(super) fn make_read_only<B: StateBatch>(batch: &mut B, store: StoreId, write
     batch.put_value(store, &[KEY], Some(&codec::encode(&target)))
 }
 
+pub(super) fn is_read_only<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<bool, StoreError> {
+    Ok(MigrationTarget::decode(batch.cached_value(store, KEY)?)?.is_some_and(|target| !target.is_promoted))
+}
+
+/// The name of the key of the store's last migration; empty if there was none.
+pub(super) fn writer<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<String, StoreError> {
+    Ok(MigrationTarget::decode(batch.cached_value(store, KEY)?)?.map(|target| target.writer).unwrap_or_default())
+}
+
 /// Makes `writer` the key of the store's migration, if a migration fills the store.
 pub(super) fn replace_writer<B: StateBatch>(batch: &mut B, store: StoreId, writer: &str) -> Result<(), StoreError> {
     match MigrationTarget::decode(batch.cached_value(store, KEY)?)? {
@@ -63,7 +73,7 @@ pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Ou
 /// Whether a store that refuses ordinary writes takes a command with this exemption from everybody.
 fn is_exempt(state: StoreState, exemption: Exemption) -> bool {
     match exemption {
-        Exemption::Never => false,
+        Exemption::Never | Exemption::KeepsPosition => false,
         Exemption::Always => true,
         Exemption::WhileOpen => state == StoreState::Open,
         Exemption::WhileSealed => state == StoreState::Sealed,
@@ -98,6 +108,9 @@ pub(super) fn refuse<B: StateBatch>(
     let Some(MigrationTarget { writer, is_promoted }) = target else { return Ok(None) };
     if Mutant::PromotedTakesMigration.is_on() && is_promoted {
         return Ok(None);
+    }
+    if is_migration && exemption == Exemption::Never && copies::has_position(batch, store)? {
+        return Ok(Some(Refusal::Copy(CopyRefusal::HasPosition)));
     }
     Ok(if is_promoted {
         is_migration.then_some(Refusal::StorePromoted)

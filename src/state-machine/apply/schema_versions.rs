@@ -156,7 +156,7 @@ fn enforce<B: StateBatch>(
 }
 
 /// Keeps the text of a version, if there is room for it.
-fn keep<B: StateBatch>(
+pub(super) fn keep<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
     releases: &mut SchemaReleases,

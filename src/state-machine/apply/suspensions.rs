@@ -64,7 +64,7 @@ pub(super) fn change<B: StateBatch>(
     };
     let ending = |subject: &ObjectRef| {
         let mut in_force = history.in_force(*scope, subject);
-        in_force.retain(|suspension| ends(&suspension.terms));
+        in_force.retain(|suspension| !suspension.terms.is_of_primary() && ends(&suspension.terms));
         in_force
     };
     let ending: Vec<Vec<Arc<Suspension>>> = subjects.iter().copied().map(ending).collect();
@@ -129,7 +129,11 @@ pub(super) fn forget<B: StateBatch>(
     gone.iter().try_for_each(|suspension| delete(batch, Arc::make_mut(history), suspension))
 }
 
-fn put<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, new: Suspension) -> Result<(), StoreError> {
+pub(super) fn put<B: StateBatch>(
+    batch: &mut B,
+    history: &mut SuspensionHistory,
+    new: Suspension,
+) -> Result<(), StoreError> {
     batch.put_value(KEY_VALUE_STORE, &key(&new), Some(&codec::encode(&new)))?;
     history.insert(new);
     Ok(())

@@ -450,6 +450,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::OpenCluster
+        | CommandBody::ChangeCopy(_)
         | CommandBody::ChangeKeys(_)
         | CommandBody::AnnounceMemberChange
         | CommandBody::ChangeBackups(_)

@@ -1,7 +1,9 @@
 //! Writes a record for the *trail* (the cluster's change log, for audits) for each change that took effect, in the same
 //! write batch as the change.
 
-use quorate_core::model::{Revision, StoreId, StoreRecord, StoreRef, SuspensionHistory, TimestampMs};
+use std::sync::Arc;
+
+use quorate_core::model::{Revision, StoreId, StoreRecord, StoreRef, SuspensionHistory, SuspensionScope, TimestampMs};
 use quorate_storage::store::{StateBatch, StateStore, StoreError, trail};
 
 use super::cached_state::CachedState;
@@ -11,7 +13,7 @@ use crate::entry::{LogPosition, Members};
 use crate::trail::MemberAnnouncement;
 use crate::{
     Applied, ChangeReleases, ChangeSuspensions, CommandBody, DeleteObject, FeatureLevel, Outcome, ReleaseChange,
-    SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
+    SchemaDigest, SuspensionChange, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
 };
 
 /// The head of a trail that begins with this command. If no command came before it, the trail lacks nothing.
@@ -148,6 +150,15 @@ fn action(
             let update = suspensions.changes(store, before, context.at).pop()?;
             let subjects = update.subjects.into_iter().map(|(subject, _)| subject).collect();
             Some(command(ChangeSuspensions { scope: change.scope, subjects, change: change.change.clone() }))
+        }
+        TrailRule::CopiedSuspensions(store) => {
+            let (before, scope) = (Revision::new(context.at.index().saturating_sub(1)), SuspensionScope::Store(store));
+            let changed = suspensions.changes(store, before, context.at).pop()?.subjects;
+            let mut in_force = changed.iter().flat_map(|(subject, _)| suspensions.in_force(scope, subject));
+            let new = in_force.find(|suspension| suspension.from == context.at).map(|new| Arc::clone(&new.terms));
+            let change = new.map_or(SuspensionChange::Resume { origin: None }, SuspensionChange::Suspend);
+            let subjects = changed.iter().map(|(subject, _)| subject.clone()).collect();
+            Some(command(ChangeSuspensions { scope, subjects, change }))
         }
         TrailRule::CreateStore(create) => Some(command(create.clone())),
         TrailRule::AdmitNode(address) => {

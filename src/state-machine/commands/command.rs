@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::KeptRecord;
 use crate::{
-    AlterStore, AuthoredChange, ChangeBackups, ChangeKeys, ChangePoints, ChangeReadLeases, ChangeReleases,
+    AlterStore, AuthoredChange, ChangeBackups, ChangeCopy, ChangeKeys, ChangePoints, ChangeReadLeases, ChangeReleases,
     ChangeSource, ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, KeyRefusal, MoveTuples,
     OpenfgaChange, PrescannedChange, RepairTime, SetShadow, SetTuples, SourceRefusal, SourceReport, UndoTuples,
 };
@@ -127,6 +127,8 @@ pub enum CommandBody {
     MoveTuples(MoveTuples),
     /// Create or remove a cluster key.
     ChangeKeys(ChangeKeys),
+    /// Change a read-only store as its primary has changed.
+    ChangeCopy(ChangeCopy),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -142,6 +144,7 @@ macro_rules! bodies_from {
 
 bodies_from! {
     AlterStore(AlterStore),
+    ChangeCopy(ChangeCopy),
     ChangeBackups(ChangeBackups),
     ChangeCounter(ChangeCounter),
     ChangeKeys(ChangeKeys),
@@ -473,4 +476,6 @@ pub enum Refusal {
     MoveSuperseded,
     /// A cluster key is in the way, or is missing.
     ClusterKey(KeyRefusal),
+    /// A copy refuses it.
+    Copy(crate::CopyRefusal),
 }

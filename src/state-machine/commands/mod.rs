@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 pub(crate) mod cluster_keys;
 pub(crate) mod command;
+pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod enforcement_points;
 pub(crate) mod history;

@@ -13681,7 +13681,7 @@ pub mod schema_shadow_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Store {
     /// A ULID, which is never reused.
     #[prost(string, tag = "1")]
@@ -13722,10 +13722,13 @@ pub struct Store {
     /// The store on the other side of a move, as `LINEAGE-ID`.
     #[prost(string, tag = "12")]
     pub move_peer: ::prost::alloc::string::String,
+    /// What a read-only store knows of its primary. Absent below feature level 17.
+    #[prost(message, optional, tag = "20")]
+    pub copy: ::core::option::Option<CopyStatus>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStoreRequest {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetStoreResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
@@ -13766,7 +13769,7 @@ pub struct CreateStoreRequest {
     #[prost(bool, tag = "5")]
     pub reuse_name: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateStoreResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
@@ -13780,7 +13783,7 @@ pub struct DeleteStoreRequest {
     #[prost(string, tag = "1")]
     pub store: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteStoreResponse {
     /// The deleted store.
     #[prost(message, optional, tag = "1")]
@@ -13800,7 +13803,7 @@ pub struct FillStoreRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FillStoreResponse {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CompleteStoreRequest {
     /// The id of the store.
     #[prost(string, tag = "1")]
@@ -13852,7 +13855,7 @@ pub struct SetStoreLimitRequest {
     #[prost(uint64, optional, tag = "2")]
     pub relationships: ::core::option::Option<u64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetStoreLimitResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
@@ -13868,8 +13871,15 @@ pub struct SetStoreReadOnlyRequest {
     /// With `read_only`: the name of the migration's API key. Empty for the key of this call.
     #[prost(string, tag = "3")]
     pub writer: ::prost::alloc::string::String,
+    /// With `read_only`: queries fail once the store has not been current for this long, 5 seconds to 24 hours; 0 for never. If
+    /// absent, the limit stays as it is. Ignored below feature level 17.
+    #[prost(uint64, optional, tag = "4")]
+    pub max_silence_ms: ::core::option::Option<u64>,
+    /// Promotes a copy even if it is incomplete, and so may have a grant without its ban.
+    #[prost(bool, tag = "5")]
+    pub lose_uncopied_bans: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetStoreReadOnlyResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
@@ -13888,7 +13898,7 @@ pub struct SetStoreStateRequest {
     #[prost(uint64, tag = "4")]
     pub expected_version: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetStoreStateResponse {
     #[prost(message, optional, tag = "1")]
     pub store: ::core::option::Option<Store>,
@@ -13973,6 +13983,292 @@ pub struct ImportStoreResponse {
     #[prost(bool, tag = "1")]
     pub is_partial: bool,
 }
+/// A state of a primary.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyPosition {
+    /// Names the cluster, the store and the log index.
+    #[prost(string, tag = "1")]
+    pub zookie: ::prost::alloc::string::String,
+    /// The hash of the primary's log up to that index; 0 if it is not known.
+    #[prost(fixed64, tag = "2")]
+    pub history_hash: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyStatus {
+    /// Absent if the store follows no Quorate cluster.
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<CopyPosition>,
+    #[prost(enumeration = "CopyPhase", tag = "2")]
+    pub phase: i32,
+    /// An index of this cluster whose state has everything up to the position.
+    #[prost(uint64, tag = "3")]
+    pub local_index: u64,
+    /// As in BeginCopy.
+    #[prost(fixed64, tag = "4")]
+    pub copy_id: u64,
+    /// As in the last CopyStep.
+    #[prost(fixed64, tag = "5")]
+    pub run: u64,
+    /// The maximum silence; 0 for none. Absent if nobody has chosen.
+    #[prost(uint64, optional, tag = "6")]
+    pub max_silence_ms: ::core::option::Option<u64>,
+    /// How long ago the store was last known to have all changes of its source. Absent if never.
+    #[prost(uint64, optional, tag = "7")]
+    pub age_ms: ::core::option::Option<u64>,
+    /// The positions at the last 16 promotions, the newest at the end.
+    #[prost(message, repeated, tag = "8")]
+    pub promotions: ::prost::alloc::vec::Vec<FrozenPosition>,
+    /// The index of the last promotion, with or without a position; 0 if there was none.
+    #[prost(uint64, tag = "9")]
+    pub promoted_at: u64,
+}
+/// The position that a copy had when it was promoted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FrozenPosition {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<CopyPosition>,
+    /// As in CopyStatus.
+    #[prost(uint64, tag = "2")]
+    pub local_index: u64,
+    /// The index of the promotion.
+    #[prost(uint64, tag = "3")]
+    pub promoted_at: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchStoreRequest {
+    /// The stream begins after this state; if absent, after the latest one.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<CopyPosition>,
+    /// Whether the stream first has the schema, the rollout and all suspensions of that state.
+    #[prost(bool, tag = "2")]
+    pub with_state: bool,
+    /// For a key without the scope `suspend`: leaves suspensions out. Otherwise the stream fails before the first one.
+    #[prost(bool, tag = "3")]
+    pub skip_suspensions: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchStoreResponse {
+    /// The state after the log entry that the message belongs to.
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<CopyPosition>,
+    /// False if everything up to `position` was sent.
+    #[prost(bool, tag = "2")]
+    pub has_more: bool,
+    /// The relations, as `TYPE#RELATION`, on which no answer from that state may depend, since it has only a part of a job.
+    #[prost(string, repeated, tag = "3")]
+    pub gate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(oneof = "watch_store_response::Change", tags = "4, 5, 6, 7, 8")]
+    pub change: ::core::option::Option<watch_store_response::Change>,
+}
+/// Nested message and enum types in `WatchStoreResponse`.
+pub mod watch_store_response {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "4")]
+        Relationships(super::CopiedRelationships),
+        #[prost(message, tag = "5")]
+        Schema(super::CopiedSchema),
+        #[prost(message, tag = "6")]
+        Suspensions(super::CopiedSuspensions),
+        /// The floors have changed, perhaps after `position`: read them with GetFloors.
+        #[prost(uint64, tag = "7")]
+        FloorsVersion(u64),
+        /// Comes at least twice a second.
+        #[prost(message, tag = "8")]
+        Progress(super::CopyProgress),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedRelationships {
+    /// Touches and deletions.
+    #[prost(message, repeated, tag = "1")]
+    pub updates: ::prost::alloc::vec::Vec<
+        super::super::authzed::api::v1::RelationshipUpdate,
+    >,
+    /// The metadata of the transaction, as JSON; empty for none.
+    #[prost(string, tag = "2")]
+    pub metadata_json: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedSchema {
+    /// The active schema; empty if there is none.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    /// Absent if there is none.
+    #[prost(message, optional, tag = "2")]
+    pub rollout: ::core::option::Option<CopiedRollout>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedRollout {
+    /// The index in the id of the version.
+    #[prost(uint64, tag = "1")]
+    pub written_at: u64,
+    /// The text of the version.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(enumeration = "RolloutBy", tag = "3")]
+    pub by: i32,
+    /// The share of checks, in hundredths of a percent.
+    #[prost(uint32, tag = "4")]
+    pub share: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedSuspensions {
+    #[prost(message, repeated, tag = "1")]
+    pub subjects: ::prost::alloc::vec::Vec<CopiedSubject>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedSubject {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<super::super::authzed::api::v1::ObjectReference>,
+    /// All of the subject's suspensions that hold in the store; none if the subject was resumed.
+    #[prost(message, repeated, tag = "2")]
+    pub suspensions: ::prost::alloc::vec::Vec<CopiedSuspension>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedSuspension {
+    /// Empty for an operator.
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    /// The primary leaves it empty for a suspension in all stores.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub until: ::core::option::Option<::prost_types::Timestamp>,
+    /// Whether the suspension holds in all stores of the primary's cluster.
+    #[prost(bool, tag = "4")]
+    pub all_stores: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyProgress {
+    /// Whether the store has itself exceeded a maximum silence, so that its copy is not current either.
+    #[prost(bool, tag = "1")]
+    pub is_silent: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WriteCopyRequest {
+    #[prost(oneof = "write_copy_request::Action", tags = "1, 2, 3, 4, 5")]
+    pub action: ::core::option::Option<write_copy_request::Action>,
+}
+/// Nested message and enum types in `WriteCopyRequest`.
+pub mod write_copy_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Action {
+        #[prost(message, tag = "1")]
+        Begin(super::BeginCopy),
+        #[prost(message, tag = "2")]
+        Step(super::CopyStep),
+        /// Sets the maximum silence, unless the store has one; 0 for none.
+        #[prost(uint64, tag = "3")]
+        MaxSilenceMs(u64),
+        /// For a store without a position: when it had all changes of its source, by this cluster's clock. 0 only reads that clock.
+        #[prost(uint64, tag = "4")]
+        CurrentAtMs(u64),
+        /// Drops the position, before a migration that has none. The value is ignored.
+        #[prost(bool, tag = "5")]
+        Forget(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginCopy {
+    /// A random number, without which no step is accepted from now on.
+    #[prost(fixed64, tag = "1")]
+    pub copy_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub position: ::core::option::Option<CopyPosition>,
+    /// Whether the store has the relationships of that state already. If not, it answers no query until it is complete.
+    #[prost(bool, tag = "3")]
+    pub is_verified: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyStep {
+    /// As in BeginCopy.
+    #[prost(fixed64, tag = "1")]
+    pub copy_id: u64,
+    /// A random number of the migration's process.
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    /// The step is refused unless the store's position has this index.
+    #[prost(uint64, tag = "3")]
+    pub from_index: u64,
+    /// The position after the step. It stays the same for all parts of a change but the last.
+    #[prost(message, optional, tag = "4")]
+    pub to: ::core::option::Option<CopyPosition>,
+    /// As in WatchStoreResponse.
+    #[prost(string, repeated, tag = "5")]
+    pub gate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A time at which the primary had nothing beyond `to`, by this cluster's clock.
+    #[prost(uint64, optional, tag = "6")]
+    pub current_at_ms: ::core::option::Option<u64>,
+    #[prost(oneof = "copy_step::Content", tags = "7, 8, 9, 10, 11, 12, 13")]
+    pub content: ::core::option::Option<copy_step::Content>,
+}
+/// Nested message and enum types in `CopyStep`.
+pub mod copy_step {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Content {
+        #[prost(message, tag = "7")]
+        Clear(super::ClearCopy),
+        /// At most 20,000.
+        #[prost(message, tag = "8")]
+        Relationships(super::CopiedRelationships),
+        /// The text of the active schema.
+        #[prost(string, tag = "9")]
+        Schema(::prost::alloc::string::String),
+        #[prost(message, tag = "10")]
+        Rollout(super::CopiedRollout),
+        /// The value is ignored.
+        #[prost(bool, tag = "11")]
+        EndRollout(bool),
+        #[prost(message, tag = "12")]
+        Suspensions(super::CopiedSuspensions),
+        /// The store equals the primary. Local suspensions whose reasons end with this text are ended, unless it is empty.
+        #[prost(string, tag = "13")]
+        Complete(::prost::alloc::string::String),
+    }
+}
+/// Deletes some of the relationships that a store had before it was filled.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClearCopy {
+    /// `cleared_through` of the step before.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<super::super::authzed::api::v1::Relationship>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WriteCopyResponse {
+    /// The first state with the step.
+    #[prost(string, tag = "1")]
+    pub zookie: ::prost::alloc::string::String,
+    /// This cluster's clock.
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// For `clear`: the number of deleted relationships.
+    #[prost(uint64, tag = "3")]
+    pub deleted: u64,
+    /// For `clear`: where the next step continues; absent at the end.
+    #[prost(message, optional, tag = "4")]
+    pub cleared_through: ::core::option::Option<
+        super::super::authzed::api::v1::Relationship,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportCopyRequest {
+    /// A step without content.
+    #[prost(message, optional, tag = "1")]
+    pub step: ::core::option::Option<CopyStep>,
+    /// Without `step`: as in WriteCopyRequest.
+    #[prost(uint64, tag = "2")]
+    pub current_at_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportCopyResponse {
+    /// The first state with the report.
+    #[prost(string, tag = "1")]
+    pub zookie: ::prost::alloc::string::String,
+    /// This cluster's clock.
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+}
 /// The calls that a store serves. Other calls fail with UNAVAILABLE, and the detail `store_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -14008,6 +14304,47 @@ impl StoreState {
             "STORE_STATE_RECEIVING" => Some(Self::Receiving),
             "STORE_STATE_PAUSED" => Some(Self::Paused),
             "STORE_STATE_SEALED" => Some(Self::Sealed),
+            _ => None,
+        }
+    }
+}
+/// How far a copy has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CopyPhase {
+    /// The store has no position.
+    Unspecified = 0,
+    /// The store answers no query, and loses its former relationships.
+    Clearing = 1,
+    /// The store answers no query, and gets the primary's relationships.
+    Filling = 2,
+    /// The store was filled without a position, and is getting one.
+    Adopting = 3,
+    /// The store equals the primary at its position.
+    Complete = 4,
+}
+impl CopyPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "COPY_PHASE_UNSPECIFIED",
+            Self::Clearing => "COPY_PHASE_CLEARING",
+            Self::Filling => "COPY_PHASE_FILLING",
+            Self::Adopting => "COPY_PHASE_ADOPTING",
+            Self::Complete => "COPY_PHASE_COMPLETE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "COPY_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "COPY_PHASE_CLEARING" => Some(Self::Clearing),
+            "COPY_PHASE_FILLING" => Some(Self::Filling),
+            "COPY_PHASE_ADOPTING" => Some(Self::Adopting),
+            "COPY_PHASE_COMPLETE" => Some(Self::Complete),
             _ => None,
         }
     }
@@ -14383,6 +14720,83 @@ pub mod store_service_client {
                 .insert(GrpcMethod::new("quorate.v1.StoreService", "ImportStore"));
             codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
         }
+        /// Streams a store's relationships, schemas, rollouts and suspensions, in the order of the log, for a copy in another cluster.
+        /// Only `quorate migrate` and `quorate store move` call this. Suspensions need the scope `suspend`.
+        pub async fn watch_store(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchStoreRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchStoreResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.StoreService/WatchStore",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.StoreService", "WatchStore"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Takes a step of the migration that alone may write to a read-only store. Only `quorate migrate` and `quorate store move` call
+        /// this. The call can be repeated. Suspensions need the scope `suspend`.
+        pub async fn write_copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WriteCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WriteCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.StoreService/WriteCopy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.StoreService", "WriteCopy"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
+        /// The same for a step that only advances the position, or says that the copy is current.
+        pub async fn report_copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::MessageCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.StoreService/ReportCopy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.StoreService", "ReportCopy"));
+            codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)
+        }
     }
 }
 /// Generated server implementations.
@@ -14489,6 +14903,35 @@ pub mod store_service_server {
             request: tonic::Request<super::ImportStoreRequest>,
         ) -> impl std::future::Future<Output = std::result::Result<
             tonic::Response<super::ImportStoreResponse>,
+            tonic::Status,
+        >> + Send;
+        /// Server streaming response type for the WatchStore method.
+        type WatchStoreStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchStoreResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a store's relationships, schemas, rollouts and suspensions, in the order of the log, for a copy in another cluster.
+        /// Only `quorate migrate` and `quorate store move` call this. Suspensions need the scope `suspend`.
+        fn watch_store(
+            &self,
+            request: tonic::Request<super::WatchStoreRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<tonic::Response<Self::WatchStoreStream>, tonic::Status>> + Send;
+        /// Takes a step of the migration that alone may write to a read-only store. Only `quorate migrate` and `quorate store move` call
+        /// this. The call can be repeated. Suspensions need the scope `suspend`.
+        fn write_copy(
+            &self,
+            request: tonic::Request<super::WriteCopyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::WriteCopyResponse>,
+            tonic::Status,
+        >> + Send;
+        /// The same for a step that only advances the position, or says that the copy is current.
+        fn report_copy(
+            &self,
+            request: tonic::Request<super::ReportCopyRequest>,
+        ) -> impl std::future::Future<Output = std::result::Result<
+            tonic::Response<super::ReportCopyResponse>,
             tonic::Status,
         >> + Send;
     }
@@ -14959,6 +15402,115 @@ pub mod store_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ImportStoreSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.StoreService/WatchStore" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchStoreSvc<T: StoreService>(pub Arc<T>);
+                    impl<
+                        T: StoreService,
+                    > tonic::server::ServerStreamingService<super::WatchStoreRequest>
+                    for WatchStoreSvc<T> {
+                        type Response = super::WatchStoreResponse;
+                        type ResponseStream = T::WatchStoreStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchStoreRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as StoreService>::watch_store(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchStoreSvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::server_streaming(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.StoreService/WriteCopy" => {
+                    #[allow(non_camel_case_types)]
+                    struct WriteCopySvc<T: StoreService>(pub Arc<T>);
+                    impl<
+                        T: StoreService,
+                    > tonic::server::UnaryService<super::WriteCopyRequest>
+                    for WriteCopySvc<T> {
+                        type Response = super::WriteCopyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WriteCopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as StoreService>::write_copy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WriteCopySvc(inner);
+                        let codec = crate::codec::MessageCodec::default();
+                        let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.StoreService/ReportCopy" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportCopySvc<T: StoreService>(pub Arc<T>);
+                    impl<
+                        T: StoreService,
+                    > tonic::server::UnaryService<super::ReportCopyRequest>
+                    for ReportCopySvc<T> {
+                        type Response = super::ReportCopyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportCopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as StoreService>::report_copy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportCopySvc(inner);
                         let codec = crate::codec::MessageCodec::default();
                         let res = crate::server::unary(crate::server::Settings { accept_compression_encodings, send_compression_encodings, max_decoding_message_size, max_encoding_message_size }, codec, method, req).await;
                         Ok(res)

@@ -256,7 +256,12 @@ async fn set_read_only(
     writer: Option<String>,
 ) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = SetStoreReadOnlyRequest { store: which.to_string(), read_only, writer: writer.unwrap_or_default() };
+    let request = SetStoreReadOnlyRequest {
+        store: which.to_string(),
+        read_only,
+        writer: writer.unwrap_or_default(),
+        ..Default::default()
+    };
     let answer = cluster.write(async |node| node.stores().set_store_read_only(request.clone()).await).await?;
     let store = require_store(answer.store)?;
     let text = match &store.only_writer {

@@ -311,6 +311,7 @@ mod tests {
             WriteTuples(_) | DeleteTuples(_) | DeleteStep(_) | DeleteObject(_) | Prescanned(_) | RemoveExpired(_)
             | UndoTuples(_) | GuardedUndo(_) | SetTuples(_) | MoveTuples(_) => StorePart::Relationships,
             WriteSchema(_) | Modelled(_) => StorePart::Schema,
+            CommandBody::ChangeCopy(_) => StorePart::ReadOnlyMark,
             ChangeCounter(_) => StorePart::Counters,
             SetFloors(_) => StorePart::Floors,
             SetShadow(_) => StorePart::Shadow,

@@ -26,6 +26,7 @@ pub(super) use moved::receive;
 pub use ownership::SourceTable;
 pub(super) use ownership::forget;
 pub use silence::SilenceTable;
+pub(super) use silence::update as update_silences;
 
 use crate::sources::SourceRefusal;
 use crate::{Outcome, Refusal};

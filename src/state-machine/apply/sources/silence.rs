@@ -44,7 +44,7 @@ pub(super) fn read(store: &(impl StateStore + ?Sized)) -> Result<SilenceTable, S
 }
 
 /// Changes the limits of a store, and writes them if that made a difference.
-pub(super) fn update<B: StateBatch>(
+pub(in crate::apply) fn update<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     store: StoreId,

@@ -81,6 +81,8 @@ impl<'a> Prefetch<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exemption {
     Never,
+    /// Like `Never`, for a command that keeps the position of a copy true.
+    KeepsPosition,
     /// For administration, and the cluster's own work.
     Always,
     /// For restrictions: not during a move, whose other side would not enforce them.
@@ -132,6 +134,8 @@ pub(crate) enum TrailRule<'a> {
     WriteAssertions(ModelUlid),
     /// The change, for those subjects whose suspensions it has changed.
     Suspensions(&'a ChangeSuspensions),
+    /// The suspensions that a copy has got from its primary, as a change that suspends or resumes.
+    CopiedSuspensions(StoreId),
     CreateStore(&'a CreateStore),
     DeleteStore(StoreUlid),
     AdmitNode(&'a NodeAddress),

@@ -8,11 +8,11 @@ use quorate_core::mutant::Mutant;
 
 use super::{Batching, Descriptor, Exemption, IntentRule, Prefetch, TrailRule, TupleCause};
 use crate::{
-    AlterStore, ChangeBackups, ChangeCounter, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, CommandBody, CreateStore, DeleteObject, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel,
-    GuardedUndo, Ingest, MoveTuples, OpenfgaChange, OpenfgaWrite, PointChange, PrescannedChange, ReleaseChange,
-    RemoveExpired, SetFloors, SetShadow, SetTuples, SourceChange, StoreAlteration, SuspensionChange, TupleChange,
-    UndoTuples, WriteModel, WriteSchema, WriteTuples,
+    AlterStore, ChangeBackups, ChangeCopy, ChangeCounter, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
+    ChangeSuspensions, CommandBody, CopyChange, CopyContent, CreateStore, DeleteObject, DeleteStep, DeleteStore,
+    DeleteTuples, FeatureLevel, GuardedUndo, Ingest, MoveTuples, OpenfgaChange, OpenfgaWrite, PointChange,
+    PrescannedChange, ReleaseChange, RemoveExpired, SetFloors, SetShadow, SetTuples, SourceChange, StoreAlteration,
+    SuspensionChange, TupleChange, UndoTuples, WriteModel, WriteSchema, WriteTuples,
 };
 
 impl CommandBody {
@@ -57,6 +57,7 @@ impl CommandBody {
 
             Self::CreateStore(create) => create_store(create),
             Self::AlterStore(alter) => alter_store(alter),
+            Self::ChangeCopy(change) => change_copy(change),
             Self::DeleteStore(delete) => delete_store(delete),
             Self::ChangeKeys(change) => change.descriptor(),
 
@@ -486,6 +487,40 @@ fn alter_store(AlterStore { store, change }: &AlterStore) -> Descriptor<'_> {
         StoreAlteration::Receive { .. } => {
             Descriptor { concerns_every_check: false, trail: TrailRule::Nothing, ..base(FeatureLevel::MOVED_STATE) }
         }
+    }
+}
+
+fn change_copy(ChangeCopy { store, change }: &ChangeCopy) -> Descriptor<'_> {
+    let base = Descriptor {
+        store: Some(*store),
+        batching: Batching::Last,
+        exemption: Exemption::KeepsPosition,
+        ..cluster_setting("change a copy", FeatureLevel::COPY_POSITIONS)
+    };
+    // As with the maximum silence of a source, a report changes no decision.
+    let report =
+        Descriptor { batching: Batching::Anywhere, concerns_every_check: false, trail: TrailRule::Nothing, ..base };
+    let content = match change {
+        CopyChange::SetMaxSilence { .. } | CopyChange::PromoteAnyway => {
+            return Descriptor { exemption: Exemption::Always, ..base };
+        }
+        CopyChange::OfferMaxSilence { .. } | CopyChange::Begin { .. } | CopyChange::Forget => return base,
+        CopyChange::Current { .. } => return report,
+        CopyChange::Step(step) => &step.content,
+    };
+    let of_tuples = Descriptor { trail: TrailRule::Tuples(TupleCause::Write), ..report };
+    match content {
+        CopyContent::Nothing => report,
+        CopyContent::Clear { .. } => Descriptor { batching: Batching::First, ..of_tuples },
+        CopyContent::Tuples { updates, .. } => {
+            Descriptor { prefetch: Prefetch::Updates(updates), intent: IntentRule::IdleUpdates, ..of_tuples }
+        }
+        CopyContent::Schema { text } => {
+            Descriptor { batching: Batching::First, trail: TrailRule::WriteSchema { text, model: None }, ..base }
+        }
+        CopyContent::Rollout(Some(rollout)) => Descriptor { trail: TrailRule::KeepSchema(&rollout.text), ..base },
+        CopyContent::Suspensions(_) => Descriptor { trail: TrailRule::CopiedSuspensions(*store), ..base },
+        CopyContent::Rollout(None) | CopyContent::Complete { .. } => base,
     }
 }
 
