@@ -10,6 +10,7 @@ use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::{GATE_POLL_INTERVAL, Gates};
 use quorate_cli_common::output::{note, print_line};
 use quorate_convert::Zookie;
 use quorate_core::model::Language;
@@ -182,7 +183,11 @@ async fn newest(source: &Source, args: &ReplicationArgs) -> Result<Head, Failure
     let mut budget = RetryBudget::new(args.patience);
     loop {
         match source.head().await {
-            Ok(Some(head)) => return Ok(head),
+            Ok(Some(head)) => match Gates::contain(&source.connection(), args.patience, &head.token).await {
+                Ok(true) => tokio::time::sleep(GATE_POLL_INTERVAL).await,
+                Ok(false) => return Ok(head),
+                Err(error) => return Err(problem(&args.from, error)),
+            },
             Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.from))),
             // Before the migration starts, an unreachable source is more likely a wrong address than a restart.
             Err(error) if error.reached_no_server() => return Err(problem(&args.from, error)),

@@ -20,6 +20,7 @@ use quorate_cli_common::connection::WatchEvent;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::Gates;
 use quorate_cli_common::output::{note, progress};
 use quorate_wire::authzed::v1::{WatchResponse, WriteRelationshipsRequest};
 use tokio::sync::mpsc;
@@ -38,6 +39,8 @@ use super::updates::changes;
 /// A watch that is silent for this long counts as caught up, even if the tokens do not show it: not all of them can be
 /// compared.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// In the metadata of a transaction: Quorate has written it as a part of a job's restrictions, which count only together.
+const GATED: &str = "quorate_gated";
 /// The time between two checks of the lag.
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -134,6 +137,7 @@ impl SourceReplication<'_> {
         let mut heard = Instant::now();
         let mut look = tokio::time::interval(LAG_CHECK_INTERVAL);
         let mut announced = false;
+        let mut gated = None;
         // The source's restrictions as `tighten` last read them, until they have been passed to `relax`.
         let mut unrelaxed = None;
         if let Some(restrictions) = &mut self.restrictions {
@@ -149,6 +153,7 @@ impl SourceReplication<'_> {
                         budget.reset();
                         heard = Instant::now();
                         let message = if self.goal.is_some() { tail.batch(message).await } else { message };
+                        let Some(message) = self.unless_gated(message, &mut gated).await? else { continue };
                         match self.take_over(message, followed).await {
                             Ok(()) => {}
                             Err(ReplicationStop::Interrupted) => return Ok(()),
@@ -206,6 +211,24 @@ impl SourceReplication<'_> {
     /// The source's token up to which all changes are written to the destination.
     fn through(&self) -> &str {
         self.saved.through.as_deref().unwrap_or(&self.saved.start)
+    }
+
+    /// Returns the changes that lead to the state after `message`, unless a job of the source had written only some of its
+    /// restrictions in that state. Then they are kept in `gated`, and become one transaction with those up to the end of the gate.
+    async fn unless_gated(
+        &self,
+        message: WatchResponse,
+        gated: &mut Option<WatchResponse>,
+    ) -> Result<Option<WatchResponse>, Failure> {
+        let is_marked = message.optional_transaction_metadata.as_ref().is_some_and(|it| it.fields.contains_key(GATED));
+        if self.goal.is_some() || !is_marked && gated.is_none() {
+            return Ok(Some(message));
+        }
+        let token = message.changes_through.clone().unwrap_or_default().token;
+        append(gated.get_or_insert_default(), message);
+        let lasts = Gates::contain(&self.source.connection(), self.retry_timeout, &token).await;
+        let lasts = lasts.map_err(|error| problem(&self.saved.source, error))?;
+        Ok(gated.take_if(|_| !lasts))
     }
 
     /// Writes one transaction of the source to the destination, after any restrictions that preceded the transaction,
@@ -285,6 +308,12 @@ impl SourceReplication<'_> {
     }
 }
 
+fn append(batch: &mut WatchResponse, next: WatchResponse) {
+    batch.updates.extend(next.updates);
+    batch.schema_updated |= next.schema_updated;
+    batch.changes_through = next.changes_through;
+}
+
 /// The failure if the schema of the source differs from the one that was written here.
 pub(super) fn schema_changed() -> Failure {
     Failure::new("the schema of the source changed, so the migration stopped").hint(
@@ -349,9 +378,7 @@ impl ChangeStream {
                 self.pending = Some(event);
                 break;
             };
-            batch.updates.extend(next.updates);
-            batch.schema_updated |= next.schema_updated;
-            batch.changes_through = next.changes_through;
+            append(&mut batch, next);
         }
         batch
     }

@@ -32,8 +32,8 @@ impl RestrictionsFirst {
 
     /// Whether the first pass writes the relationship.
     pub(super) fn has(&self, relationship: &Relationship) -> bool {
-        let Relationship { resource, relation, optional_caveat, optional_expires_at, subject: _ } = relationship;
-        self.order.may_restrict(resource.as_ref().map_or("", |it| &it.object_type), relation)
+        let Relationship { optional_caveat, optional_expires_at, .. } = relationship;
+        self.order.may_restrict_as(relationship)
             || self.is_in_use && (optional_caveat.is_some() || optional_expires_at.is_some())
     }
 

@@ -9,6 +9,7 @@ use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::{GATE_POLL_INTERVAL, Gates};
 use quorate_cli_common::output::{print_answer, progress};
 use quorate_cli_common::zed_backup::BackupWriter;
 use quorate_core::model::Language;
@@ -112,7 +113,13 @@ async fn begin(cluster: &Source, retry_timeout: Duration) -> Result<(Head, Pages
 async fn write(connection: &ConnectionArgs, args: &ToBackupArgs, part: &Path) -> Result<(u64, String), Failure> {
     let cluster = Destination::open(connection, args.patience)?;
     require_complete(&cluster.reader().connection()).await?;
-    let (head, pages) = begin(cluster.reader(), args.patience).await?;
+    let (head, pages) = loop {
+        let (head, pages) = begin(cluster.reader(), args.patience).await?;
+        if !Gates::contain(&cluster.reader().connection(), args.patience, &head.token).await? {
+            break (head, pages);
+        }
+        tokio::time::sleep(GATE_POLL_INTERVAL).await;
+    };
     let schema = spicedb::portable(&head.schema)
         .map_err(|error| Failure::new(format!("the schema cannot go into a backup for SpiceDB: {error}")))?;
     let source = cluster.reader().connection();

@@ -6,25 +6,27 @@ use indicatif::ProgressBar;
 use quorate_core::model::limits;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{
-    Cursor, ReadRelationshipsRequest, Relationship, RelationshipFilter, RelationshipUpdate,
+    Cursor, ReadRelationshipsRequest, Relationship, RelationshipFilter, RelationshipUpdate, WriteRelationshipsRequest,
 };
 use tonic::{Code, Response};
 
 use super::client::repeat;
-use super::{Job, Published, StoreOrder, has_jobs};
+use super::{Job, StoreOrder, has_jobs};
 use crate::call_error::CallError;
 use crate::connection::Connection;
 use crate::consistency::fully_consistent;
 use crate::failure::Failure;
+use crate::idempotency_key::WriteKey;
 
-/// A deletion that was published.
+/// A deletion that is complete.
 #[derive(Debug)]
 pub struct OrderedDeletion {
     pub count: u64,
-    pub published: Published,
+    /// A state without the relationships.
+    pub zookie: String,
 }
 
-/// Deletes what `filters` match now, as `job`, which must be new. Returns `None`, and deletes nothing, if the order does not matter
+/// Deletes what `filters` match now, in one write or as `job`, which must be new. Returns `None`, and deletes nothing, if the order does not matter
 /// or the server has no jobs. Either way the caller sends its filters afterwards, for later matches and for later undos.
 pub async fn delete_in_order(
     cluster: &Connection,
@@ -37,26 +39,56 @@ pub async fn delete_in_order(
     if !filters.iter().any(|filter| order.may_match_restriction(filter)) || !has_jobs(cluster, patience).await? {
         return Ok(None);
     }
-    let mut count = 0;
-    for filter in filters {
+    let has_models = order.has_models;
+    let stage = |updates: Vec<RelationshipUpdate>| async move {
+        if has_models {
+            job.stage_copies(updates.into_iter().map(|update| (update, None)).collect()).await
+        } else {
+            job.stage(updates).await
+        }
+    };
+    let (mut count, mut restricts) = (0, false);
+    // The matches are held for as long as one write could delete them.
+    let mut held: Vec<RelationshipUpdate> = Vec::new();
+    for (number, filter) in filters.iter().enumerate() {
+        // A write must not name a relationship twice.
+        if filters[..number].contains(filter) {
+            continue;
+        }
         let mut cursor = None;
         loop {
             let (page, next) =
                 job.while_waiting(read_page(cluster, filter, cursor, patience)).await?.map_err(explain)?;
-            // The caller's first step deletes them all.
-            if filters.len() == 1 && count == 0 && next.is_none() {
-                return Ok(None);
-            }
             count += page.len() as u64;
-            job.stage(page.into_iter().map(deletion).collect()).await?;
-            bar.set_message(format!("{count} relationships deleted or staged"));
+            restricts |= page.iter().any(|it| order.may_restrict_as(it));
+            held.extend(page.into_iter().map(deletion));
+            if job.has_begun() || held.len() > limits::UPDATES_PER_WRITE.min(limits::job_entry_changes()) {
+                stage(std::mem::take(&mut held)).await?;
+                bar.set_message(format!("{count} relationships deleted or staged"));
+            }
             cursor = next;
             if cursor.is_none() {
                 break;
             }
         }
     }
-    Ok(job.publish(bar).await?.map(|published| OrderedDeletion { count, published }))
+    if !job.has_begun() {
+        // The first step of a single filter deletes all its matches.
+        if !restricts || filters.len() == 1 {
+            return Ok(None);
+        }
+        let request = WriteRelationshipsRequest { updates: held.clone(), ..WriteRelationshipsRequest::default() };
+        let key = WriteKey::random();
+        match cluster.write_once(&key, async |node| node.permissions().write_relationships(request.clone()).await).await
+        {
+            Ok(written) => {
+                return Ok(Some(OrderedDeletion { count, zookie: written.written_at.unwrap_or_default().token }));
+            }
+            Err(error) if error.is_refusal() && has_models => stage(held).await?,
+            Err(error) => return Err(key.explain(error)),
+        }
+    }
+    Ok(job.publish(bar).await?.map(|published| OrderedDeletion { count, zookie: published.zookie }))
 }
 
 fn explain(error: CallError) -> Failure {

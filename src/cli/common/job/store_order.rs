@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::model::TypeRelation;
+use quorate_core::model::{Language, TypeRelation};
 use quorate_core::schema::{JobOrder, Schema};
-use quorate_wire::authzed::v1::{ReadSchemaRequest, RelationshipFilter};
+use quorate_wire::authzed::v1::{ReadSchemaRequest, Relationship, RelationshipFilter};
 use quorate_wire::quorate::v1::{ListSchemaVersionsRequest, ReadSchemaVersionRequest};
 use tonic::Code;
 
@@ -27,15 +27,18 @@ pub struct StoreOrder {
     restricts: BTreeMap<String, BTreeMap<String, bool>>,
     /// Whether a relationship can have a caveat or an expiration.
     has_qualifiers: bool,
+    /// Whether the store has OpenFGA's models, and so can have relationships that its schema does not accept.
+    pub(super) has_models: bool,
 }
 
 impl StoreOrder {
     pub async fn read(cluster: &Connection, patience: Duration) -> Result<Self, CallError> {
         match read_versions(cluster, patience).await {
             Ok((texts, zookie)) => {
-                let parse = |text: &String| store_schema::parse(text).ok().map(|(_, schema)| schema);
-                let schemas: Option<Vec<Schema>> = texts.iter().map(parse).collect();
-                Ok(schemas.map(|schemas| Self::of(schemas, zookie)).unwrap_or_default())
+                let parsed: Result<Vec<_>, _> = texts.iter().map(|text| store_schema::parse(text)).collect();
+                let Ok(parsed) = parsed else { return Ok(Self::default()) };
+                let has_models = parsed.iter().any(|(language, _)| *language == Language::Openfga);
+                Ok(Self { has_models, ..Self::of(parsed.into_iter().map(|(_, schema)| schema).collect(), zookie) })
             }
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(Self::default()),
@@ -63,7 +66,12 @@ impl StoreOrder {
             }
         }
         drop(order);
-        Self { active: schemas.into_iter().next().map(|schema| (schema, zookie)), restricts, has_qualifiers }
+        Self {
+            active: schemas.into_iter().next().map(|schema| (schema, zookie)),
+            restricts,
+            has_qualifiers,
+            has_models: false,
+        }
     }
 
     pub fn schema(&self) -> Option<&Schema> {
@@ -78,6 +86,11 @@ impl StoreOrder {
     /// Whether a relationship of this relation can take access away. An unknown relation may be a misspelt ban.
     pub fn may_restrict(&self, object_type: &str, relation: &str) -> bool {
         self.restricts.get(object_type).and_then(|relations| relations.get(relation)).is_none_or(|restricts| *restricts)
+    }
+
+    /// The same for the relation of `relationship`.
+    pub fn may_restrict_as(&self, Relationship { resource, relation, .. }: &Relationship) -> bool {
+        self.may_restrict(resource.as_ref().map_or("", |it| &it.object_type), relation)
     }
 
     /// Whether `filter` can match a relationship that restricts.

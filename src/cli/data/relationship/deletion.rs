@@ -150,8 +150,8 @@ pub(super) async fn delete_as_job(
     job.zookie_before().inspect(|before| written.add_after(before));
     match deleted {
         Ok(None) => Ok(0),
-        Ok(Some(OrderedDeletion { count, published })) => {
-            written.add(&published.zookie);
+        Ok(Some(OrderedDeletion { count, zookie })) => {
+            written.add(&zookie);
             Ok(count)
         }
         Err(failure) if job.has_begun() => {

@@ -2,6 +2,8 @@
 //!
 //! On a terminal, it prints a table; otherwise one relationship per line, which `quorate relationship import` can read.
 
+use std::time::Duration;
+
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::complete_store::require_complete;
@@ -9,6 +11,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT
 use quorate_cli_common::consistency::{ConsistencyArgs, exported_at};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::job::Gates;
 use quorate_cli_common::output::{Output, is_terminal, note, table};
 use quorate_core::model::limits;
 use quorate_validation::text_format::plain_values;
@@ -151,6 +154,13 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Resu
     }
     listing.finish()?;
     if let Some(warnings) = warnings {
+        let store = connection.open(DEFAULT_TIMEOUT)?;
+        if Gates::contain(&store, Duration::ZERO, zookie.as_deref().unwrap_or_default()).await.unwrap_or_default() {
+            return Err(Failure::new(
+                "the list is of a state in which a job had written only some of its restrictions",
+            )
+            .hint("discard the output, and read a later state"));
+        }
         warnings.print(connection, &cluster).await;
     }
     if let Some(zookie) = zookie {

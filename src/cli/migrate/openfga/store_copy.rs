@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli_common::complete_store::require_complete;
 use quorate_cli_common::failure::Failure;
+use quorate_cli_common::job::{GATE_POLL_INTERVAL, Gates};
 use quorate_cli_common::output::note;
 use quorate_core::model::Language;
 use quorate_wire::openfga::v1::{Assertion, Store, TupleChange};
@@ -259,10 +260,11 @@ impl StoreCopy {
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
-        limit: usize,
+        mut limit: usize,
     ) -> Result<(Vec<TupleChange>, String, bool), Failure> {
         let mut changes: Vec<TupleChange> = Vec::new();
         let mut token = self.progress.changes_token.clone();
+        let mut known_gates = Gates::default();
         loop {
             let (mut short_pages, mut is_all) = (0, true);
             while short_pages < SHORT_PAGES {
@@ -282,10 +284,22 @@ impl StoreCopy {
                 }
             }
             // A model that is newer than the last page may be newer than further changes too.
-            if source.latest_model(&self.moved.id).await? == self.source_models.newest() {
+            if source.latest_model(&self.moved.id).await? != self.source_models.newest() {
+                self.read_models(source, destination).await?;
+                continue;
+            }
+            if changes.is_empty() || !self.is_queried {
                 return Ok((changes, token, is_all));
             }
-            self.read_models(source, destination).await?;
+            // The changes must not end within a gate of a Quorate source: all its gates must have ended before the last page.
+            let gates = Gates::read(&source.in_store(&self.moved.id), self.patience).await;
+            let gates = gates.map_err(|error| source.explain(error))?;
+            if gates.is_lasting() {
+                tokio::time::sleep(GATE_POLL_INTERVAL).await;
+            } else if gates.is_empty() || gates == known_gates && is_all {
+                return Ok((changes, token, is_all));
+            }
+            (known_gates, limit) = (gates, usize::MAX);
         }
     }
 
