@@ -348,6 +348,8 @@ def a_stand_in_keeps_no_slot(site: Site) -> None:
     """The standby is down for so long that the primary stands in."""
     deployment = Deployment(site, Condition(sources=["on_standby"], outputs=()))
     slots = deployment.slots()
+    flags = site.source_flags("on_standby", deployment.url(*SOURCES["on_standby"]))
+    assert "leads to a standby" in site.failure("connect", "run", *flags, f"--max-silence={USUAL_LIMIT}")
     with stopped(deployment.standby):
         deployment.revoke()
         await_healthy(deployment.subjects, False)
