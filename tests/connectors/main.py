@@ -19,13 +19,14 @@ import postgres_conditions
 import postgres_faults
 import postgres_hosts
 import providers
+import webhook_recipe
 from harness.processes import end_on_signals
 from rule import Site
 
 Cases = dict[str, Callable[[Site], None]]
 POSTGRES: Cases = {f"postgres-{name}": partial(postgres_faults.run, fault) for name, fault in postgres_faults.FAULTS.items()}
 KAFKA: Cases = {f"kafka-{name}": partial(kafka_faults.run, fault) for name, fault in kafka_faults.FAULTS.items()}
-ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": providers.run}
+ALWAYS: Cases = {"mutant": postgres_faults.mutant_is_caught, "providers": providers.run, "webhook-recipe": webhook_recipe.run}
 FAULTS = POSTGRES | KAFKA | ALWAYS | {"harmless": postgres_faults.harmless_faults_cause_no_outage}
 FAULTS["move-to-a-full-server"] = postgres_faults.move_to_a_full_server_is_reported
 FAULTS["late-cluster"] = postgres_faults.array_keeps_its_text_if_the_cluster_starts_later

@@ -50,6 +50,7 @@ MUTANTS = {
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],
     "tables-ignore-schema-changes": ["the permission tables", "permission tables stay open"],
+    "tables-ignore-rollout": ["the permission tables"],
     "tables-stay-open": ["permission tables stay open"],
     "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],

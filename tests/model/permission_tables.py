@@ -13,9 +13,10 @@ from datetime import UTC, datetime
 from model import slot, unqualified
 from queries import EVERYBODY, FULL, check_item, compare, relationship_message, stored_relationships
 from schema import DOCUMENTS, TABLE_VIEWS, UNFOLLOWABLE_VIEW, table_schema_text
-from servers import Cluster, Postgres, Violation, eventually
+from servers import Cluster, Json, Postgres, Violation, eventually
 
 Grant = tuple[str, str, str]  # document, permission, person
+Row = tuple[str, str, str, str]  # the same, and "t" if conditional results are wanted
 
 
 @dataclass
@@ -29,7 +30,7 @@ class Output:
         permissions = json.dumps([f"document#{permission}" for permission in self.permissions])
         file = self.cluster.write(f"{self.store}.toml", f'name = "{self.store}"\npermissions = {permissions}')
         is_current = f"SELECT {self.is_current_sql()}"
-        flags = [f"--to={self.postgres.url}", f"--store={self.store}"]
+        flags = [f"--to={self.postgres.url}", f"--store={self.store}", "--max-silence=15m"]
         self.cluster.run_beside(f"out-{self.store}", "connect", "out", "run", file, *flags)
         eventually("the output follows", lambda: self.postgres.try_sql(is_current).stdout.strip() == "t")
 
@@ -52,11 +53,13 @@ class Output:
         )
         return f"SELECT {self.is_current_sql()}, string_agg(concat_ws(',', d, n, p, c), ' ') FROM ({lists}) lists (d, n, p, c)"
 
-    def compare(self, documents: dict[str, list[str]]) -> None:
-        """Waits until the tables equal the checks, or claim to be current. Only each permission's `documents` must be complete."""
+    def allowed(self) -> set[Row]:
         checks = self.checks()
         allowed = {(*grant, "f") for grant, answer in checks.items() if answer == "PERMISSIONSHIP_HAS_PERMISSION"}
-        allowed |= {(*grant, "t") for grant, answer in checks.items() if answer != "PERMISSIONSHIP_NO_PERMISSION"}
+        return allowed | {(*grant, "t") for grant, answer in checks.items() if answer != "PERMISSIONSHIP_NO_PERMISSION"}
+
+    def compare(self, documents: dict[str, list[str]], allowed: set[Row]) -> None:
+        """Waits until the tables equal `allowed`, or claim to be current. Only each permission's `documents` must be complete."""
         query = self.query()
 
         def agree() -> bool:
@@ -82,7 +85,7 @@ class Output:
 class PermissionTables:
     def __init__(self, cluster: Cluster, postgres: Postgres) -> None:
         self.mirror = cluster.in_store("mirror")
-        self.view = ""
+        self.view = ("", False)
         self.of_model = Output(cluster, postgres, "default", ["viewer", "banned"])
         self.of_mirror = Output(cluster, postgres, "mirror", ["view", "read"])
 
@@ -92,7 +95,7 @@ class PermissionTables:
         self.of_mirror.start()
 
     def write_schema(self, view: tuple[str, bool]) -> None:
-        self.view = view[0]
+        self.view = view
         self.mirror.call("/v1/schema/write", {"schema": table_schema_text(*view)})
 
     def copy(self, relationships: set[str]) -> None:
@@ -113,10 +116,33 @@ class PermissionTables:
         self.copy(relationships)
         if choice % 29 == 0 or choice % 3 == 0:
             self.write_schema(TABLE_VIEWS[choice // 3 % len(TABLE_VIEWS)])
-        self.of_model.compare(dict.fromkeys(self.of_model.permissions, DOCUMENTS))
+        self.of_model.compare(dict.fromkeys(self.of_model.permissions, DOCUMENTS), self.of_model.allowed())
+        self.of_mirror.compare(self.known(relationships, self.view[0]), self.of_mirror.allowed())
+        if choice % 23 == 0:
+            others = [view for view in TABLE_VIEWS if view != self.view and view[1] == self.view[1]]
+            self.compare_rollout(relationships, others[choice // 23 % len(others)], "subject" if choice % 2 else "resource")
+
+    def compare_rollout(self, relationships: set[str], view: tuple[str, bool], by: str) -> None:
+        """While both versions decide checks, the tables have what both allow."""
+
+        def schema(*arguments: str) -> list[Json]:
+            return self.mirror.run("schema", *arguments, "--store=mirror")
+
+        by_active, known_by_active = self.of_mirror.allowed(), self.known(relationships, self.view[0])
+        [candidate] = schema("write", "--candidate", self.mirror.write("candidate.zed", table_schema_text(*view)))
+        schema("rollout", "start", candidate["version"], f"--by={by}", "--share=100%")
+        by_new, known = self.of_mirror.allowed(), self.known(relationships, view[0])
+        self.of_mirror.compare(known, by_new)
+        schema("rollout", "step", "--share=50%")
+        if not by_active & by_new <= self.of_mirror.allowed():
+            raise Violation("the checks during a rollout", "they deny what both versions allow")
+        known = {name: [it for it in documents if it in known_by_active[name]] for name, documents in known.items()}
+        self.of_mirror.compare(known, by_active & by_new)
+        schema("rollout", "back")
+
+    def known(self, relationships: set[str], view: str) -> dict[str, list[str]]:
         # An object without a relationship that the permission reads may have no rows, even where a default allows it.
         stored = {it.partition("@")[0] for it in relationships}
         names = ["viewer", "owner", "banned", "barred"]
-        reads = {"view": [name for name in names if name in self.view], "read": names}
-        known = {p: [d for d in DOCUMENTS if any(f"document:{d}#{name}" in stored for name in read)] for p, read in reads.items()}
-        self.of_mirror.compare(known)
+        reads = {"view": [name for name in names if name in view], "read": names}
+        return {p: [d for d in DOCUMENTS if any(f"document:{d}#{name}" in stored for name in read)] for p, read in reads.items()}
