@@ -182,7 +182,7 @@ class Generator:
             (8, lambda: [["resume", number]]),
             (8, lambda: [["put_row", person, self.row()]]),
             (1, lambda: [["delete_row", person]]),
-            (2, lambda: [["put_row_in_silence", person, self.row()]]),
+            (2, lambda: [[["put_row_in_silence", person, self.row()], ["silence_provider"], ["silence_file"]][number % 3]]),
             (6, lambda: [["provision", person, choose(PEOPLE), self.random.sample(ROLES, choose([0, 1, 2]))]]),
             (22, lambda: [["change_account", number, choose(list(CHANGES)), self.random.randrange(60)]]),
             (3, lambda: [["write_schema", choose(list(VIEWS))]]),

@@ -39,7 +39,7 @@ from reused_keys import KeyedWrite, write_with_reused_keys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
-from silence import fall_silent
+from silence import CHOICE, await_resync, fall_silent, revoke_in_unfinished_line
 from undo_rules import Undo
 from versions import compare_listed_versions, listed_versions, note_versions_of_move
 
@@ -122,8 +122,8 @@ class World:
 
     def start_edge_and_connectors(self, is_closed: bool = False) -> None:
         cluster = self.cluster
-        cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp")
-        cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
+        cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp", CHOICE)
+        cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", CHOICE, f"--source={self.postgres.url}")
         queries = [f"--permission=document#{permission}" for permission in PERMISSIONS]
         listen = f"--listen=127.0.0.1:{cluster.edge_port}"
         cluster.run_beside("edge", "edge", "run", *queries, listen, "--rules=rules.toml", "--data-dir=edge")
@@ -290,6 +290,12 @@ class World:
     def put_row_in_silence(self, person: str, columns: dict[str, str | None]) -> None:
         fall_silent(self.cluster, self.postgres, self.model, lambda: self.commit_row(person, columns))
         self.wait_for_rows()
+
+    def silence_provider(self) -> None:
+        await_resync(self.cluster)
+
+    def silence_file(self) -> None:
+        revoke_in_unfinished_line(self.cluster)
 
     def commit_row(self, person: str, columns: dict[str, str | None]) -> None:
         values = ", ".join("NULL" if value is None else f"'{value}'" for value in columns.values())
