@@ -24,6 +24,7 @@ use quorate_wire::quorate::v1::consistency_service_server::ConsistencyServiceSer
 use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
 use quorate_wire::quorate::v1::filter_service_server::FilterServiceServer;
 use quorate_wire::quorate::v1::history_service_server::HistoryServiceServer;
+use quorate_wire::quorate::v1::job_service_server::JobServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
 use quorate_wire::quorate::v1::object_service_server::ObjectServiceServer;
 use quorate_wire::quorate::v1::relation_service_server::RelationServiceServer;
@@ -260,6 +261,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
     let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)));
     let filters = FilterServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
     let relations = RelationServiceServer::new(handlers.clone());
+    let jobs = JobServiceServer::new(handlers.clone());
     let objects = ObjectServiceServer::new(handlers.clone());
     let history = HistoryServiceServer::new(handlers);
     let cluster = Cluster::new(Arc::clone(&api.cluster), Arc::clone(&api.services));
@@ -282,6 +284,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded_up_to!(filters, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(objects, OPEN_MESSAGE_BYTES))
         .add_service(guarded_up_to!(relations, limits::MESSAGE_BYTES))
+        .add_service(guarded_up_to!(jobs, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(history, OPEN_MESSAGE_BYTES))
         .add_service(guarded_up_to!(connectors, limits::MESSAGE_BYTES))
         .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
@@ -368,6 +371,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.ConsistencyService")
         .with_service_name("quorate.v1.EdgeService")
         .with_service_name("quorate.v1.FilterService")
+        .with_service_name("quorate.v1.JobService")
         .with_service_name("quorate.v1.KeyService")
         .with_service_name("quorate.v1.ObjectService")
         .with_service_name("quorate.v1.RelationService")

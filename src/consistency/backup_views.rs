@@ -52,6 +52,16 @@ impl BackupViews {
             RestorePoint::Time(time) => revision_at(&*self.state.store, store.id, time)?,
         };
         require_complete(&*self.state.store, store.id, at)?;
+        let jobs = self.jobs(store.id)?.unwrap_or_default();
+        if let Some(gate) = jobs.gates.iter().find(|gate| gate.covers(at)) {
+            let later = gate.until.map(|until| format!(", or one from {until} on")).unwrap_or_default();
+            let message = format!(
+                "at index {at}, a large job had written only a part of its restrictions to the store {called}; choose an index \
+                 before {}{later}",
+                gate.from
+            );
+            return Err(Error::new(ErrorCode::WrongState, message));
+        }
         let view = self.state.store.view(store.id, at)?;
         if view.metadata().schema_revision()?.is_none() {
             let message = format!("at that time the store {called} had no schema, and so no relationships");

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use quorate_core::model::{
     Error, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
 };
-use quorate_state_machine::{FeatureLevel, Shadow};
+use quorate_state_machine::{FeatureLevel, Shadow, StoreJobs};
 use quorate_storage::recent_changes::TrackedView;
 use quorate_storage::store::{KeyValues, ReadView, RequestIndex, StoreCatalog};
 
@@ -88,6 +88,12 @@ pub trait ViewSource: Send + Sync {
     /// one.
     fn silence_limits(&self, _: StoreId) -> Option<Arc<[SilenceLimit]>> {
         None
+    }
+
+    /// The jobs of a store, and all their gates up to the revision of any view that this node has returned; `None` if there are
+    /// neither.
+    fn jobs(&self, store: StoreId) -> Result<Option<Arc<StoreJobs>>, Error> {
+        Ok(StoreJobs::read(self.key_values(), store)?.map(Arc::new))
     }
 
     /// The shadow schema that checks of `store` are also tried with. Costs next to nothing if there is none.

@@ -18,7 +18,8 @@ use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_state_machine::{
-    ClusterSettings, FeatureLevel, FloorTable, RunningShadows, Shadow, SilenceTable, stored_revision,
+    ClusterSettings, FeatureLevel, FloorTable, JobTable, RunningShadows, Shadow, SilenceTable, StoreJobs,
+    stored_revision,
 };
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::{RecentChanges, TrackedView};
@@ -49,6 +50,7 @@ pub struct ReplicaViews {
     shadows: Arc<RunningShadows>,
     suspensions: watch::Receiver<Arc<SuspensionHistory>>,
     silences: watch::Receiver<Arc<SilenceTable>>,
+    jobs: watch::Receiver<Arc<JobTable>>,
     read_index: ReadIndex,
     read_leases: Arc<ReadLeases>,
     recent_changes: Arc<RecentChanges>,
@@ -83,6 +85,7 @@ impl ReplicaViews {
             shadows: Arc::clone(&replica.tables().shadows),
             suspensions: replica.tables().suspensions.clone(),
             silences: replica.tables().silences.clone(),
+            jobs: replica.tables().jobs.clone(),
             read_index: replica.read_index().clone(),
             read_leases: Arc::clone(replica.read_leases()),
             recent_changes: Arc::clone(replica.recent_changes()),
@@ -352,6 +355,10 @@ impl ViewSource for ReplicaViews {
 
     fn silence_limits(&self, store: StoreId) -> Option<Arc<[SilenceLimit]>> {
         self.silences.borrow().get(&store).cloned()
+    }
+
+    fn jobs(&self, store: StoreId) -> Result<Option<Arc<StoreJobs>>, Error> {
+        Ok(self.jobs.borrow().get(&store).cloned())
     }
 
     fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>> {

@@ -152,6 +152,7 @@ fn code_and_reason(code: ErrorCode) -> (Code, Reason) {
         ErrorCode::KeyExists => (Code::AlreadyExists, Own("KEY_EXISTS")),
         ErrorCode::UnknownKey => (Code::NotFound, Own("UNKNOWN_KEY")),
         ErrorCode::UnknownSource => (Code::NotFound, Own("UNKNOWN_SOURCE")),
+        ErrorCode::UnknownJob => (Code::NotFound, Own("UNKNOWN_JOB")),
     }
 }
 

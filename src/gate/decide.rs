@@ -316,6 +316,7 @@ impl Cause {
             | ErrorCode::NotEnforced
             | ErrorCode::KeyExists
             | ErrorCode::UnknownKey
+            | ErrorCode::UnknownJob
             | ErrorCode::UnknownSource => Self::Malformed,
             ErrorCode::UnknownStore => Self::NoStore,
             ErrorCode::Unauthenticated => Self::Unauthenticated,

@@ -53,6 +53,11 @@ pub trait Propose: Send + Sync {
     /// Proposes `body` and waits until the leader has committed and applied it, and so has every holder of a read lease.
     fn propose(&self, body: CommandBody, deadline: Instant) -> BoxFuture<'_, Result<Applied, ProposeError>>;
 
+    /// Whether this node believes that it leads, and so does the cluster's own work.
+    fn leads(&self) -> bool {
+        true
+    }
+
     /// The shortage, while no majority of the voters has more free disk space than its reserve.
     fn disk_shortage(&self) -> Option<DiskShortage> {
         None

@@ -360,6 +360,10 @@ impl Propose for Proposer {
         self.run(body, deadline).instrument(span).boxed()
     }
 
+    fn leads(&self) -> bool {
+        self.leader.leads()
+    }
+
     fn disk_shortage(&self) -> Option<DiskShortage> {
         self.peers.disks().shortage(self.peers.node_id(), || self.leader.voters())
     }

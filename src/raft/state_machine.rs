@@ -22,7 +22,7 @@ use quorate_state_machine::apply::{
     RunningShadows,
 };
 use quorate_state_machine::entry::Entry;
-use quorate_state_machine::{CommandBody, SilenceTable, SupportedLevels};
+use quorate_state_machine::{CommandBody, JobChange, JobTable, SilenceTable, SupportedLevels};
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, StoreError};
 use tokio::sync::watch;
@@ -69,6 +69,7 @@ pub struct AppliedTables {
     pub shadows: Arc<RunningShadows>,
     pub suspensions: watch::Receiver<Arc<SuspensionHistory>>,
     pub silences: watch::Receiver<Arc<SilenceTable>>,
+    pub jobs: watch::Receiver<Arc<JobTable>>,
     pub settings: watch::Receiver<Arc<ClusterSettings>>,
     pub(crate) points: watch::Receiver<Arc<PointTable>>,
     pub(crate) holders: watch::Receiver<Arc<HolderTable>>,
@@ -112,6 +113,7 @@ pub struct StateMachine {
     holders: watch::Sender<Arc<HolderTable>>,
     suspensions: watch::Sender<Arc<SuspensionHistory>>,
     silences: watch::Sender<Arc<SilenceTable>>,
+    jobs: watch::Sender<Arc<JobTable>>,
     retired: watch::Sender<Arc<BTreeSet<NodeId>>>,
     settings: watch::Sender<Arc<ClusterSettings>>,
     levels: SupportedLevels,
@@ -141,6 +143,7 @@ impl StateMachine {
         let holders = watch::Sender::new(Arc::clone(applier.holders()));
         let suspensions = watch::Sender::new(Arc::clone(applier.suspensions()));
         let silences = watch::Sender::new(Arc::clone(applier.silences()));
+        let jobs = watch::Sender::new(Arc::clone(applier.jobs()));
         let retired = watch::Sender::new(Arc::new(applier.state().retired.clone()));
         let settings = watch::Sender::new(Arc::clone(applier.settings()));
         let applied = watch::Sender::new(mark);
@@ -156,6 +159,7 @@ impl StateMachine {
             holders,
             suspensions,
             silences,
+            jobs,
             retired,
             settings,
             levels,
@@ -189,6 +193,7 @@ impl StateMachine {
             shadows: Arc::clone(&self.shadows),
             suspensions: self.suspensions.subscribe(),
             silences: self.silences.subscribe(),
+            jobs: self.jobs.subscribe(),
             settings: self.settings.subscribe(),
             points: self.points.subscribe(),
             holders: self.holders.subscribe(),
@@ -214,6 +219,7 @@ impl StateMachine {
         publish_change(&self.holders, self.applier.holders());
         publish_change(&self.suspensions, self.applier.suspensions());
         publish_change(&self.silences, self.applier.silences());
+        publish_change(&self.jobs, self.applier.jobs());
         publish_change(&self.settings, self.applier.settings());
         let retired = &self.applier.state().retired;
         self.retired.send_if_modified(|known| {
@@ -414,6 +420,14 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::RemoveExpired(remove) => Some(remove.keys.len()),
         // Each row with the relationships that it gave before, and those that it gives now.
         CommandBody::Ingest(ingest) => Some(2 * ingest.changes.len()),
+        CommandBody::ChangeJob(job) => match &job.change {
+            JobChange::Begin { .. } | JobChange::Abandon { .. } => Some(0),
+            JobChange::Stage(stage) => Some(stage.updates.len()),
+            JobChange::Rows { ingest, .. } => Some(2 * ingest.changes.len()),
+            JobChange::Publish(step) => Some(step.keys.len()),
+            JobChange::Clear { leftovers, .. } => Some(leftovers.len()),
+            JobChange::Source { .. } => None,
+        },
         CommandBody::Modelled(change) => Some(change.tuples()),
         CommandBody::ChangeCopy(copy) => copy.change.tuples(),
         CommandBody::Authored(authored) => named_tuples(&authored.change),

@@ -103,8 +103,28 @@ impl CheckService {
         path: ReadPath<'_>,
     ) -> Result<CheckAnswer, Error> {
         let types = AnswerTypes::Type(&item.resource.object_type);
-        let read_context = self.backend.context_for_permissions(call, state, types, path).await?;
+        let mut read_context = self.backend.context_for_permissions(call, state, types, path).await?;
+        if !read_context.silent.is_empty() {
+            read_context =
+                Box::pin(self.after_gate(call, state, std::slice::from_ref(&item), read_context, path)).await?;
+        }
         self.evaluate(call, read_context, item, explain).await
+    }
+
+    /// A newer read context, if the gate of a job refuses the checks in this one, and ends soon.
+    async fn after_gate(
+        &self,
+        call: Call,
+        state: QueryState<'_>,
+        items: &[CheckItem],
+        read_context: ReadContext,
+        path: ReadPath<'_>,
+    ) -> Result<ReadContext, Error> {
+        if !self.backend.await_gate(call, &read_context, items).await? {
+            return Ok(read_context);
+        }
+        let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
+        self.backend.context_for_permissions(call, state, AnswerTypes::Types(types.into_iter().collect()), path).await
     }
 
     /// Answers one query from a given read context.
@@ -194,7 +214,10 @@ impl CheckService {
         check_count(count)?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
-        let read_context = self.backend.context_for_permissions(call, state, scope, path).await?;
+        let mut read_context = self.backend.context_for_permissions(call, state, scope, path).await?;
+        if !read_context.silent.is_empty() {
+            read_context = Box::pin(self.after_gate(call, state, &items, read_context, path)).await?;
+        }
         let explanation_limits = match explain {
             Explain::No => None,
             Explain::Yes => {

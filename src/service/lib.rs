@@ -27,6 +27,7 @@ mod evaluation;
 mod floors;
 mod history;
 mod inline_tries;
+mod jobs;
 mod lookup;
 mod mutants;
 pub mod openfga;
@@ -70,6 +71,7 @@ pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
     UndoResult, Undone,
 };
+pub use jobs::{JobPhase, JobService, JobStatus, StageChanges};
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,
@@ -100,10 +102,10 @@ pub use shadow::{
     Comparison, DecisionChange, Difference, DifferenceCount, OtherSchema, ShadowReport, ShadowSchema, ShadowService,
 };
 pub use sources::{
-    Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, RemovalProgress,
-    RetryResult, Row, RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate, SourceBound, SourceCounts,
-    SourceHealth, SourceLeaseToken, SourceProgress, SourceRegistration, SourceService, SourceState, SourceSummary,
-    SweepAnswer, SweepRequest, WaitForSource,
+    Ingest, IngestResult, JobMark, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason,
+    RemovalProgress, RetryResult, Row, RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate,
+    SourceBound, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRegistration, SourceService,
+    SourceState, SourceSummary, SweepAnswer, SweepRequest, WaitForSource,
 };
 pub use stores::{
     CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords,

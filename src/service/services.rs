@@ -14,9 +14,9 @@ use crate::backend::Backend;
 use crate::openfga::OpenfgaService;
 use crate::overload::AdmissionControl;
 use crate::{
-    CheckService, CounterService, EnforcementService, FloorService, HistoryService, LookupService, PlaygroundService,
-    ReleaseService, SchemaService, ServiceLimits, ShadowService, SourceService, StoreService, SuspensionService,
-    TupleService, VersionService, WatchService,
+    CheckService, CounterService, EnforcementService, FloorService, HistoryService, JobService, LookupService,
+    PlaygroundService, ReleaseService, SchemaService, ServiceLimits, ShadowService, SourceService, StoreService,
+    SuspensionService, TupleService, VersionService, WatchService,
 };
 
 /// The use cases, by area. Created when the node starts, so that the public API can listen. While the node is not a
@@ -42,6 +42,8 @@ pub struct Services {
     pub stores: StoreService,
     /// Registers sources, and stores and reconciles their rows.
     pub sources: SourceService,
+    /// Stages and publishes changes that take several log entries.
+    pub jobs: JobService,
     /// Suspends and resumes subjects.
     pub suspensions: SuspensionService,
     pub floors: FloorService,
@@ -83,6 +85,7 @@ impl Services {
             tuples: TupleService::new(&backend),
             counters: CounterService::new(&backend),
             sources: SourceService::new(&backend),
+            jobs: JobService::new(&backend),
             suspensions: SuspensionService::new(&backend),
             floors: FloorService::new(&backend),
             enforcement: EnforcementService::new(&backend),

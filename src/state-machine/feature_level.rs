@@ -115,6 +115,8 @@ impl FeatureLevel {
     pub const RELATION_COMMANDS: Self = Self(17);
     /// In OpenFGA's `Write`, other content under a remembered idempotency key is a new write.
     pub const REUSABLE_IDEMPOTENCY_KEYS: Self = Self(17);
+    /// Changes that take several entries are staged, and published at their end.
+    pub const STAGED_JOBS: Self = Self(17);
 
     /// The lowest level at which a node serves data. A leader raises a lower level by itself, and a peer that does not support
     /// this level is refused. Logs and states of lower levels still open.

@@ -19,10 +19,11 @@ mod trail;
 
 pub use apply::{
     BackupRecord, BackupTable, ClusterKeys, ClusterSettings, CopyPhase, CopyRecord, DeletedCopy, DeletedStore,
-    FloorTable, Following, FormerStore, FrozenPosition, HolderRecord, HolderTable, InitialAccess, IntentSearch,
-    KeySelection, KeySummary, MigrationTarget, PointRecord, PointTable, RestoredStore, RunningShadows, Shadow,
-    ShadowTable, SilenceTable, SourceTable, StoreSize, StoreState, StoreStatus, UndoIntent, is_row_data, last_noted,
-    log_time, long_paused_stores, read_backups, read_full_backups, recall, stored_revision, timed_since,
+    FloorTable, Following, FormerStore, FrozenPosition, HolderRecord, HolderTable, InitialAccess, IntentSearch, Job,
+    JobRecords, JobState, JobTable, KeySelection, KeySummary, MigrationTarget, PointRecord, PointTable, RestoredStore,
+    RunningShadows, Shadow, ShadowTable, SilenceTable, SourceTable, StagedChange, StoreJobs, StoreSize, StoreState,
+    StoreStatus, UndoIntent, is_row_data, last_noted, log_time, long_paused_stores, read_backups, read_full_backups,
+    recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
 pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};
@@ -36,6 +37,9 @@ pub use commands::copies::{
 };
 pub use commands::enforcement_points::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
 pub use commands::history::{AuthoredChange, GuardedUndo, UndoTuples};
+pub use commands::jobs::{
+    ChangeJob, EarlyRevocations, JobChange, JobCursor, JobPart, JobRefusal, JobStage, PublishStep, StageUpdates,
+};
 pub use commands::objects::DeleteObject;
 pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
 pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};

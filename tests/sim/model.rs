@@ -339,6 +339,7 @@ impl State {
             | CommandBody::ChangeReleases(_)
             | CommandBody::ChangePoints(_)
             | CommandBody::Ingest(_)
+            | CommandBody::ChangeJob(_)
             | CommandBody::ChangeSource(_)
             | CommandBody::Authored(_)
             | CommandBody::GuardedUndo(_)

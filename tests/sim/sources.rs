@@ -223,6 +223,7 @@ impl ConnectorSession {
             IngestResult::Elsewhere(_)
             | IngestResult::Lost(_)
             | IngestResult::Full { .. }
+            | IngestResult::Publishing
             | IngestResult::ReconcileDue(_) => {
                 return Ok(None);
             }
@@ -243,8 +244,16 @@ impl ConnectorSession {
         loop {
             let source = source.clone();
             let session = session.clone();
-            let request =
-                SweepRequest { source, session, version: 0, share: 0, confirmed: true, cursor, incomplete: vec![] };
+            let request = SweepRequest {
+                source,
+                session,
+                version: 0,
+                share: 0,
+                confirmed: true,
+                cursor,
+                incomplete: vec![],
+                job_continues: false,
+            };
             match self.services.sources.sweep(self.call, request).await? {
                 SweepAnswer::Swept(swept) if swept.done => return Ok(true),
                 SweepAnswer::Swept(swept) => cursor = swept.cursor,

@@ -9,6 +9,7 @@ mod copies;
 mod edge;
 mod filter;
 mod history;
+mod jobs;
 mod keys;
 mod objects;
 mod playground;

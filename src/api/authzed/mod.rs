@@ -1,7 +1,7 @@
 //! Serves SpiceDB's gRPC protocol, `authzed.api.v1`, on top of the service layer. This file builds the `Call` of a
 //! request: its store, deadlines and required freshness.
 
-mod convert;
+pub(crate) mod convert;
 mod experimental;
 mod permissions;
 mod schema;

@@ -196,6 +196,14 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         // A step moves only what is in the source at that moment, and changes no permission.
         ("MoveRelation", Write, Store, AllTypes, &[AlsoReads, DecidesNothing, Repeatable]),
     ]),
+    ("quorate.v1.JobService", &[
+        // A late repetition begins an empty job, or has an old sequence number. `WaitEnforced` takes a published job's zookie.
+        ("BeginJob", Write, Store, Obeys, &[DecidesNothing, Repeatable]),
+        ("StageChanges", Write, Store, Obeys, &[Repeatable]),
+        ("AbandonJob", Write, Store, Obeys, &[DecidesNothing, Repeatable]),
+        ("WaitForJob", Read, Store, NoObjects, &[AnyWriter, AnyState]),
+        ("ListJobs", Read, Store, NoObjects, &[AnyState]),
+    ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled, AnyState]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled, AnyState]),

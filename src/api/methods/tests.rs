@@ -53,8 +53,9 @@ fn a_closed_cluster_serves_no_read_but_those_of_schemas_and_settings() {
         names(|method| matches!(method.scope, Scope::Read | Scope::Edge) && !method.is_query()),
         "ComputablePermissions DependentRelations DiffSchema DiffSchemaVersions ExperimentalComputablePermissions \
          ExperimentalDependentRelations ExperimentalDiffSchema ExperimentalReflectSchema GetFloors GetRollout GetStore \
-         ListKeyUse ListPoints ListSchemaVersions ListSources ListStores Overview ReadAuthorizationModel \
-         ReadAuthorizationModels ReadSchema ReadSchemaVersion ReflectSchema Status ValidateFiles WaitEnforced WaitForSource"
+         ListJobs ListKeyUse ListPoints ListSchemaVersions ListSources ListStores Overview ReadAuthorizationModel \
+         ReadAuthorizationModels ReadSchema ReadSchemaVersion ReflectSchema Status ValidateFiles WaitEnforced WaitForJob \
+         WaitForSource"
     );
     assert_eq!(names(|method| method.decides() && !method.is_query()), "");
     assert_eq!(
@@ -153,6 +154,7 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
     for (of, name) in calls(Scope::Write) {
         let writes = (of.starts_with("authzed.") && name.ends_with("Relationships"))
             || ["UndoRelationships", "SetRelation", "MoveRelation", "DeleteObject"].contains(&name)
+            || of == "quorate.v1.JobService"
             || (of, name) == (OPENFGA, "Write");
         assert!(writes, "{of}/{name}");
     }

@@ -172,6 +172,7 @@ fn number_of_error(code: ErrorCode) -> ErrorNumber {
         | ErrorCode::QuorumAtRisk
         | ErrorCode::KeyExists
         | ErrorCode::UnknownKey
+        | ErrorCode::UnknownJob
         | ErrorCode::UnknownSource
         | ErrorCode::StoreExists => Input::ValidationError.into(),
         ErrorCode::SchemaParse | ErrorCode::SchemaType | ErrorCode::SchemaInUse => {

@@ -125,6 +125,8 @@ pub enum ErrorCode {
     /// A source owns the relation, so nobody else can write or own it. Nothing was changed.
     RelationOwned,
     UnknownSource,
+    /// The job never existed, was discarded, or is forgotten.
+    UnknownJob,
     /// Another API key has the name or the secret.
     KeyExists,
     /// The cluster has no API key of this name.

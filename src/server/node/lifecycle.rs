@@ -288,9 +288,12 @@ impl Node {
         let changes = Arc::new(ReplicaChanges::new(replica));
         let points = Arc::clone(replica.points());
         let services = Arc::clone(&self.services);
+        let jobs = replica.tables().jobs.clone();
         let attach = move || {
             services.attach_points(points);
+            let publisher = services.jobs.publisher(jobs);
             services.attach(views, log, changes);
+            tokio::spawn(publisher);
             // Only this closure sets it.
             let _ = readiness.serving.set(());
             services.set_ready(readiness.is_ready() == Some(true));

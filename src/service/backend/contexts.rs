@@ -172,7 +172,7 @@ impl Backend {
             .map(|id| released(id, releases.as_deref(), view.revision(), || self.suggested_name(call.store)))
             .transpose()?;
         let suspended = self.views()?.suspensions().subjects(call.store, view.revision(), false);
-        let silent = self.silent_sources(call, view.revision())?;
+        let silent = self.with_gates(self.silent_sources(call, view.revision())?, call.store, view.revision())?;
         Ok(ReadContext {
             store: call.store,
             view,

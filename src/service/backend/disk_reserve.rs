@@ -11,7 +11,7 @@ use quorate_core::model::{Effect, Error, ErrorCode, StoreId, Tuple, TupleUpdate,
 use quorate_core::mutant::Mutant;
 use quorate_raft::DiskShortage;
 use quorate_state_machine::{
-    Applied, ChangeCopy, CommandBody, CopyChange, CopyContent, GuardedUndo, MovedState, OpenfgaChange,
+    Applied, ChangeCopy, CommandBody, CopyChange, CopyContent, GuardedUndo, JobChange, MovedState, OpenfgaChange,
     PrescannedChange, ReleaseChange, StoreAlteration, StoreSize, SuspensionChange, TupleChange,
 };
 
@@ -62,7 +62,10 @@ impl Backend {
     pub(super) fn lack_of_room(&self, body: &CommandBody) -> Result<Option<(u64, u64)>, Error> {
         let Some(store) = body.store() else { return Ok(None) };
         let size = StoreSize::cached(self.views()?.key_values(), store)?;
-        let room = size.limit.zip(size.relationships()).map(|(limit, count)| (limit.saturating_sub(count), limit));
+        let Some((limit, count)) = size.limit.zip(size.relationships()) else { return Ok(None) };
+        let jobs = self.views()?.jobs(store)?.unwrap_or_default();
+        let staged: u64 = jobs.open().map(|job| u64::try_from(job.growth).unwrap_or(0)).sum();
+        let room = Some((limit.saturating_sub(count.saturating_add(staged)), limit));
         Ok(room.filter(|(room, _)| added_tuples(body).is_some_and(|tuples| tuples.len() as u64 > *room)))
     }
 
@@ -116,6 +119,10 @@ fn adds_data(body: &CommandBody) -> bool {
             !write.writes.is_empty()
         }
         CommandBody::Modelled(_) | CommandBody::WriteSchema(_) | CommandBody::Ingest(_) => true,
+        CommandBody::ChangeJob(job) => match &job.change {
+            JobChange::Stage(stage) => stage.updates.iter().any(|update| update.kind != UpdateKind::Delete),
+            change => matches!(change, JobChange::Rows { .. }),
+        },
         CommandBody::ChangeReleases(releases) => !matches!(releases.change, ReleaseChange::Retire { .. }),
         CommandBody::ChangeCopy(ChangeCopy { change: CopyChange::Step(step), .. }) => {
             let adds = |update: &TupleUpdate| update.kind != UpdateKind::Delete;
@@ -151,6 +158,10 @@ fn added_tuples(body: &CommandBody) -> Option<Vec<Tuple>> {
         CommandBody::Modelled(OpenfgaChange::WriteTuples(write) | OpenfgaChange::WriteDated { write, .. }) => {
             write.deletes.is_empty().then(|| write.writes.clone())
         }
+        CommandBody::ChangeJob(job) => match &job.change {
+            JobChange::Stage(stage) => of_updates(&stage.updates),
+            _ => None,
+        },
         // A connector's batch cannot be skipped: the revocations behind it would wait.
         _ => None,
     };

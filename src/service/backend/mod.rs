@@ -8,6 +8,7 @@ mod authors;
 mod contexts;
 mod disk_reserve;
 mod freshness;
+mod gates;
 mod idempotency;
 mod past;
 mod query_state;
@@ -15,6 +16,7 @@ mod read_context;
 mod stability;
 mod store_state;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -59,6 +61,8 @@ pub(crate) struct Backend {
     pub(crate) absence: OnceLock<Explanation>,
     /// Only set in a cluster.
     points: OnceLock<Arc<EnforcementPoints>>,
+    /// Whether a task publishes jobs while this node leads.
+    pub(crate) has_publisher: AtomicBool,
     pub(crate) stopping: CancellationToken,
     pub(crate) schemas: Arc<SchemaCache>,
     pub(crate) pool: EvaluationPool,
@@ -86,6 +90,7 @@ impl Backend {
             member: OnceLock::new(),
             absence: OnceLock::new(),
             points: OnceLock::new(),
+            has_publisher: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             schemas: Arc::default(),
             pool,
@@ -116,6 +121,11 @@ impl Backend {
     /// See [`Propose::sheds_write`].
     pub(crate) fn sheds_write(&self, client: &dyn Fn() -> Option<Client>) -> bool {
         self.member.get().is_some_and(|member| member.log.sheds_write(client))
+    }
+
+    /// See [`Propose::leads`].
+    pub(crate) fn leads(&self) -> bool {
+        self.member.get().is_some_and(|member| member.log.leads())
     }
 
     fn member(&self) -> Result<&Member, Error> {

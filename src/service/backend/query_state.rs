@@ -56,7 +56,7 @@ impl Backend {
         }
         read_context.suspended = history.subjects(call.store, at, is_of_present);
         // The client has chosen this state, however old: only a silence that lasts counts, not one that has ended since.
-        read_context.silent = self.silent_sources(call, Revision::new(u64::MAX))?;
+        read_context.silent = self.with_gates(self.silent_sources(call, Revision::new(u64::MAX))?, call.store, at)?;
         Ok(read_context)
     }
 

@@ -20,8 +20,10 @@ use quorate_convert::AdditionWindow;
 use quorate_core::enforcement::DeliveryState;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
-    EnforcementModes, Error, ErrorCode, Floors, Revision, SilenceLimit, SuspensionUpdate, TupleUpdate, TypeRelation,
+    EnforcementModes, Error, ErrorCode, Floors, JobGate, Revision, SilenceLimit, SuspensionUpdate, TupleUpdate,
+    TypeRelation,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
@@ -389,7 +391,7 @@ impl PointFeed {
             self.concern(floors.version);
             self.floors = floors.version;
         }
-        let silences = self.followed_silences();
+        let silences = self.with_gates(self.followed_silences()).map_err(Some)?;
         let floors = floors.or_else(|| (silences != self.silences).then(|| self.views.floors(self.call.store)));
         self.silences = silences;
         if let Some(floors) = floors {
@@ -397,6 +399,26 @@ impl PointFeed {
             events.reserve().await?.send(PointEvent::Floors(floors, silences));
         }
         Ok(())
+    }
+
+    /// Adds the gates of jobs that the point has yet to pass, as limits. The last one stays for those who follow the point.
+    fn with_gates(&self, silences: Option<FollowedSilences>) -> Result<Option<FollowedSilences>, Error> {
+        let Some(jobs) = self.views.jobs(self.call.store)? else { return Ok(silences) };
+        let is_held = |it: &TypeRelation| self.held.contains(&(it.object_type.clone(), it.relation.clone()));
+        let is_ahead = |gate: &JobGate| gate.until.is_none_or(|until| until > self.at);
+        let concerns = |gate: &&JobGate| gate.relations.iter().any(is_held);
+        let ahead: Vec<&JobGate> =
+            jobs.gates_since(self.at).iter().filter(|gate| is_ahead(gate)).filter(concerns).collect();
+        let passed = jobs.gates.iter().filter(|gate| !is_ahead(gate)).rfind(concerns);
+        if Mutant::FeedOmitsGate.is_on() || (ahead.is_empty() && passed.is_none()) {
+            return Ok(silences);
+        }
+        let mut silences = silences.unwrap_or_default();
+        if !ahead.is_empty() {
+            silences.substituted_types = self.schemas.types().cloned().collect();
+        }
+        silences.limits.extend(ahead.into_iter().chain(passed).map(JobGate::as_limit));
+        Ok(Some(silences))
     }
 
     /// The maximum silences that concern the point; `None` if its store never had one.

@@ -9,19 +9,20 @@ use std::sync::Arc;
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, ErrorCode, Revision, RowName, Tuple, TypeRelation, limits};
+use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, TypeRelation, limits};
 use quorate_core::schema::Schema;
 use quorate_runtime::telemetry::METRICS;
 use quorate_state_machine::{
-    ChangeRefusal, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
+    ChangeRefusal, Ingest, Outcome, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
 };
 
+use super::jobs::{JobMark, rows_command};
 use super::marks::{MarkedAttributes, with_marks};
 use super::row_log::EntryRows;
 use super::row_validation::{ActiveSchemas, RowRemainder, RowRemainders, cut, sort_and_find_conflicts};
 use super::{RowChange, RowUpdate, SourceCounts, SourceLeaseToken, SourceService, not_owned, unexpected, unknown};
-use crate::Call;
 use crate::backend::proposal_result;
+use crate::{Call, JobStatus};
 
 /// How often rows are validated at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
@@ -37,7 +38,11 @@ pub enum IngestResult {
         outdated: u64,
         /// The counts of the source now.
         counts: SourceCounts,
+        /// The source's job, while it is being staged or published. The zookie then lacks changes.
+        job: Option<JobStatus>,
     },
+    /// Nothing was stored, since the source's job is still being published.
+    Publishing,
     /// Another position is stored.
     Elsewhere(Vec<u8>),
     /// Another connector holds the source.
@@ -93,19 +98,20 @@ impl SourceService {
     /// Stores rows with the relationships that they give, once, however often they are sent. Whether the schema accepts
     /// them is determined here.
     pub fn ingest(&self, call: Call, ingest: Ingest) -> BoxFuture<'_, Result<IngestResult, Error>> {
-        self.ingest_with_remainders(call, ingest, RowRemainders::default())
+        self.ingest_with_remainders(call, ingest, RowRemainders::default(), JobMark::None)
     }
 
-    /// Like [`Self::ingest`], with what is known of the rows that fail.
+    /// Like [`Self::ingest`], with what is known of the rows that fail, and the place of the call in a job.
     pub fn ingest_with_remainders(
         &self,
         call: Call,
         ingest: Ingest,
         remainders: RowRemainders,
+        mark: JobMark,
     ) -> BoxFuture<'_, Result<IngestResult, Error>> {
         Box::pin(async move {
             let sent = ingest.changes.len() as u64;
-            let ingested = self.store_rows(call, ingest, remainders).await?;
+            let ingested = self.store_rows(call, ingest, remainders, mark).await?;
             METRICS.sources.count(match &ingested {
                 IngestResult::Stored { repeated: false, outdated, .. } => {
                     METRICS.sources.rows.inc_by(sent - outdated);
@@ -115,7 +121,7 @@ impl SourceService {
                 IngestResult::Stored { .. } => "repeated",
                 IngestResult::Elsewhere(_) => "elsewhere",
                 IngestResult::Lost(_) => "lost",
-                IngestResult::Full { .. } => "full",
+                IngestResult::Full { .. } | IngestResult::Publishing => "full",
                 IngestResult::ReconcileDue(_) => "unreconciled",
             });
             Ok(ingested)
@@ -128,12 +134,18 @@ impl SourceService {
         call: Call,
         mut ingest: Ingest,
         mut remainders: RowRemainders,
+        mark: JobMark,
     ) -> Result<IngestResult, Error> {
         check_shape(&mut ingest, &mut remainders)?;
         let owned = self.recall_rows(call, &ingest, &mut remainders).await?;
         let mut rows = EntryRows::from_ingest(&ingest, &remainders);
         self.read_rows_before(call, &ingest.source, rows.as_mut()).await;
         let mut requirement = Requirement::MinimizeLatency;
+        let has_rows = !ingest.changes.is_empty();
+        let mark =
+            if !has_rows && matches!(mark, JobMark::Reloads | JobMark::Beside) { JobMark::Continues } else { mark };
+        let awaits = mark == JobMark::Ends || (mark == JobMark::None && has_rows);
+        let mut has_waited = false;
         let sent = Arc::new(SentRows { changes: std::mem::take(&mut ingest.changes), remainders, owned });
         for _ in 0..ATTEMPTS {
             let (changes, schema_revision) = self.validate_rows(call, requirement, &sent).await?;
@@ -141,8 +153,17 @@ impl SourceService {
                 rows.add_marks(&changes);
             }
             let validated = Ingest { changes, schema_revision, ..ingest.clone() };
-            let done = proposal_result::<Ingest>(self.backend.propose(call, validated.into()).await?)?;
+            let part = self.part_of_job(call, &ingest.source, mark).await?;
+            let applied = self.backend.propose(call, rows_command(validated, part)).await?;
+            let has_job = matches!(applied.outcome, Outcome::SourceStaged(_));
+            let done = proposal_result::<Ingest>(applied)?;
             match &done.outcome {
+                Err(ChangeRefusal::Source(SourceRefusal::UnfinishedJob { .. })) if !has_waited => {
+                    has_waited = true;
+                    if self.jobs.await_source(call, &ingest.source, done.revision).await?.is_some() {
+                        return Ok(IngestResult::Publishing);
+                    }
+                }
                 Err(ChangeRefusal::SchemaChanged { current }) => {
                     requirement = current.map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh);
                 }
@@ -151,11 +172,17 @@ impl SourceService {
                     if let SourceRefusal::Elsewhere { position, stored_at } = refusal {
                         self.note_rows(call, &ingest.source, rows.filter(|_| *position == ingest.to), *stored_at).await;
                     }
-                    return self.refused(call, &ingest, refusal).await;
+                    let refused = self.refused(call, &ingest, refusal).await?;
+                    return self.with_job(call, &ingest.source, refused, awaits).await;
                 }
                 Ok(report) => {
                     self.note_rows(call, &ingest.source, rows, done.revision).await;
-                    return self.stored(call, &ingest, &done, report).await;
+                    let stored = self.stored(call, &ingest, &done, report).await?;
+                    return if has_job {
+                        self.with_job(call, &ingest.source, stored, awaits).await
+                    } else {
+                        Ok(stored)
+                    };
                 }
             }
         }
@@ -256,7 +283,29 @@ impl SourceService {
     ) -> Result<IngestResult, Error> {
         let zookie = self.backend.receipt(call.store, done.revision, done.repeated)?.zookie;
         let counts = self.maintain(call, ingest, report).await.unwrap_or(report.counts);
-        Ok(IngestResult::Stored { zookie, repeated: false, outdated: report.outdated, counts })
+        Ok(IngestResult::Stored { zookie, repeated: false, outdated: report.outdated, counts, job: None })
+    }
+
+    /// Adds the source's job to the result of a call that is stored, after a brief wait for its publication if `awaits`.
+    async fn with_job(
+        &self,
+        call: Call,
+        source: &SourceName,
+        mut result: IngestResult,
+        awaits: bool,
+    ) -> Result<IngestResult, Error> {
+        let IngestResult::Stored { zookie, job, .. } = &mut result else { return Ok(result) };
+        let stored = Requirement::AtLeastAsFresh(zookie.revision);
+        self.backend.read_context(call, stored).await?;
+        *job = if awaits {
+            self.jobs.await_source(call, source, zookie.revision).await?
+        } else {
+            self.jobs.of_source(call.store, source)?
+        };
+        if job.is_none() {
+            zookie.revision = zookie.revision.max(self.find_source(call, stored, source).await?.stored_at);
+        }
+        Ok(result)
     }
 
     /// Maintains a source whenever its connector sends something: applies rows that a schema accepts by now, and
@@ -280,11 +329,12 @@ impl SourceService {
                 let at_least = Requirement::AtLeastAsFresh(*stored_at);
                 let counts = self.find_source(call, at_least, &ingest.source).await?.counts;
                 let zookie = self.backend.receipt(call.store, *stored_at, true)?.zookie;
-                Ok(IngestResult::Stored { zookie, repeated: true, outdated: 0, counts })
+                Ok(IngestResult::Stored { zookie, repeated: true, outdated: 0, counts, job: None })
             }
             SourceRefusal::Elsewhere { position, .. } => Ok(IngestResult::Elsewhere(position.clone())),
             SourceRefusal::ReconcileDue { reasons } => Ok(IngestResult::ReconcileDue(reasons.clone())),
             SourceRefusal::Full { what, limit } => Ok(IngestResult::Full { what: *what, limit: *limit }),
+            SourceRefusal::UnfinishedJob { .. } => Ok(IngestResult::Publishing),
             SourceRefusal::NotOwned { relation } => Err(not_owned(&ingest.source, relation)),
             SourceRefusal::OwnedBy { .. }
             | SourceRefusal::TooMany { .. }

@@ -3,10 +3,12 @@
 //!
 //! Read in this order: `lease` (which connector may send rows), `ingest` (incoming rows), `row_validation` and `marks`
 //! (which relationships the schema lets a row give), `reconcile` (rows that the source no longer has), `retry` (rows
-//! that wait or failed), `wait` (checks that must see a commit), `silence` (a bound on the delay), `rows` and this file
+//! that wait or failed), `wait` (checks that must see a commit), `silence` (a bound on the delay), `jobs` (changes that take
+//! several entries), `rows` and this file
 //! (listing stored rows and sources).
 
 mod ingest;
+mod jobs;
 mod lease;
 mod marks;
 mod reconcile;
@@ -24,12 +26,13 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 pub use ingest::IngestResult;
+pub use jobs::JobMark;
 pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TypeRelation};
 use quorate_state_machine::{
-    ChangeRefusal, ChangeSource, ProposalResult, SilenceChoice, SourceChange, SourceRefusal, SourceReport,
+    ChangeRefusal, ChangeSource, JobPart, ProposalResult, SilenceChoice, SourceChange, SourceRefusal, SourceReport,
 };
 pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
@@ -44,8 +47,8 @@ pub use rows::{ReadRows, RowPage};
 pub use wait::WaitForSource;
 
 use self::row_log::EntryRows;
-use crate::Call;
 use crate::backend::{Backend, proposal_result};
+use crate::{Call, JobService, JobStatus};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSource {
@@ -58,6 +61,8 @@ pub struct ListedSource {
     pub silence_choice: SilenceChoice,
     /// Whether that limit is exceeded now.
     pub is_unavailable: bool,
+    /// Its job, while that is being staged or published.
+    pub job: Option<JobStatus>,
     /// The first state that includes its position.
     pub zookie: Zookie,
 }
@@ -79,6 +84,9 @@ fn not_owned(source: &SourceName, relation: &TypeRelation) -> Error {
 
 /// The error for a refusal which shows that the caller and this node disagree on the state of the source.
 fn unexpected(source: &SourceName, refusal: &SourceRefusal) -> Error {
+    if let SourceRefusal::UnfinishedJob { job } = refusal {
+        return crate::jobs::unfinished(*job);
+    }
     Error::new(
         ErrorCode::Conflict,
         format!("the source {source} was changed at the same time ({refusal:?}); try again"),
@@ -87,12 +95,13 @@ fn unexpected(source: &SourceName, refusal: &SourceRefusal) -> Error {
 
 /// Registers sources, and stores and reconciles their rows.
 pub struct SourceService {
+    jobs: JobService,
     backend: Arc<Backend>,
 }
 
 impl SourceService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { backend: Arc::clone(backend) }
+        Self { jobs: JobService::new(backend), backend: Arc::clone(backend) }
     }
 
     /// Finds a source in a state that satisfies `requirement`.
@@ -120,10 +129,22 @@ impl SourceService {
         source: &SourceName,
         change: SourceChange,
     ) -> Result<SourceChangeResult, Error> {
+        self.change_in_job(call, source, change, None).await
+    }
+
+    /// The same for a change that is part of the source's job.
+    async fn change_in_job(
+        &self,
+        call: Call,
+        source: &SourceName,
+        change: SourceChange,
+        part: Option<JobPart>,
+    ) -> Result<SourceChangeResult, Error> {
         let mut rows = EntryRows::from_change(&change);
         self.read_rows_before(call, source, rows.as_mut()).await;
         let change = ChangeSource { store: call.store, source: source.clone(), change };
-        let done = proposal_result::<ChangeSource>(self.backend.propose(call, change.into()).await?)?;
+        let done =
+            proposal_result::<ChangeSource>(self.backend.propose(call, jobs::source_command(change, part)).await?)?;
         self.note_rows(call, source, rows.filter(|_| done.outcome.is_ok()), done.revision).await;
         let outcome = match done.outcome.clone() {
             Ok(report) => Ok(report),
@@ -170,6 +191,7 @@ impl SourceService {
                 let silence_limit = self.silence_limit(call.store, &name);
                 let is_unavailable = silence_limit.as_ref().is_some_and(|limit| limit.is_exceeded(latest));
                 listed.push(ListedSource {
+                    job: self.jobs.of_source(call.store, &name)?,
                     name,
                     state,
                     is_held,

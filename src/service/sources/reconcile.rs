@@ -10,15 +10,16 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{
-    Effect, Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
+    Effect, Error, ErrorCode, Revision, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits,
+    may_remove_rows,
 };
-use quorate_state_machine::{SourceChange, SourceRefusal, SweepStep};
+use quorate_state_machine::{JobPart, SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
-use super::{Ingest, IngestResult, Phase, SourceLeaseToken, SourceService, SourceState, unexpected};
-use crate::Call;
+use super::{Ingest, IngestResult, JobMark, Phase, SourceLeaseToken, SourceService, SourceState, unexpected};
+use crate::{Call, JobPhase};
 
 /// Rows, and relationships, that one entry removes at most.
 const ROWS: usize = 2_000;
@@ -48,6 +49,8 @@ pub struct SweepRequest {
     pub cursor: Vec<u8>,
     /// The relations in which the removal of any stray needs a confirmation.
     pub incomplete: Vec<wire::SourceRelation>,
+    /// Whether the source's job stays open after the sweep.
+    pub job_continues: bool,
 }
 
 /// The result of a request for a part of a sweep.
@@ -160,8 +163,10 @@ impl SourceService {
                 Ok(SweepAnswer::Swept(wire::Swept { done, cursor, zookie, ..Default::default() }))
             };
             match state.phase {
-                // The answer to the last part was lost.
-                Phase::Idle => return swept(true, Vec::new()),
+                // The job is still being published, or the answer to the last part was lost.
+                Phase::Idle => {
+                    return self.after_sweep(call, &request.source, state.stored_at).await.map(SweepAnswer::Swept);
+                }
                 Phase::Due => return Err(Error::new(ErrorCode::WrongState, DUE)),
                 Phase::Sending => {
                     let mut strays = true;
@@ -209,12 +214,13 @@ impl SourceService {
             complete_to: 0,
             settled_below: 0,
         };
-        Ok(match self.store_rows(call, alive, super::RowRemainders::default()).await? {
+        Ok(match self.store_rows(call, alive, super::RowRemainders::default(), JobMark::None).await? {
             IngestResult::Lost(session) => Some(session),
             // If the position is another one, the holder was heard just now.
             IngestResult::Stored { .. }
             | IngestResult::Elsewhere(_)
             | IngestResult::Full { .. }
+            | IngestResult::Publishing
             | IngestResult::ReconcileDue(_) => None,
         })
     }
@@ -223,16 +229,22 @@ impl SourceService {
     async fn continue_sweep(
         &self,
         call: Call,
-        SweepRequest { source, session, version, .. }: SweepRequest,
+        SweepRequest { source, session, version, cursor, job_continues, .. }: SweepRequest,
         state: &SourceState,
         next: SweepPosition,
     ) -> Result<SweepAnswer, Error> {
         let (rows, strays, next) = self.find_unsent(call, state, next).await?;
         let step = SweepStep { session, version, rows, strays, last: next.is_none() };
-        let (outcome, done) = self.change_source(call, &source, SourceChange::Sweep(step)).await?;
+        let part = self.part_of_job(call, &source, JobMark::Reloads).await?;
+        let part = part.map(|part| JobPart { continues: job_continues, ..part });
+        let (outcome, done) = self.change_in_job(call, &source, SourceChange::Sweep(step), part).await?;
         let report = match outcome {
             Ok(report) => report,
             Err(SourceRefusal::Lost(session)) => return Ok(SweepAnswer::Lost(session)),
+            Err(SourceRefusal::UnfinishedJob { .. }) => {
+                let swept = self.after_sweep(call, &source, done.revision).await?;
+                return Ok(SweepAnswer::Swept(wire::Swept { done: false, cursor, ..swept }));
+            }
             Err(SourceRefusal::Full { limit, .. }) => {
                 let message = format!("nothing was removed: the source would have more than {limit} deleted rows");
                 return Err(Error::new(ErrorCode::ResourceExhausted, message).with_effect(Effect::None));
@@ -241,13 +253,22 @@ impl SourceService {
         };
         // Rows that are left at the end came while the sweep was elsewhere.
         let next = next.unwrap_or(SweepPosition::Row { after: None, strays: false });
-        Ok(SweepAnswer::Swept(wire::Swept {
-            done: report.finished,
-            cursor: if report.finished { Vec::new() } else { next.cursor() },
-            removed_rows: report.rows,
-            removed_relationships: report.strays,
-            zookie: self.changed(call.store, &done)?.encode(),
-        }))
+        let zookie = self.changed(call.store, &done)?.encode();
+        let swept = if report.finished {
+            self.after_sweep(call, &source, done.revision).await?
+        } else {
+            wire::Swept { cursor: next.cursor(), zookie, ..Default::default() }
+        };
+        Ok(SweepAnswer::Swept(wire::Swept { removed_rows: report.rows, removed_relationships: report.strays, ..swept }))
+    }
+
+    /// The answer once nothing is left to remove after the entry at `last`: the sweep is done when its job is published.
+    async fn after_sweep(&self, call: Call, source: &SourceName, last: Revision) -> Result<wire::Swept, Error> {
+        let job = self.jobs.await_source(call, source, last).await?;
+        let stored_at = self.find_source(call, Requirement::AtLeastAsFresh(last), source).await?.stored_at;
+        let zookie = self.backend.zookie(call.store, last.max(stored_at))?.encode();
+        let done = job.is_none_or(|job| job.phase == JobPhase::Staging);
+        Ok(wire::Swept { done, zookie, ..Default::default() })
     }
 
     /// Begins to remove, and returns `None`. If that is too much, or the source is lost, returns the answer.
@@ -338,8 +359,13 @@ impl SourceService {
                         number: state.number,
                     };
                     let after = after.as_ref().map(RowName::as_str);
-                    let (rows, last) =
-                        quorate_state_machine::unsent_rows(source_rows, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let (rows, last) = quorate_state_machine::unsent_rows(
+                        source_rows,
+                        after,
+                        state.round,
+                        rows_per_step(),
+                        MAX_ROWS_READ,
+                    )?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
                     return Ok((
                         rows,
@@ -354,12 +380,16 @@ impl SourceService {
             let mut strays = Vec::new();
             let next = visit_relations(&*view, &state, from, after, &mut |row, is_stray| {
                 strays.extend(is_stray.then(|| row.clone()));
-                strays.len() >= ROWS
+                strays.len() >= rows_per_step()
             })?;
             Ok((Vec::new(), strays, next.map(|(relation, after)| SweepPosition::Stray(relation, Some(after)))))
         };
         self.backend.pool.run(call.deadline, find).await
     }
+}
+
+pub(super) fn rows_per_step() -> usize {
+    ROWS.min(limits::job_entry_changes())
 }
 
 /// The share that `gone` of `all` rows are, if so few may be removed; 0 otherwise.

@@ -9,12 +9,14 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Effect, Error, Revision, RowName, SourceName, limits};
 use quorate_runtime::clock::monotonic;
-use quorate_state_machine::SourceChange;
+use quorate_state_machine::{JobPart, SourceChange, SourceRefusal};
 
-use super::{SourceService, SourceState, unexpected};
+use super::reconcile::rows_per_step;
+use super::{JobMark, SourceService, SourceState, unexpected};
 use crate::Call;
 
-const ROWS: usize = 2_000;
+/// Other keys of a source that one entry removes.
+const LEFTOVERS: usize = 2_000;
 /// How long one call removes.
 const TURN: Duration = Duration::from_secs(1);
 
@@ -57,10 +59,17 @@ impl SourceService {
         let end = call.deadline.min(monotonic() + TURN);
         loop {
             let step = self.next_removal(call, newest, state).await?;
-            let (outcome, done) = self.change_source(call, source, step).await?;
-            let report = outcome.map_err(|refusal| unexpected(source, &refusal))?;
+            let part = self.part_of_job(call, source, JobMark::Reloads).await?;
+            let part = part.map(|part| JobPart { continues: false, ..part });
+            let (outcome, done) = self.change_in_job(call, source, step, part).await?;
+            let report = match outcome {
+                Err(SourceRefusal::UnfinishedJob { .. }) => Default::default(),
+                outcome => outcome.map_err(|refusal| unexpected(source, &refusal))?,
+            };
             newest = done.revision;
             rows += report.rows;
+            // The step after the publication removes the source.
+            self.jobs.await_source(call, source, newest).await?;
             if report.finished || monotonic() >= end {
                 let zookie = self.changed(call.store, &done)?;
                 return Ok(RemovalProgress { done: report.finished, rows, zookie });
@@ -86,11 +95,11 @@ impl SourceService {
             quorate_state_machine::rows(source_rows, None, &mut |name, row| {
                 relationships += row.state.given().len();
                 rows.push(name);
-                let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;
+                let is_full = rows.len() >= rows_per_step() || relationships >= limits::IMPORT_ENTRY_TUPLES;
                 if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
             let others =
-                if rows.is_empty() { quorate_state_machine::leftovers(source_rows, ROWS)? } else { Vec::new() };
+                if rows.is_empty() { quorate_state_machine::leftovers(source_rows, LEFTOVERS)? } else { Vec::new() };
             let last = rows.is_empty() && others.is_empty();
             Ok(SourceChange::RemoveStep { rows, others, last })
         };

@@ -3,18 +3,20 @@
 //! the source no longer repeats.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
+use quorate_consistency::Requirement;
 use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
-use quorate_state_machine::SourceChange;
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{SourceChange, SourceRefusal};
 
 use super::row_validation::ActiveSchemas;
-use super::{Row, RowState, SourceCounts, SourceService, SourceState, unexpected};
+use super::{JobMark, Row, RowState, SourceCounts, SourceService, SourceState, unexpected};
 use crate::Call;
 
-/// Relationships of waiting rows that one entry applies.
-const AT_ONCE: usize = limits::IMPORT_ENTRY_TUPLES;
+/// How long a connector's call applies waiting rows.
+const TURN: Duration = Duration::from_secs(1);
 /// Deleted rows that one entry forgets.
 const FORGOTTEN: usize = 2_000;
 
@@ -36,6 +38,8 @@ struct RetryBatch {
     revision: Option<Revision>,
     /// Whether all rows that wait for a schema were checked.
     all: bool,
+    /// Whether more rows are accepted than fit into one entry.
+    has_more: bool,
 }
 
 impl SourceService {
@@ -53,26 +57,42 @@ impl SourceService {
                 table.as_ref().is_none_or(|table| row.table() == table)
                     && key.as_ref().is_none_or(|key| row.key() == key)
             };
-            let tried = self.scan_unapplied(call, &state, within).await?;
-            // The rows may have been applied just now, and then nothing is proposed.
-            self.backend.await_stable_state(call.deadline).await?;
-            let (Some(revision), all) = (tried.revision, tried.all) else { return Ok(RetryResult::default()) };
-            let applied = tried.accepted.len() as u64;
-            let handed_back = tried.failed.len() as u64;
-            if applied + handed_back == 0 {
-                return Ok(RetryResult::default());
+            let mut result = RetryResult::default();
+            loop {
+                let tried = self.scan_unapplied(call, &state, within.clone()).await?;
+                // The rows may have been applied just now, and then nothing is proposed.
+                self.backend.await_stable_state(call.deadline).await?;
+                let (applied, handed_back) = (tried.accepted.len() as u64, tried.failed.len() as u64);
+                let Some(revision) = tried.revision.filter(|_| applied + handed_back > 0) else { return Ok(result) };
+                let (_, continues) = self.apply_retry(call, &source, revision, tried).await?;
+                result =
+                    RetryResult { applied: result.applied + applied, handed_back: result.handed_back + handed_back };
+                if !continues {
+                    return Ok(result);
+                }
             }
-            let retry = SourceChange::Retry {
-                schema_revision: revision,
-                accepted: tried.accepted,
-                all,
-                handed_back: tried.failed,
-            };
-            let (outcome, done) = self.change_source(call, &source, retry).await?;
-            outcome.map_err(|refusal| unexpected(&source, &refusal))?;
-            let _: Zookie = self.changed(call.store, &done)?;
-            Ok(RetryResult { applied, handed_back })
         })
+    }
+
+    /// Applies one entry of a retry, which is a job if it takes several. Returns the counts, and whether another entry must follow.
+    async fn apply_retry(
+        &self,
+        call: Call,
+        source: &SourceName,
+        schema_revision: Revision,
+        RetryBatch { accepted, failed, all, has_more, .. }: RetryBatch,
+    ) -> Result<(SourceCounts, bool), Error> {
+        let retry = SourceChange::Retry { schema_revision, accepted, all, handed_back: failed };
+        let part = self.part_of_job(call, source, if has_more { JobMark::Continues } else { JobMark::None }).await?;
+        let (mut outcome, mut done) = self.change_in_job(call, source, retry.clone(), part.clone()).await?;
+        if matches!(outcome, Err(SourceRefusal::UnfinishedJob { .. })) {
+            self.jobs.await_source(call, source, done.revision).await?;
+            (outcome, done) = self.change_in_job(call, source, retry, part).await?;
+        }
+        let report = outcome.map_err(|refusal| unexpected(source, &refusal))?;
+        self.changed(call.store, &done)?;
+        self.jobs.await_source(call, source, done.revision).await?;
+        Ok((report.counts, has_more && report.rows > 0))
     }
 
     /// Applies rows that waited for a schema, if the schema is another one than `validated_under`, which validated them
@@ -93,18 +113,19 @@ impl SourceService {
             return Ok(None);
         }
         let state = self.find_source(call, Requirement::FullyConsistent, source).await?;
-        let tried = self.scan_unapplied(call, &state, |_| true).await?;
-        let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.validated_by) else {
-            return Ok(None);
-        };
-        let retry = SourceChange::Retry {
-            schema_revision: revision,
-            accepted: tried.accepted,
-            all: tried.all,
-            handed_back: Vec::new(),
-        };
-        let (outcome, _) = self.change_source(call, source, retry).await?;
-        Ok(outcome.ok().map(|report| report.counts))
+        let end = monotonic() + TURN;
+        loop {
+            let tried = self.scan_unapplied(call, &state, |_| true).await?;
+            let Some(revision) = tried.revision.filter(|revision| Some(*revision) != state.validated_by) else {
+                return Ok(None);
+            };
+            let (counts, continues) =
+                self.apply_retry(call, source, revision, RetryBatch { failed: Vec::new(), ..tried }).await?;
+            // The connector must be heard within its lease. Its next call continues the job.
+            if !continues || monotonic() >= end {
+                return Ok(Some(counts));
+            }
+        }
     }
 
     async fn scan_unapplied(
@@ -133,10 +154,13 @@ impl SourceService {
                 }
                 let row = quorate_state_machine::find_row(key_values, call.store, number, &name)?;
                 match row.map(|Row { state, .. }| state) {
-                    Some(RowState::Unaccepted { tuples, .. }) if relationships + tuples.len() > AT_ONCE => {
-                        tried.all = false;
-                    }
-                    Some(RowState::Unaccepted { tuples, .. }) if schemas.refuse(&tuples).is_none() => {
+                    Some(RowState::Unaccepted { tuples, .. })
+                        if !tried.has_more && schemas.refuse(&tuples).is_none() =>
+                    {
+                        if relationships > 0 && relationships + tuples.len() > limits::job_entry_changes() {
+                            (tried.all, tried.has_more) = (false, true);
+                            continue;
+                        }
                         relationships += tuples.len();
                         tried.accepted.push(name);
                     }

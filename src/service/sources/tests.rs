@@ -67,7 +67,16 @@ fn rows(epoch: u64, from: &[u8], to: &[u8], changes: Vec<RowChange>) -> Ingest {
 
 fn sweep(epoch: u64, cursor: Vec<u8>) -> SweepRequest {
     let session = SourceLeaseToken { epoch, holder: "one".into() };
-    SweepRequest { source: source(), session, version: 9, share: 0, confirmed: false, cursor, incomplete: Vec::new() }
+    SweepRequest {
+        source: source(),
+        session,
+        version: 9,
+        share: 0,
+        confirmed: false,
+        cursor,
+        incomplete: Vec::new(),
+        job_continues: false,
+    }
 }
 
 fn wait(version: u64) -> WaitForSource {
@@ -354,7 +363,11 @@ async fn a_row_that_cannot_be_read_keeps_the_restrictions_that_it_gave() {
         let mut remainders = RowRemainders::default();
         remainders.insert(fails.row.clone(), RowRemainder { was_read, ..RowRemainder::default() });
         let ingest = rows(epoch, from, to, vec![fails]);
-        let ingested = services.sources.ingest_with_remainders(call(), ingest, remainders).await.expect("in order");
+        let ingested = services
+            .sources
+            .ingest_with_remainders(call(), ingest, remainders, crate::JobMark::None)
+            .await
+            .expect("in order");
         assert_eq!(stored(ingested).1.failed, 1);
         let failed = services.sources.read_source_rows(call(), read.clone()).await.expect("there is one").rows;
         assert_eq!(failed[0].1.state.given().len(), usize::from(!was_read), "{failed:?}");

@@ -37,8 +37,10 @@ impl SourceService {
             loop {
                 let applied = self.backend.read_context(call, requirement).await?.zookie.revision;
                 let lacks = match self.find_source(call, requirement, &source).await {
-                    Ok(state) => match lacks(&state, version, position_only, &confirm) {
-                        None => return self.has_all(call, &state).await,
+                    Ok(state) => match lacks(&state, version, position_only, &confirm)
+                        .or(self.unpublished(call, &source, version, position_only).await?)
+                    {
+                        None => return self.has_all(call, &source).await,
                         Some(lacks) => lacks,
                     },
                     // This node may lack the entry that registered it.
@@ -61,8 +63,29 @@ impl SourceService {
         })
     }
 
+    /// The message for a source whose open job may have staged changes up to `version`. To be called after the source was read.
+    async fn unpublished(
+        &self,
+        call: Call,
+        source: &SourceName,
+        version: u64,
+        position_only: bool,
+    ) -> Result<Option<String>, Error> {
+        let views = self.backend.views()?;
+        // The record of a source can be ahead of the applied jobs.
+        views.view(call.store, Requirement::AtLeastAsFresh(views.stored_revision()?), call.deadline).await?;
+        let jobs = views.jobs(call.store)?.unwrap_or_default();
+        let job = jobs.of_source(source).filter(|job| job.complete_before < version);
+        Ok(job.filter(|job| job.is_publishing() || !position_only).map(|job| {
+            let phase = if job.is_publishing() { "are being published" } else { "are staged until their job ends" };
+            format!("{} changes {phase}; see `quorate connect sources list`", job.changes)
+        }))
+    }
+
     /// A zookie for a source that lacks nothing.
-    async fn has_all(&self, call: Call, state: &SourceState) -> Result<Zookie, Error> {
+    async fn has_all(&self, call: Call, source: &SourceName) -> Result<Zookie, Error> {
+        // Read again, since its job may have been published just now.
+        let state = self.find_source(call, Requirement::MinimizeLatency, source).await?;
         self.backend.await_stable_state(call.deadline).await.map_err(unknown_outcome)?;
         if state.round > 1 {
             // Rows may have been removed after the position was stored, and no record says when.

@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::Zookie;
 use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, StoreRef};
-use quorate_state_machine::{MigrationTarget, StoreAlteration, StoreStatus};
+use quorate_state_machine::{JobRefusal, MigrationTarget, Refusal, StoreAlteration, StoreStatus};
 
 use super::StoreService;
 use crate::Call;
@@ -25,7 +25,11 @@ impl StoreService {
     ) -> Result<(StoreRecord, Zookie), Error> {
         const CHANGED: &str = "the state of the store has changed meanwhile; is another `quorate store move` running?";
         let (store, zookie, refusal) = Box::pin(self.alter(call, called, StoreAlteration::SetState(status))).await?;
-        if refusal.is_some() { Err(Error::new(ErrorCode::WrongState, CHANGED)) } else { Ok((store, zookie)) }
+        match refusal {
+            None => Ok((store, zookie)),
+            Some(Refusal::Job(JobRefusal::Unfinished { job })) => Err(crate::jobs::unfinished(job)),
+            Some(_) => Err(Error::new(ErrorCode::WrongState, CHANGED)),
+        }
     }
 
     /// The name of the API key whose migration alone may write to `store`, as far as this node has applied.

@@ -80,7 +80,7 @@ pub(super) fn check_precondition_filters(preconditions: &[Precondition]) -> Resu
 }
 
 /// Checks the size of the metadata.
-pub(super) fn check_metadata(metadata_json: &str) -> Result<(), Error> {
+pub(crate) fn check_metadata(metadata_json: &str) -> Result<(), Error> {
     let bytes = metadata_json.len();
     let max_allowed = limits::TRANSACTION_METADATA_BYTES;
     if bytes > max_allowed {
@@ -106,7 +106,7 @@ pub(crate) fn owned(relation: &TypeRelation, source: &SourceName) -> Error {
 }
 
 /// The error for a CREATE of a tuple that exists.
-pub(super) fn already_exists(key: &TupleKey) -> Error {
+pub(crate) fn already_exists(key: &TupleKey) -> Error {
     let message = format!(
         "nothing was written: could not CREATE relationship `{key}`, as it already existed; use TOUCH to write it anyway"
     );

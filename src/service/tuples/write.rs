@@ -154,6 +154,21 @@ impl TupleService {
         Err(Error::new(ErrorCode::Conflict, MESSAGE))
     }
 
+    /// The updates of a job as the log gets them, and the revision of the schema that accepts them.
+    pub(crate) async fn validate_staged(
+        &self,
+        call: Call,
+        requirement: Requirement,
+        request: &Arc<WriteTuples>,
+    ) -> Result<(Option<Revision>, Vec<TupleUpdate>), Error> {
+        match self.validate(call, requirement, request, None).await? {
+            Precheck::Valid(ValidatedWrite { schema_revision, ready }) => {
+                Ok((Some(schema_revision), attributes::marked(ready.schema(), &request.updates)))
+            }
+            Precheck::Refused(error) => Err(error),
+        }
+    }
+
     /// A schema under which `request` is valid.
     ///
     /// This node may lag, so that its schema refuses what the latest one allows: only the latest one refuses for good.

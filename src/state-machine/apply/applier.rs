@@ -15,8 +15,8 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError, histor
 use super::applied_state::AppliedState;
 use super::cached_state::CachedState;
 use super::{
-    ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes, ShadowTable, SilenceTable, cluster_settings,
-    steps, trail,
+    ClusterSettings, FloorTable, HolderTable, JobTable, PointTable, RecentHashes, ShadowTable, SilenceTable,
+    cluster_settings, steps, trail,
 };
 use crate::commands::descriptor::Batching;
 use crate::entry::{Entry, LogPosition, Members, Payload};
@@ -88,6 +88,9 @@ pub trait Apply: Send + Sync {
     /// The maximum silences of sources. Each change makes a new table.
     fn silences(&self) -> &Arc<SilenceTable>;
 
+    /// The jobs and their gates. Each change makes a new table.
+    fn jobs(&self) -> &Arc<JobTable>;
+
     /// The cluster's settings in force. Each change makes a new value.
     fn settings(&self) -> &Arc<ClusterSettings>;
 
@@ -130,6 +133,10 @@ impl<S: StateStore> Apply for Applier<S> {
 
     fn silences(&self) -> &Arc<SilenceTable> {
         &self.state.sources.silences
+    }
+
+    fn jobs(&self) -> &Arc<JobTable> {
+        &self.state.jobs
     }
 
     fn settings(&self) -> &Arc<ClusterSettings> {

@@ -8,7 +8,8 @@ use quorate_core::model::{NodeId, SuspensionHistory};
 use quorate_storage::store::{StateStore, StoreError};
 
 use super::{
-    AppliedState, ClusterSettings, FloorTable, HolderTable, PointTable, ShadowTable, SourceTable, suspensions,
+    AppliedState, ClusterSettings, FloorTable, HolderTable, JobTable, PointTable, ShadowTable, SourceTable, jobs,
+    suspensions,
 };
 use crate::TrailHead;
 
@@ -17,6 +18,7 @@ pub(super) struct CachedState {
     pub(super) floors: Arc<FloorTable>,
     pub(super) shadows: Arc<ShadowTable>,
     pub(super) sources: Arc<SourceTable>,
+    pub(super) jobs: Arc<JobTable>,
     pub(super) points: Arc<PointTable>,
     pub(super) holders: Arc<HolderTable>,
     pub(super) suspensions: Arc<SuspensionHistory>,
@@ -32,6 +34,7 @@ impl CachedState {
             floors: Arc::new(FloorTable::read(store)?),
             shadows: Arc::new(ShadowTable::read(store)?),
             sources: Arc::new(SourceTable::read(store)?),
+            jobs: Arc::new(jobs::read(store)?),
             points: Arc::new(PointTable::read(store)?),
             holders: Arc::new(HolderTable::read(store)?),
             suspensions: Arc::new(suspensions::read(store)?),

@@ -5,11 +5,12 @@ use quorate_storage::store::{StateBatch, StateStore, StoreError};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
+use super::sources::SourceCommand;
 use super::{
-    backups, closure, cluster_keys, cluster_settings, copies, counters, enforcement_points, floors, history, openfga,
-    read_leases, relations, schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
+    backups, closure, cluster_keys, cluster_settings, copies, counters, enforcement_points, floors, history, jobs,
+    openfga, read_leases, relations, schema_versions, shadows, sources, stores, suspensions, time_repair, tuples,
 };
-use crate::{CommandBody, Outcome};
+use crate::{ChangeJob, CommandBody, JobChange, Outcome};
 
 /// Makes a change, or refuses it. `store` has the committed state, without the earlier entries of `batch`.
 pub(super) fn execute<S: StateStore>(
@@ -68,8 +69,13 @@ pub(super) fn execute<S: StateStore>(
             suspensions::change(batch, &mut state.suspensions, context, change)
         }
         CommandBody::ChangeReleases(change) => schema_versions::change(store, batch, context, change),
-        CommandBody::Ingest(ingest) => sources::ingest(batch, context, ingest),
-        CommandBody::ChangeSource(change) => sources::change(batch, &mut state.sources, context, change),
+        CommandBody::Ingest(ingest) => {
+            sources::apply(batch, (&mut state.sources, &mut state.jobs), context, SourceCommand::Rows(ingest), None)
+        }
+        CommandBody::ChangeSource(change) => {
+            sources::apply(batch, (&mut state.sources, &mut state.jobs), context, SourceCommand::Other(change), None)
+        }
+        CommandBody::ChangeJob(change) => change_job(batch, state, context, change),
         CommandBody::ChangePoints(change) => enforcement_points::change(batch, &mut state.points, context, change),
         CommandBody::ChangeReadLeases(change) => {
             read_leases::change(batch, &mut state.holders, &state.settings, context, change)
@@ -81,5 +87,28 @@ pub(super) fn execute<S: StateStore>(
         CommandBody::Authored(authored) => execute(store, batch, state, context, &authored.change),
         CommandBody::UndoTuples(undo) => history::undo(store, batch, context, undo),
         CommandBody::GuardedUndo(undo) => history::guarded_undo(store, batch, context, undo),
+    }
+}
+
+fn change_job<B: StateBatch>(
+    batch: &mut B,
+    CachedState { sources: owners, jobs: table, .. }: &mut CachedState,
+    context: CommandContext<'_>,
+    ChangeJob { store, change }: &ChangeJob,
+) -> Result<Outcome, StoreError> {
+    match change {
+        JobChange::Begin { metadata_json } => jobs::begin(batch, table, context, *store, metadata_json),
+        JobChange::Stage(stage) => jobs::stage(batch, table, context, *store, stage),
+        JobChange::Abandon { job } => jobs::abandon(batch, table, context, *store, *job),
+        JobChange::Rows { ingest, part } => {
+            sources::apply(batch, (owners, table), context, SourceCommand::Rows(ingest), Some(part))
+        }
+        JobChange::Source { change, part } => {
+            sources::apply(batch, (owners, table), context, SourceCommand::Other(change), Some(part))
+        }
+        JobChange::Publish(step) => jobs::publish(batch, table, context, *store, step),
+        JobChange::Clear { job, leftovers, last } => {
+            jobs::clear(batch, table, context, (*store, *job), leftovers, *last)
+        }
     }
 }

@@ -9,7 +9,9 @@ use quorate_storage::store::{StateStore, StoreError};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
-use super::{cluster_keys, execution, history, idempotency, intents, read_only_stores, store_sizes, stores, trail};
+use super::{
+    cluster_keys, execution, history, idempotency, intents, jobs, read_only_stores, store_sizes, stores, trail,
+};
 use crate::commands::descriptor::Descriptor;
 use crate::entry::LogPosition;
 use crate::{Applied, Command, CommandBody, KeyRefusal, Outcome, Refusal};
@@ -28,6 +30,7 @@ pub(super) fn apply_command<S: StateStore>(
     state.applied.cluster_time = state.applied.cluster_time.max(command.proposed_at);
     let now = state.applied.cluster_time;
     let sources = Arc::clone(&state.sources);
+    let author_of_job = jobs::author_of(&state.jobs, change);
     let context = CommandContext {
         at: Revision::new(position.index),
         now,
@@ -56,6 +59,7 @@ pub(super) fn apply_command<S: StateStore>(
     store_sizes::count(batch, context, descriptor.store, state.settings.level)?;
     // A repair has changed the time.
     let context = CommandContext { now: state.applied.cluster_time, ..context };
+    let context = CommandContext { author: author_of_job.as_ref().or(context.author), ..context };
     trail::record_command(store, batch, state, context, descriptor, change, &applied)?;
     idempotency::forget(batch, &mut state.applied, context)?;
     Ok(applied)
@@ -78,7 +82,11 @@ fn execute_if_allowed<S: StateStore>(
     {
         return Ok(Outcome::Refused(refusal));
     }
+    if let Some(refusal) = jobs::refuse(&state.jobs, descriptor.store, change) {
+        return Ok(Outcome::Refused(refusal));
+    }
     let outcome = execution::execute(store, batch, state, context, change)?;
+    jobs::follow(batch, &mut state.jobs, context, (descriptor, change), &outcome)?;
     if outcome.refusal().is_none() {
         intents::record_command(batch, context, descriptor)?;
     }

@@ -128,7 +128,7 @@ pub(super) fn alter<S: StateStore>(
 pub(super) fn delete<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
-    CachedState { floors, shadows, points, sources, suspensions: suspended, .. }: &mut CachedState,
+    CachedState { jobs, floors, shadows, points, sources, suspensions: suspended, .. }: &mut CachedState,
     context: CommandContext<'_>,
     delete: DeleteStore,
 ) -> Result<Outcome, StoreError> {
@@ -149,6 +149,7 @@ pub(super) fn delete<S: StateStore>(
     floors::forget(batch, floors, gone.id)?;
     shadows::forget(batch, shadows, gone.id)?;
     sources::forget(batch, sources, gone.id)?;
+    super::jobs::forget(batch, jobs, context, gone.id)?;
     suspensions::forget(batch, suspended, gone.id)?;
     enforcement_points::forget(batch, points, gone.id)?;
     let StoreCounters { last, stores } = StoreCounters::read(store)?;

@@ -463,6 +463,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::ChangeSuspensions(_) | CommandBody::KeyedSuspensions { .. }
         | CommandBody::ChangePoints(_)
         | CommandBody::Ingest(_)
+        | CommandBody::ChangeJob(_)
         | CommandBody::ChangeSource(_)
         | CommandBody::Modelled(_)
         // The found matches are not part of the request, and are tested separately.

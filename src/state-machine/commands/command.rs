@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::entry::KeptRecord;
 use crate::{
-    AlterStore, AuthoredChange, ChangeBackups, ChangeCopy, ChangeKeys, ChangePoints, ChangeReadLeases, ChangeReleases,
-    ChangeSource, ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, KeyRefusal, MoveTuples,
-    OpenfgaChange, PrescannedChange, RepairTime, SetShadow, SetTuples, SourceRefusal, SourceReport, UndoTuples,
+    AlterStore, AuthoredChange, ChangeBackups, ChangeCopy, ChangeJob, ChangeKeys, ChangePoints, ChangeReadLeases,
+    ChangeReleases, ChangeSource, ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, JobRefusal,
+    KeyRefusal, MoveTuples, OpenfgaChange, PrescannedChange, RepairTime, SetShadow, SetTuples, SourceRefusal,
+    SourceReport, UndoTuples,
 };
 
 /// One entry of the log.
@@ -129,6 +130,8 @@ pub enum CommandBody {
     ChangeKeys(ChangeKeys),
     /// Change a read-only store as its primary has changed.
     ChangeCopy(ChangeCopy),
+    /// Begin, stage, publish or discard a job.
+    ChangeJob(Box<ChangeJob>),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -375,6 +378,8 @@ pub enum Outcome {
         /// The cluster's time at the undo.
         time: TimestampMs,
     },
+    /// A source or its rows were changed, and its job is still open.
+    SourceStaged(SourceReport),
 }
 
 /// Why apply refused a command.
@@ -478,4 +483,6 @@ pub enum Refusal {
     ClusterKey(KeyRefusal),
     /// A copy refuses it.
     Copy(crate::CopyRefusal),
+    /// A job refuses it.
+    Job(JobRefusal),
 }

@@ -7,6 +7,7 @@ pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod enforcement_points;
 pub(crate) mod history;
+pub(crate) mod jobs;
 pub(crate) mod objects;
 pub(crate) mod openfga;
 pub(crate) mod prescan;

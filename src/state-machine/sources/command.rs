@@ -262,6 +262,10 @@ pub enum SourceRefusal {
         of_rows: u64,
     },
     NoReconcile,
+    /// The command must wait until this job is finished.
+    UnfinishedJob {
+        job: u64,
+    },
 }
 
 /// What a source has a limited number of.
@@ -307,7 +311,7 @@ impl Proposal for ChangeSource {
 
 fn read(outcome: &Outcome) -> Option<Result<SourceReport, ChangeRefusal>> {
     match outcome {
-        Outcome::SourceChanged(report) => Some(Ok(report.clone())),
+        Outcome::SourceChanged(report) | Outcome::SourceStaged(report) => Some(Ok(report.clone())),
         Outcome::Refused(Refusal::Source(refusal)) => Some(Err(ChangeRefusal::Source(refusal.clone()))),
         Outcome::Refused(Refusal::SchemaChanged { current }) => {
             Some(Err(ChangeRefusal::SchemaChanged { current: *current }))

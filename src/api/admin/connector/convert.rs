@@ -12,12 +12,14 @@ use quorate_core::model::{
 };
 use quorate_core::schema::AccessEffect;
 use quorate_service::{
-    Call, Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, Row,
-    RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate, SourceBound, SourceCounts, SourceLeaseToken,
-    SourceProgress, SweepAnswer, SweepRequest,
+    Call, Ingest, IngestResult, JobMark, JobStatus, ListedSource, OpenRequest, OpenResult, Phase, ReadRows,
+    ReconcileReason, Row, RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate, SourceBound,
+    SourceCounts, SourceLeaseToken, SourceProgress, SweepAnswer, SweepRequest,
 };
 use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1 as wire;
+
+use super::super::jobs::from_job;
 
 /// The default and maximum number of rows in one answer.
 const PAGE: usize = 1_000;
@@ -63,7 +65,7 @@ pub(super) fn to_open(
     Ok(OpenRequest { source, holder, mapping, lineage, relations, hold_ms: hold_ms.into(), take_over })
 }
 
-pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
+pub(super) fn from_opened(opened: OpenResult, stages_jobs: bool, job: Option<JobStatus>) -> wire::OpenSourceResponse {
     use wire::open_source_response::Result as Answer;
     let result = match opened {
         OpenResult::Yes { epoch, position, phase, reasons, counts, effects } => Answer::Opened(wire::SourceOpened {
@@ -73,8 +75,8 @@ pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
             reasons: from_reasons(&reasons),
             counts: Some(from_counts(counts)),
             effects: effects.into_iter().map(from_effect).collect(),
-            stages_jobs: false,
-            job: None,
+            stages_jobs,
+            job: job.map(from_job),
         }),
         OpenResult::HeldBy { holder, lapses_in } => {
             let lapses_in_ms = millis(lapses_in);
@@ -131,7 +133,7 @@ fn from_findings(findings: SourceFindings) -> wire::SourceFindings {
 }
 
 pub(super) fn from_source(source: ListedSource) -> wire::Source {
-    let ListedSource { name, state, is_held, silence_limit, silence_choice, is_unavailable, zookie } = source;
+    let ListedSource { job, name, state, is_held, silence_limit, silence_choice, is_unavailable, zookie } = source;
     let relation = |TypeRelation { object_type, relation }: &TypeRelation| wire::SourceRelation {
         object_type: object_type.to_string(),
         relation: relation.to_string(),
@@ -167,8 +169,18 @@ pub(super) fn from_source(source: ListedSource) -> wire::Source {
         unavailable: is_unavailable,
         max_silence_overridden: silence_choice.is_overridden,
         chosen_max_silence_ms: silence_choice.chosen_ms,
-        job: None,
+        job: job.map(from_job),
     }
+}
+
+pub(super) fn to_mark(mark: i32) -> Result<JobMark, Error> {
+    Ok(match wire::JobMark::try_from(mark).map_err(|_| invalid(format!("the mark {mark} of a job is unknown")))? {
+        wire::JobMark::Unspecified => JobMark::None,
+        wire::JobMark::Continues => JobMark::Continues,
+        wire::JobMark::Reloads => JobMark::Reloads,
+        wire::JobMark::Beside => JobMark::Beside,
+        wire::JobMark::Ends => JobMark::Ends,
+    })
 }
 
 /// Converts rows to the change that is proposed. The services add the schema against which they validate the rows.
@@ -310,10 +322,11 @@ pub(super) fn from_ingested(
     ingested: IngestResult,
     cluster_time: Option<TimestampMs>,
     max_silence_accepted: bool,
+    stages_jobs: bool,
 ) -> wire::IngestResponse {
     use wire::ingest_response::Result as Answer;
     let result = match ingested {
-        IngestResult::Stored { zookie, repeated, outdated, counts } => {
+        IngestResult::Stored { zookie, repeated, outdated, counts, job } => {
             let counts = Some(from_counts(counts));
             let cluster_time_ms = cluster_time.map_or(0, |time| time.0);
             Answer::Stored(wire::IngestStored {
@@ -323,12 +336,16 @@ pub(super) fn from_ingested(
                 counts,
                 cluster_time_ms,
                 max_silence_accepted,
-                job: None,
-                stages_jobs: false,
+                job: job.map(from_job),
+                stages_jobs,
             })
         }
         IngestResult::Elsewhere(position) => Answer::Elsewhere(wire::IngestElsewhere { position }),
         IngestResult::Lost(session) => Answer::Lost(from_session(session)),
+        IngestResult::Publishing => {
+            let message = "the source's job is still being published".to_owned();
+            Answer::Pause(wire::IngestPause { what: "publishing".to_owned(), limit: 0, message })
+        }
         IngestResult::Full { what, limit } => Answer::Pause(from_full(what, limit)),
         IngestResult::ReconcileDue(reasons) => {
             Answer::Reconcile(wire::ReconcileDue { reasons: from_reasons(&reasons) })
@@ -358,8 +375,18 @@ fn from_full(what: SourceBound, limit: u64) -> wire::IngestPause {
 }
 
 pub(super) fn to_sweep(source: SourceName, request: wire::SweepRequest) -> SweepRequest {
-    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor, incomplete, .. } = request;
-    SweepRequest { source, session: to_session(epoch, holder), version, share, confirmed, cursor, incomplete }
+    let wire::SweepRequest { source: _, epoch, holder, version, share, confirmed, cursor, incomplete, job_continues } =
+        request;
+    SweepRequest {
+        source,
+        session: to_session(epoch, holder),
+        version,
+        share,
+        confirmed,
+        cursor,
+        incomplete,
+        job_continues,
+    }
 }
 
 pub(super) fn from_sweep(answer: SweepAnswer) -> wire::SweepResponse {

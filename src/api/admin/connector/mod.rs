@@ -156,8 +156,10 @@ impl ConnectorService for Connectors {
             let request = SourceRequest::Open { holder: open.holder.clone(), take_over: open.take_over };
             RequestSummary::source(open.source.as_str(), request)
         });
+        let source = open.source.clone();
         let opened = self.services.sources.open_source(call, open).await.map_err(to_status)?;
-        Ok(Response::new(convert::from_opened(opened)))
+        let job = self.services.jobs.of_source(call.store, &source).map_err(to_status)?;
+        Ok(Response::new(convert::from_opened(opened, self.services.jobs.is_available(), job)))
     }
 
     async fn release_source(
@@ -178,6 +180,7 @@ impl ConnectorService for Connectors {
         note_connector(&request, source.as_str(), &request.get_ref().holder);
         let &wire::IngestRequest { max_silence_ms, no_grant_is_missing, .. } = request.get_ref();
         let current_at = Some(request.get_ref().current_at_ms).filter(|time| *time > 0).map(TimestampMs);
+        let mark = convert::to_mark(request.get_ref().job).map_err(to_status)?;
         let (ingest, remainders) = convert::to_ingest(call, source.clone(), request.into_inner()).map_err(to_status)?;
         let session = ingest.session.clone();
         note_request(|| {
@@ -195,13 +198,18 @@ impl ConnectorService for Connectors {
             None => false,
         };
         let ingested =
-            self.services.sources.ingest_with_remainders(call, ingest, remainders).await.map_err(to_status)?;
+            self.services.sources.ingest_with_remainders(call, ingest, remainders, mark).await.map_err(to_status)?;
         let cluster_time = if matches!(ingested, IngestResult::Stored { .. }) {
             self.services.sources.report_current(call, source, session, current_at, no_grant_is_missing).await
         } else {
             None
         };
-        Ok(Response::new(convert::from_ingested(ingested, cluster_time, is_choice_accepted)))
+        Ok(Response::new(convert::from_ingested(
+            ingested,
+            cluster_time,
+            is_choice_accepted,
+            self.services.jobs.is_available(),
+        )))
     }
 
     async fn begin_reconcile(

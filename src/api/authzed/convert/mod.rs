@@ -14,10 +14,10 @@ pub(crate) use filters::{to_filter, to_preconditions};
 pub(super) use lookups::{from_expand, to_expand, to_lookup_resources, to_lookup_subjects};
 pub(crate) use quorate_convert::to_consistency;
 pub(super) use reflection::{from_computable, from_dependent, from_diff, from_reflection, to_reflection_filters};
-pub(crate) use relationships::to_zed_token;
 pub(super) use relationships::{
     from_count, from_delete, from_export, from_read, from_write, to_counter, to_counter_name, to_delete, to_export,
     to_import, to_read, to_write,
 };
+pub(crate) use relationships::{to_updates, to_zed_token};
 pub(crate) use watch::from_update;
 pub(super) use watch::{from_watch, to_watch};

@@ -34,7 +34,10 @@ fn to_update(language: Language, update: wire::RelationshipUpdate) -> Result<Tup
 }
 
 /// Fails at the first malformed update, and says which one it is.
-fn to_updates(language: Language, updates: Vec<wire::RelationshipUpdate>) -> Result<Vec<TupleUpdate>, Error> {
+pub(crate) fn to_updates(
+    language: Language,
+    updates: Vec<wire::RelationshipUpdate>,
+) -> Result<Vec<TupleUpdate>, Error> {
     let convert = |(position, update): (usize, _)| {
         to_update(language, update).map_err(|error| {
             let message = format!("updates[{position}]: {}", error.message);

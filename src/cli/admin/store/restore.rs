@@ -317,6 +317,8 @@ mod tests {
             SetShadow(_) => StorePart::Shadow,
             ChangeReleases(_) => StorePart::SchemaVersions,
             ChangePoints(_) => StorePart::EnforcementModes,
+            // A store with an unfinished job does not move.
+            ChangeJob(_) => StorePart::Relationships,
             Ingest(_) | ChangeSource(_) => StorePart::Sources,
             ChangeSuspensions(_) | KeyedSuspensions { .. } => StorePart::Suspensions,
             Authored(authored) => return part_of(&authored.change),

@@ -66,7 +66,7 @@ impl Photos {
         let change = RowChange { state, ..row("a", u64::from(self.position) + 1, &[]) };
         let remainders = remainder.map(|remainder| (change.row.clone(), remainder)).into_iter().collect();
         let ingest = rows(self.epoch, &[self.position], &[self.position + 1], vec![change]);
-        stored(self.services.sources.ingest_with_remainders(call(), ingest, remainders).await?);
+        stored(self.services.sources.ingest_with_remainders(call(), ingest, remainders, crate::JobMark::None).await?);
         self.position += 1;
         let read =
             ReadRows { source: source(), only_unapplied: false, table: None, named: vec![], after: None, limit: 9 };

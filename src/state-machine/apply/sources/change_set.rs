@@ -7,7 +7,8 @@ use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
-use super::reference_counts::ReferenceCounts;
+use super::super::jobs::Stager;
+use super::reference_counts::{CountedSource, ReferenceCounts};
 use crate::sources::{Row, RowState, SourceBound, SourceCounts, SourceKey, SourceRefusal, SourceReport, SourceState};
 
 /// A changed row: its name, its old state, and its new state.
@@ -17,8 +18,12 @@ fn given(row: &Option<Row>) -> &[Tuple] {
     row.as_ref().map_or(&[], |row| row.state.given())
 }
 
+/// The metadata of a source's writes.
+pub(super) fn metadata_of(source: &SourceName) -> String {
+    format!("{{\"source\":\"{source}\"}}")
+}
+
 /// A source while a command changes it.
-#[derive(Debug)]
 pub(super) struct ChangeSet<'a> {
     pub(super) store: StoreId,
     pub(super) name: &'a SourceName,
@@ -28,6 +33,8 @@ pub(super) struct ChangeSet<'a> {
     rows: Vec<RowReplacement>,
     /// The updates to relationships that do not come from rows.
     pub(super) updates: Vec<TupleUpdate>,
+    /// The open job of the source, which gets the changes of relationships.
+    pub(super) stager: Option<&'a mut Stager>,
 }
 
 impl<'a> ChangeSet<'a> {
@@ -42,7 +49,15 @@ impl<'a> ChangeSet<'a> {
     }
 
     pub(super) fn of(store: StoreId, name: &'a SourceName, state: SourceState) -> Self {
-        Self { store, name, state, owners: ReferenceCounts::default(), rows: Vec::new(), updates: Vec::new() }
+        Self {
+            store,
+            name,
+            state,
+            owners: ReferenceCounts::default(),
+            rows: Vec::new(),
+            updates: Vec::new(),
+            stager: None,
+        }
     }
 
     /// Reads the known states of these rows, in their order. Also prefetches, in one read, the relationships that they
@@ -60,6 +75,9 @@ impl<'a> ChangeSet<'a> {
         let mut given: Vec<&Tuple> = others.collect();
         given.extend(found.iter().flatten().flat_map(|row| row.state.given()));
         ReferenceCounts::fetch(batch, self.store, &self.state, given.iter().copied())?;
+        if let Some(stager) = self.stager.as_deref().filter(|stager| stager.job.changes > 0) {
+            stager.fetch(batch, given.iter().map(|tuple| &tuple.key))?;
+        }
         Ok(found)
     }
 
@@ -80,7 +98,8 @@ impl<'a> ChangeSet<'a> {
         before: Option<Row>,
         after: Option<Row>,
     ) -> Result<(), StoreError> {
-        self.owners.change(batch, self.store, &self.state, given(&before), given(&after))?;
+        let source = CountedSource { store: self.store, state: &self.state, stager: self.stager.as_deref() };
+        self.owners.change(batch, source, given(&before), given(&after))?;
         self.forget(name, before, after);
         Ok(())
     }
@@ -150,10 +169,12 @@ impl<'a> ChangeSet<'a> {
                 batch.put_value(store, &SourceKey::Deleted(number, since, &name).key(), Some(&[]))?;
             }
         }
-        self.updates.extend(self.owners.write(batch, store, &mut self.state, context)?);
+        self.updates.extend(self.owners.write(batch, store, &mut self.state, context, self.stager.as_deref_mut())?);
+        if let Some(stager) = &mut self.stager {
+            self.updates.append(&mut stager.written);
+        }
         if !self.updates.is_empty() {
-            let metadata_json = format!("{{\"source\":\"{}\"}}", self.name);
-            batch.put_change(store, context.at, &context.change(self.updates, metadata_json))?;
+            batch.put_change(store, context.at, &context.change(self.updates, metadata_of(self.name)))?;
         }
         batch.put_value(store, &SourceKey::Source(self.name).key(), Some(&self.state.encode()))?;
         report.epoch = self.state.session.epoch;

@@ -6,6 +6,7 @@ use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
+use super::super::jobs::Stager;
 use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::refused;
@@ -15,14 +16,16 @@ use crate::sources::{
 };
 use crate::{FeatureLevel, Outcome};
 
-pub(in crate::apply) fn ingest<B: StateBatch>(
+pub(super) fn ingest<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
     ingest: &Ingest,
+    stager: Option<&mut Stager>,
 ) -> Result<Outcome, StoreError> {
     let Some(mut draft) = ChangeSet::read(batch, ingest.store, &ingest.source)? else {
         return Ok(refused(SourceRefusal::Unknown));
     };
+    draft.stager = stager;
     if let Some(refusal) = refusal_of(&draft.state, ingest) {
         return Ok(refused(refusal));
     }

@@ -8,6 +8,7 @@ use quorate_core::model::{Lineage, Revision, RowName, SourceName, StoreId, Times
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
+use super::super::jobs::Stager;
 use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::ingest::{record_heartbeat, session};
@@ -20,16 +21,18 @@ use crate::sources::{
 };
 use crate::{FeatureLevel, Outcome};
 
-pub(in crate::apply) fn change<B: StateBatch>(
+pub(super) fn change<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,
     context: CommandContext<'_>,
     ChangeSource { store, source, change }: &ChangeSource,
+    stager: Option<&mut Stager>,
 ) -> Result<Outcome, StoreError> {
     if let SourceChange::Register { relations } = change {
         return register(batch, table, context, *store, source, relations);
     }
     let Some(mut draft) = ChangeSet::read(batch, *store, source)? else { return Ok(refused(SourceRefusal::Unknown)) };
+    draft.stager = stager;
     let mut report = SourceReport::default();
     let refusal = match change {
         SourceChange::Register { .. } => None, // Dealt with above.
@@ -97,7 +100,8 @@ pub(in crate::apply) fn change<B: StateBatch>(
                 Phase::Sending => matches!(change, SourceChange::CurrentInReconcile { .. }),
                 Phase::Due | Phase::Sweeping => false,
             };
-            if refusal.is_none() && is_settled {
+            // A job may have staged revocations.
+            if refusal.is_none() && is_settled && draft.stager.is_none() {
                 silence::record_current(batch, table, context, (*store, source), *time)?;
             }
             refusal
@@ -327,7 +331,9 @@ fn remove<B: StateBatch>(
     let source = draft.name;
     let number = draft.state.number;
     let counts = draft.state.counts;
-    let is_empty = last && counts.rows() == 0 && counts.gone == 0;
+    // The source owns its relations until its job has deleted their relationships.
+    let is_published = draft.stager.as_ref().is_none_or(|stager| stager.job.changes == 0);
+    let is_empty = last && counts.rows() == 0 && counts.gone == 0 && is_published;
     let mut report = draft.write(batch, context, SourceReport::default())?;
     for key in others.iter().filter(|key| is_leftover(key, number)) {
         batch.put_value(store, key, None)?;

@@ -5,13 +5,15 @@
 //! row never replace newer ones, and a deleted row keeps its version, so that no revoked relationship comes back.
 //! Nobody else writes to the relations that a source owns.
 //!
-//! Modules, from caller to callee: `ingest` (incoming rows), `lifecycle` (all other commands about a source),
+//! Modules, from caller to callee: `jobs` (whether changes are staged) →
+//! `ingest` (incoming rows), `lifecycle` (all other commands about a source),
 //! `reconcile` (a full resynchronization) → `change_set` (a command's effect on rows) → `reference_counts` (on
 //! relationships). `ownership` says which source owns which relation, and `silence` how long a source may be silent.
 //! `moved` installs the sources of a store that moves here.
 
 mod change_set;
 mod ingest;
+mod jobs;
 mod lifecycle;
 mod moved;
 mod ownership;
@@ -19,8 +21,8 @@ mod reconcile;
 mod reference_counts;
 mod silence;
 
-pub(super) use ingest::ingest;
-pub(super) use lifecycle::{change, repair_time};
+pub(super) use jobs::{SourceCommand, apply};
+pub(super) use lifecycle::repair_time;
 pub use moved::is_row_data;
 pub(super) use moved::receive;
 pub use ownership::SourceTable;

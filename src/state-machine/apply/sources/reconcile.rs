@@ -99,9 +99,10 @@ pub(super) fn sweep<B: StateBatch>(
     if let Some(refusal) = draft.too_many(&before) {
         return Ok(Some(refusal));
     }
-    let strays = remove_strays(batch, draft.store, &draft.state, context, &step.strays)?;
-    report.strays = strays.len() as u64;
-    draft.updates.extend(strays);
+    let (count, updates) =
+        remove_strays(batch, (draft.store, &draft.state), context, &step.strays, draft.stager.as_deref_mut())?;
+    report.strays = count;
+    draft.updates.extend(updates);
     record_heartbeat(&mut draft.state, context);
     if step.last && draft.state.counts.unsent == 0 {
         settle(batch, table, draft)?;

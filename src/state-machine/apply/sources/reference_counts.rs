@@ -9,6 +9,8 @@
 //! All rows of an entry are counted before anything is written. So a relationship that moves from one row to another
 //! does not change, and none is written twice.
 //!
+//! While the source has a job, a staged change stands for the stored relationship.
+//!
 //! Expired relationships may have been removed, with or without a record. So if a relationship to be removed is
 //! missing, or is stored as another row gives it, then it had expired, and it is safe to leave it.
 
@@ -20,6 +22,7 @@ use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
+use super::super::jobs::Stager;
 use super::super::tuples::DeleteEvents;
 use crate::sources::{SourceKey, SourceState, put_qualifiers, take_qualifiers};
 
@@ -32,28 +35,40 @@ pub(super) struct ReferenceCounts {
     touched: HashMap<TupleKey, CountedTuple>,
 }
 
+/// The source whose rows are counted.
+#[derive(Clone, Copy)]
+pub(super) struct CountedSource<'a> {
+    pub(super) store: StoreId,
+    pub(super) state: &'a SourceState,
+    pub(super) stager: Option<&'a Stager>,
+}
+
 #[derive(Debug)]
 struct CountedTuple {
-    /// The stored qualifiers, if the relationship belongs to the source.
+    /// The staged or else the stored qualifiers, if the relationship belongs to the source.
     current: Option<Qualifiers>,
     /// Whether the key-value table has a record of its rows.
     was_counted: bool,
     /// How many rows give it, with which qualifiers.
     given: Vec<(Qualifiers, u64)>,
+    /// Whether a row of a job gives another relationship in its place.
+    is_exchanged: bool,
 }
 
 impl CountedTuple {
     /// Reads a relationship; `None` if the source may not change it.
     fn read<B: StateBatch>(
         batch: &mut B,
-        store: StoreId,
-        state: &SourceState,
+        CountedSource { store, state, stager }: CountedSource<'_>,
         key: &TupleKey,
     ) -> Result<Option<Self>, StoreError> {
         let owned = state.owned(key.resource.object_type.as_str(), key.relation.as_str());
         let Some(since) = owned.map(|owned| owned.since) else { return Ok(None) };
         let found = batch.lookup_written(store, key)?.filter(|(at, _)| *at >= since);
-        let current = found.map(|(_, qualifiers)| qualifiers);
+        let current = match stager.map(|stager| stager.staged(batch, key)).transpose()?.flatten() {
+            Some(staged) => staged.wanted().cloned(),
+            None => found.map(|(_, qualifiers)| qualifiers),
+        };
         let record = match state.counts.shared {
             0 => None,
             _ => batch.value(store, &SourceKey::Owners(state.number, key).key())?,
@@ -62,7 +77,7 @@ impl CountedTuple {
             Some(record) => decode(record)?,
             None => current.iter().map(|qualifiers| (qualifiers.clone(), 1)).collect(),
         };
-        Ok(Some(Self { current, was_counted: record.is_some(), given }))
+        Ok(Some(Self { current, was_counted: record.is_some(), given, is_exchanged: false }))
     }
 
     fn add(&mut self, qualifiers: &Qualifiers) {
@@ -80,6 +95,25 @@ impl CountedTuple {
         self.given[at].1 = self.given[at].1.saturating_sub(1);
         if self.given[at].1 == 0 {
             self.given.remove(at);
+        }
+    }
+
+    /// Hands the relationship to the job, if it changes.
+    fn stage<B: StateBatch>(
+        &self,
+        batch: &mut B,
+        (store, state): (StoreId, &SourceState),
+        context: CommandContext<'_>,
+        key: TupleKey,
+        stager: &mut Stager,
+    ) -> Result<(), StoreError> {
+        let wanted = self.wanted(context.now);
+        if wanted == self.current.as_ref() {
+            return Ok(());
+        }
+        match stray(batch, (store, state), &key)? {
+            Some(qualifiers) if wanted == Some(&qualifiers) => stager.adopt(batch, context, Tuple { key, qualifiers }),
+            Some(_) | None => stager.set(batch, context, (&key, wanted), self.is_exchanged, None).map(drop),
         }
     }
 
@@ -125,19 +159,22 @@ impl ReferenceCounts {
     pub(super) fn change<B: StateBatch>(
         &mut self,
         batch: &mut B,
-        store: StoreId,
-        state: &SourceState,
+        source: CountedSource<'_>,
         before: &[Tuple],
         after: &[Tuple],
     ) -> Result<(), StoreError> {
         if before == after {
             return Ok(());
         }
+        let adds = source.stager.is_some() && after.iter().any(|tuple| !before.contains(tuple));
         for tuple in before {
-            self.touch(batch, store, state, tuple, CountedTuple::take)?;
+            self.touch(batch, source, tuple, |counted, qualifiers| {
+                counted.take(qualifiers);
+                counted.is_exchanged |= adds;
+            })?;
         }
         for tuple in after {
-            self.touch(batch, store, state, tuple, CountedTuple::add)?;
+            self.touch(batch, source, tuple, CountedTuple::add)?;
         }
         Ok(())
     }
@@ -145,27 +182,27 @@ impl ReferenceCounts {
     fn touch<B: StateBatch>(
         &mut self,
         batch: &mut B,
-        store: StoreId,
-        state: &SourceState,
+        source: CountedSource<'_>,
         Tuple { key, qualifiers }: &Tuple,
-        then: fn(&mut CountedTuple, &Qualifiers),
+        then: impl Fn(&mut CountedTuple, &Qualifiers),
     ) -> Result<(), StoreError> {
         if let Some(known) = self.touched.get_mut(key) {
             then(known, qualifiers);
-        } else if let Some(mut found) = CountedTuple::read(batch, store, state, key)? {
+        } else if let Some(mut found) = CountedTuple::read(batch, source, key)? {
             then(&mut found, qualifiers);
             self.touched.insert(key.clone(), found);
         }
         Ok(())
     }
 
-    /// Writes the changes, and returns the updates to report.
+    /// Writes the changes, and returns the updates to report; or hands them to the job.
     pub(super) fn write<B: StateBatch>(
         self,
         batch: &mut B,
         store: StoreId,
         state: &mut SourceState,
         context: CommandContext<'_>,
+        mut stager: Option<&mut Stager>,
     ) -> Result<Vec<TupleUpdate>, StoreError> {
         let mut updates = Vec::with_capacity(self.touched.len());
         let mut events = DeleteEvents::at(context.level);
@@ -178,6 +215,10 @@ impl ReferenceCounts {
                 batch.put_value(store, &SourceKey::Owners(state.number, &key).key(), record.as_deref())?;
                 let change = i64::from(rows > 1) - i64::from(touched.was_counted);
                 state.counts.shared = state.counts.shared.saturating_add_signed(change);
+            }
+            if let Some(stager) = stager.as_deref_mut() {
+                touched.stage(batch, (store, state), context, key, stager)?;
+                continue;
             }
             match (touched.wanted(context.now).cloned(), touched.current) {
                 (Some(wanted), current) if current.as_ref() != Some(&wanted) => {
@@ -199,25 +240,43 @@ impl ReferenceCounts {
     }
 }
 
-/// Removes stray relationships: those that were written before the source owned their relation, and that no row gives.
+/// The qualifiers of a relationship that was written before the source owned its relation.
+fn stray<B: StateBatch>(
+    batch: &mut B,
+    (store, state): (StoreId, &SourceState),
+    key: &TupleKey,
+) -> Result<Option<Qualifiers>, StoreError> {
+    let since = state.owned(key.resource.object_type.as_str(), key.relation.as_str()).map(|owned| owned.since);
+    let found = batch.lookup_written(store, key)?;
+    Ok(found.filter(|(at, _)| since.is_some_and(|since| *at < since)).map(|(_, qualifiers)| qualifiers))
+}
+
+/// Removes stray relationships: those that were written before the source owned their relation, and that no row gives. Returns
+/// their number, and the updates to report.
 pub(super) fn remove_strays<B: StateBatch>(
     batch: &mut B,
-    store: StoreId,
-    state: &SourceState,
+    source @ (store, _): (StoreId, &SourceState),
     context: CommandContext<'_>,
     keys: &[TupleKey],
-) -> Result<Vec<TupleUpdate>, StoreError> {
-    let mut updates = Vec::new();
+    mut stager: Option<&mut Stager>,
+) -> Result<(u64, Vec<TupleUpdate>), StoreError> {
+    let (mut count, mut updates) = (0, Vec::new());
     let mut events = DeleteEvents::at(context.level);
     for key in keys {
-        let since = state.owned(key.resource.object_type.as_str(), key.relation.as_str()).map(|owned| owned.since);
-        let found = batch.lookup_written(store, key)?;
-        let Some((_, qualifiers)) = found.filter(|(at, _)| since.is_some_and(|since| *at < since)) else { continue };
-        batch.delete(store, context.at, key)?;
-        context.grow(-1);
-        updates.push(events.deletion(key.clone(), qualifiers, &Qualifiers::default()));
+        let Some(qualifiers) = stray(batch, source, key)? else { continue };
+        if let Some(stager) = stager.as_deref_mut() {
+            if stager.staged(batch, key)?.is_some() {
+                continue;
+            }
+            stager.set(batch, context, (key, None), false, None)?;
+        } else {
+            batch.delete(store, context.at, key)?;
+            context.grow(-1);
+            updates.push(events.deletion(key.clone(), qualifiers, &Qualifiers::default()));
+        }
+        count += 1;
     }
-    Ok(updates)
+    Ok((count, updates))
 }
 
 fn encode(given: &[(Qualifiers, u64)]) -> Vec<u8> {

@@ -8,11 +8,11 @@ use quorate_core::mutant::Mutant;
 
 use super::{Batching, Descriptor, Exemption, IntentRule, Prefetch, TrailRule, TupleCause};
 use crate::{
-    AlterStore, ChangeBackups, ChangeCopy, ChangeCounter, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, CommandBody, CopyChange, CopyContent, CreateStore, DeleteObject, DeleteStep, DeleteStore,
-    DeleteTuples, FeatureLevel, GuardedUndo, Ingest, MoveTuples, OpenfgaChange, OpenfgaWrite, PointChange,
-    PrescannedChange, ReleaseChange, RemoveExpired, SetFloors, SetShadow, SetTuples, SourceChange, StoreAlteration,
-    SuspensionChange, TupleChange, UndoTuples, WriteModel, WriteSchema, WriteTuples,
+    AlterStore, ChangeBackups, ChangeCopy, ChangeCounter, ChangeJob, ChangePoints, ChangeReadLeases, ChangeReleases,
+    ChangeSource, ChangeSuspensions, CommandBody, CopyChange, CopyContent, CreateStore, DeleteObject, DeleteStep,
+    DeleteStore, DeleteTuples, FeatureLevel, GuardedUndo, Ingest, JobChange, MoveTuples, OpenfgaChange, OpenfgaWrite,
+    PointChange, PrescannedChange, ReleaseChange, RemoveExpired, SetFloors, SetShadow, SetTuples, SourceChange,
+    StoreAlteration, SuspensionChange, TupleChange, UndoTuples, WriteModel, WriteSchema, WriteTuples,
 };
 
 impl CommandBody {
@@ -40,6 +40,7 @@ impl CommandBody {
             Self::GuardedUndo(undo) => guarded_undo(undo),
             Self::Ingest(rows) => ingest(rows),
             Self::ChangeSource(change) => change_source(change),
+            Self::ChangeJob(change) => change_job(change),
 
             Self::WriteSchema(write) => write_schema(write),
             Self::ChangeReleases(change) => change_releases(change),
@@ -263,6 +264,47 @@ fn change_source(ChangeSource { store, source, change }: &ChangeSource) -> Descr
             Descriptor { level: FeatureLevel::CHOSEN_SILENCES, ..of_source }
         }
         SourceChange::CurrentInReconcile { .. } => Descriptor { level: FeatureLevel::CHOSEN_SILENCES, ..of_rows },
+    }
+}
+
+fn change_job(ChangeJob { store, change }: &ChangeJob) -> Descriptor<'_> {
+    let level = FeatureLevel::STAGED_JOBS;
+    let base = Descriptor {
+        name: "change a job",
+        level,
+        store: Some(*store),
+        request: None,
+        batching: Batching::Anywhere,
+        prefetch: Prefetch::Nothing,
+        // A gate turns answers into errors, and changes no decision.
+        concerns_every_check: false,
+        awaits_holders: true,
+        exemption: Exemption::Never,
+        intent: IntentRule::Nothing,
+        trail: TrailRule::Tuples(TupleCause::Write),
+    };
+    match change {
+        JobChange::Begin { .. } => base,
+        JobChange::Stage(stage) => Descriptor {
+            batching: if stage.updates.iter().any(|it| it.kind.replaces()) {
+                Batching::First
+            } else {
+                Batching::Anywhere
+            },
+            prefetch: Prefetch::Updates(&stage.updates),
+            intent: IntentRule::IdleUpdates,
+            ..base
+        },
+        JobChange::Rows { ingest: rows, .. } => Descriptor { level, ..ingest(rows) },
+        JobChange::Source { change, .. } => Descriptor { level, ..change_source(change) },
+        // No store is paused while a job is being published.
+        JobChange::Publish(step) => Descriptor {
+            prefetch: Prefetch::Keys(&step.keys),
+            exemption: Exemption::Always,
+            trail: TrailRule::Tuples(step.source.as_ref().map_or(TupleCause::Write, TupleCause::Rows)),
+            ..base
+        },
+        JobChange::Abandon { .. } | JobChange::Clear { .. } => Descriptor { exemption: Exemption::Always, ..base },
     }
 }
 

@@ -1,0 +1,400 @@
+//! Tests jobs against their rule, in every state, with steps of three changes.
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{Decision, ObjectRef, RowName, RowVersion, Tuple, TupleFilter};
+use quorate_core::mutant::Mutant;
+use quorate_state_machine::{ChangeSource, DeleteObject, Ingest, JobRecords, OpenSource, SourceChange};
+use quorate_storage::store::StoreError;
+
+use super::plan::Planner;
+use super::*;
+use crate::testing::{TestNode, call, key, update};
+use crate::{
+    CheckItem, Consistency, DeleteTuples, Explain, IngestResult, JobMark, RowChange, RowUpdate, Services,
+    SourceLeaseToken, WaitForSource,
+};
+
+const SCHEMA: &str = "use attributes
+    definition user {}
+    definition team { relation member: user }
+    definition crew { relation member: user }
+    definition doc {
+        attribute level: int
+        relation owner: user
+        relation viewer: user | team#member | crew#member
+        relation banned: user | team#member
+        relation blocked: user
+        permission view = viewer - (banned + blocked)
+        permission edit = owner
+    }";
+const STORE: StoreId = StoreId::DEFAULT;
+
+/// A node whose jobs are published by the test, step by step.
+struct Site {
+    node: Arc<TestNode>,
+    services: Arc<Services>,
+}
+
+/// `+` touches, `-` deletes.
+fn updates(texts: &[&str]) -> Vec<TupleUpdate> {
+    let kind = |text: &str| if text.starts_with('+') { UpdateKind::Touch } else { UpdateKind::Delete };
+    texts.iter().map(|text| update(kind(text), &text[1..])).collect()
+}
+
+/// A call that does not wait long for a publication.
+fn hasty() -> Call {
+    Call { deadline: monotonic() + Duration::from_secs(2), ..call() }
+}
+
+impl Site {
+    async fn with(stored: &[&str]) -> Self {
+        let (node, services) = TestNode::start();
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        let site = Self { node, services };
+        site.write(stored).await;
+        site
+    }
+
+    async fn write(&self, texts: &[&str]) {
+        let write = WriteTuples { updates: updates(texts), ..WriteTuples::default() };
+        self.services.tuples.write_tuples(call(), write).await.expect("valid");
+    }
+
+    async fn staged(&self, texts: &[&str]) -> u64 {
+        let job = self.services.jobs.begin(call(), String::new()).await.expect("there is room").id;
+        let stage = StageChanges { job, updates: updates(texts), ..StageChanges::default() };
+        self.services.jobs.stage(call(), stage).await.expect("valid");
+        job
+    }
+
+    /// Ends a job after its first call, and publishes nothing.
+    fn end(&self, job: u64) {
+        let part = JobPart::default();
+        let end = StageUpdates { job, sequence: 1, schema_revision: None, updates: vec![], times: vec![], part };
+        let ended = self.node.apply(ChangeJob { store: STORE, change: JobChange::Stage(end) }.into());
+        assert_eq!(ended.outcome.refusal(), None);
+    }
+
+    /// Publishes one step of a job; `false` if none is left.
+    fn step(&self, id: u64) -> Result<bool, StoreError> {
+        let jobs = self.services.jobs.jobs(STORE).expect("readable");
+        let Some(job @ Job { state: JobState::Publishing(cursor), .. }) = jobs.find(id) else { return Ok(false) };
+        let schema = quorate_core::schema::read(Language::Spicedb, SCHEMA).expect("valid");
+        let views = self.services.backend.views().expect("attached");
+        let records = JobRecords { key_values: views.key_values(), store: STORE, job: id };
+        let step = Planner { records, order: &JobOrder::of([&schema]), entry_changes: 3 }.step(job, cursor.clone())?;
+        let applied = self.node.apply(ChangeJob { store: STORE, change: JobChange::Publish(step) }.into());
+        assert_eq!(applied.outcome.refusal(), None);
+        Ok(true)
+    }
+
+    fn publish(&self, job: u64) {
+        self.end(job);
+        while self.step(job).expect("readable") {}
+    }
+
+    /// Whether a query is allowed at `at`; `None` if a gate refuses it.
+    async fn allows_at(&self, query: &str, at: Revision) -> Option<bool> {
+        let asked = key(query);
+        let item = CheckItem {
+            resource: asked.resource,
+            permission: asked.relation,
+            subject: asked.subject,
+            context: CaveatContext::new(),
+        };
+        let exact = Consistency::AtExactSnapshot(self.services.backend.zookie(STORE, at).expect("attached").encode());
+        match self.services.checks.check(call(), (&exact).into(), item, Explain::No).await {
+            Ok(answer) => Some(answer.answer.decision == Decision::Allowed),
+            Err(error) => {
+                assert!(error.code == ErrorCode::Unavailable && error.message.contains("large job"), "{error:?}");
+                None
+            }
+        }
+    }
+
+    /// The answers in all states from `from` on.
+    async fn history(&self, query: &str, from: Revision) -> Vec<Option<bool>> {
+        let mut answers = Vec::new();
+        for index in from.index()..=self.node.applied().index() {
+            answers.push(self.allows_at(query, Revision::new(index)).await);
+        }
+        answers
+    }
+
+    async fn stored(&self) -> Vec<String> {
+        let view = self.services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
+        let mut found = Vec::new();
+        let mut note = |row: quorate_storage::store::TupleRow| {
+            found.push(row.tuple.key.to_string());
+            std::ops::ControlFlow::Continue(())
+        };
+        view.tuples().scan(&TupleFilter::default(), None, &mut note).expect("readable");
+        found
+    }
+}
+
+/// Jobs before and after which Zoe may not view `doc:a`: the stored tuples, the changes, whether a gate is needed, and the mutant
+/// that lets her in.
+const JOBS: [(&[&str], &[&str], bool, Mutant); 4] = [
+    (
+        &["+doc:a#viewer@user:zoe", "+doc:a#banned@user:zoe", "+doc:b#viewer@user:x", "+doc:b#viewer@user:y"],
+        &["-doc:a#viewer@user:zoe", "-doc:a#banned@user:zoe", "-doc:b#viewer@user:x", "-doc:b#viewer@user:y"],
+        false,
+        Mutant::JobDeletesLast,
+    ),
+    (
+        &[],
+        &["+doc:a#viewer@user:zoe", "+doc:a#banned@user:zoe", "+doc:b#viewer@user:x", "+doc:b#viewer@user:y"],
+        false,
+        Mutant::JobGrantsFirst,
+    ),
+    (
+        &["+doc:a#viewer@user:zoe", "+doc:a#banned@user:zoe"],
+        &["+doc:b#banned@user:x", "+doc:b#banned@user:y", "-doc:a#banned@user:zoe", "+doc:a#blocked@user:zoe"],
+        false,
+        Mutant::JobSplitsSubjects,
+    ),
+    (
+        &["+doc:a#viewer@user:zoe", "+doc:a#banned@team:t#member", "+team:t#member@user:zoe"],
+        &["-doc:a#banned@team:t#member", "+doc:b#banned@user:x", "+doc:b#banned@user:y", "+doc:a#banned@user:zoe"],
+        true,
+        Mutant::JobWithoutGate,
+    ),
+];
+
+#[tokio::test]
+async fn no_state_of_a_job_allows_what_neither_end_allows_and_each_mutant_does() {
+    for (stored, changes, is_gated, mutant) in JOBS {
+        for is_broken in [false, true] {
+            let site = Site::with(&[stored, &["+doc:a#owner@user:zoe"]].concat()).await;
+            let before = site.node.applied();
+            let job = site.staged(changes).await;
+            if is_broken {
+                mutant.during(|| site.publish(job))
+            } else {
+                site.publish(job)
+            }
+            let answers = site.history("doc:a#view@user:zoe", before).await;
+            assert_eq!(answers.contains(&Some(true)), is_broken, "{mutant:?}: {answers:?}");
+            assert_eq!(answers.contains(&None), is_gated && !is_broken, "{mutant:?}: {answers:?}");
+            assert_eq!(answers.last(), Some(&Some(false)));
+            let others = site.history("doc:a#edit@user:zoe", before).await;
+            assert!(others.iter().all(|answer| *answer == Some(true)), "the job does not concern it: {others:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn writes_and_deletions_are_not_undone_by_a_job() {
+    let site = Site::with(&["+doc:a#level@int:1"]).await;
+    let grants = ["+doc:a#viewer@user:a", "+doc:a#viewer@user:b", "+doc:c#viewer@user:c", "+doc:d#viewer@user:d"];
+    let job = site.staged(&[&grants[..], &["+doc:a#level@int:2"]].concat()).await;
+    site.write(&["-doc:a#viewer@user:a", "+doc:a#level@int:3"]).await;
+    let object = ObjectRef::new("user", "b").expect("valid");
+    site.node.apply(DeleteObject { store: STORE, object, limit: 9, request: None }.into());
+    let [filter, _] = TupleFilter::of_object(&key("doc:c#viewer@user:c").resource);
+    let delete = DeleteTuples {
+        filter,
+        preconditions: Vec::new(),
+        limit: 0,
+        allow_partial: false,
+        cursor: None,
+        metadata_json: String::new(),
+        key: None,
+    };
+    site.services.tuples.delete_tuples(call(), delete).await.expect("valid");
+    let repeated = StageChanges { job, updates: updates(&grants), ..StageChanges::default() };
+    site.services.jobs.stage(call(), repeated).await.expect("a repetition");
+    site.publish(job);
+    assert_eq!(site.stored().await, ["doc:a#level@int:3", "doc:d#viewer@user:d"]);
+}
+
+#[tokio::test]
+async fn a_job_replaces_values_and_an_abandoned_one_leaves_nothing() {
+    let site = Site::with(&["+doc:a#level@int:1"]).await;
+    let jobs = &site.services.jobs;
+    let job = site.staged(&["+doc:a#level@int:2"]).await;
+    let last =
+        StageChanges { job, sequence: 1, updates: updates(&["+doc:a#level@int:3"]), ends: true, ..Default::default() };
+    assert_eq!(jobs.stage(call(), last).await.expect("in order").phase, JobPhase::Published);
+
+    let job = site.staged(&["+doc:a#viewer@user:a"]).await;
+    assert_eq!(jobs.abandon(call(), job).await.expect("it is known").phase, JobPhase::Discarded);
+    let late = jobs.stage(call(), StageChanges { job, sequence: 1, ends: true, ..Default::default() }).await;
+    assert_eq!(late.expect_err("it is discarded").code, ErrorCode::UnknownJob);
+
+    let idle = site.staged(&["+doc:a#viewer@user:b"]).await;
+    let advance = async || {
+        for job in jobs.jobs(STORE).expect("readable").jobs.clone() {
+            jobs.advance(STORE, job).await.expect("a step");
+        }
+    };
+    advance().await;
+    assert_eq!(jobs.status(STORE, idle).expect("known").phase, JobPhase::Staging, "its client may still come");
+    for _ in 0..3 {
+        let now = site.services.backend.views().expect("attached").now();
+        *site.node.cluster_time.lock() =
+            TimestampMs(now.max(*site.node.cluster_time.lock()).0 + limits::JOB_OUTCOME_MS);
+        advance().await;
+    }
+    assert_eq!(*jobs.jobs(STORE).expect("readable"), StoreJobs::default());
+    let key_values = site.services.backend.views().expect("attached").key_values();
+    for job in [job, idle] {
+        assert_eq!(JobRecords { key_values, store: STORE, job }.leftovers(9, 999).expect("readable"), (vec![], true));
+    }
+    assert_eq!(site.stored().await, ["doc:a#level@int:3"]);
+}
+
+#[tokio::test]
+async fn a_schema_cannot_orphan_staged_tuples_and_gates_the_rest_of_a_publication() {
+    let site = Site::with(&[]).await;
+    let grants =
+        ["+doc:a#viewer@user:a", "+doc:a#viewer@user:b", "+doc:a#viewer@user:c", "+doc:a#viewer@crew:d#member"];
+    let job = site.staged(&grants).await;
+    let narrower = site.services.schemas.write_schema(call(), SCHEMA.replace(" | crew#member", "")).await;
+    assert!(narrower.expect_err("it is staged").message.contains("staged_by_a_job"));
+    site.end(job);
+    let before = site.node.applied();
+    assert!(site.step(job).expect("readable"));
+    site.services.schemas.write_schema(call(), format!("{SCHEMA} definition more {{}}")).await.expect("valid");
+    while site.step(job).expect("readable") {}
+    assert_eq!(site.history("doc:a#view@user:c", before).await, [Some(false), Some(false), None, Some(true)]);
+}
+
+#[tokio::test]
+async fn staged_tuples_count_towards_the_limit_of_a_store() {
+    use quorate_state_machine::{AlterStore, StoreAlteration};
+    let site = Site::with(&[]).await;
+    for change in [StoreAlteration::Count { earlier: 0 }, StoreAlteration::SetLimit { relationships: Some(2) }] {
+        site.node.apply(AlterStore { store: STORE, change }.into());
+    }
+    let job = site.staged(&["+doc:a#viewer@user:a", "+doc:a#viewer@user:b"]).await;
+    let next = |text| StageChanges { job, sequence: 1, updates: updates(&[text]), ..StageChanges::default() };
+    let refused = site.services.jobs.stage(call(), next("+doc:a#viewer@user:c")).await.expect_err("it is full");
+    assert_eq!(refused.code, ErrorCode::ResourceExhausted);
+    site.services.jobs.stage(call(), next("+doc:a#banned@user:c")).await.expect("a ban always fits");
+}
+
+/// The connector of a source that owns viewers and bans.
+struct Connector<'a> {
+    site: &'a Site,
+    calls: u64,
+}
+
+fn source() -> SourceName {
+    SourceName::new("crm").expect("valid")
+}
+
+fn session() -> SourceLeaseToken {
+    SourceLeaseToken { epoch: 1, holder: "one".to_owned() }
+}
+
+impl<'a> Connector<'a> {
+    fn open(site: &'a Site) -> Self {
+        let relation =
+            |text| TypeRelation { object_type: key(text).resource.object_type, relation: key(text).relation };
+        let relations = BTreeSet::from(["doc:a#viewer@user:a", "doc:a#banned@user:a"].map(relation));
+        let open = OpenSource {
+            replaces: 0,
+            holder: session().holder,
+            hold_ms: 1_000,
+            mapping: Vec::new(),
+            lineage: String::new(),
+            cluster: site.services.backend.lineage().expect("attached"),
+            relations: relations.clone(),
+        };
+        let begin = SourceChange::BeginReconcile { session: session(), position: 0u64.to_be_bytes().to_vec() };
+        for change in [SourceChange::Register { relations }, SourceChange::Open(open), begin] {
+            let applied = site.node.apply(ChangeSource { store: STORE, source: source(), change }.into());
+            assert_eq!(applied.outcome.refusal(), None);
+        }
+        Self { site, calls: 0 }
+    }
+
+    /// Sends rows, each with its relationship, or empty if it is deleted. Returns the number of staged changes of an open job.
+    async fn send(&mut self, mark: JobMark, rows: &[(&str, &str)]) -> Option<u64> {
+        self.calls += 1;
+        let change = |(name, text): &(&str, &str)| RowChange {
+            row: RowName::new("t", name).expect("valid"),
+            version: RowVersion { number: self.calls, part: 0 },
+            state: if text.is_empty() {
+                RowUpdate::Gone
+            } else {
+                RowUpdate::Gives(vec![Tuple::unqualified(key(text))])
+            },
+            content: Vec::new(),
+        };
+        let ingest = Ingest {
+            store: STORE,
+            source: source(),
+            session: session(),
+            schema_revision: None,
+            from: (self.calls - 1).to_be_bytes().to_vec(),
+            to: self.calls.to_be_bytes().to_vec(),
+            changes: rows.iter().map(change).collect(),
+            progress: None,
+            complete_to: self.calls,
+            settled_below: 0,
+        };
+        match self.site.services.sources.ingest_with_remainders(call(), ingest, Default::default(), mark).await {
+            Ok(IngestResult::Stored { job, .. }) => job.map(|job| job.staged),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_that_deletes_and_inserts_the_same_rows_changes_nothing() {
+    let site = Site::with(&[]).await;
+    let mut connector = Connector::open(&site);
+    let rows = [("1", "doc:a#viewer@user:zoe"), ("2", "doc:a#banned@user:zoe"), ("3", "doc:a#viewer@user:ann")];
+    assert_eq!(connector.send(JobMark::None, &rows).await, None);
+    let before = site.node.applied();
+    assert_eq!(connector.send(JobMark::Continues, &[("1", ""), ("2", ""), ("3", "")]).await, Some(3));
+    assert_eq!(connector.send(JobMark::None, &[]).await, Some(3), "a heartbeat ends no job");
+    let wait = WaitForSource { source: source(), version: 2, position_only: false };
+    let late = site.services.sources.wait_for_source(hasty(), wait).await.expect_err("it is only staged");
+    assert!(late.message.contains("3 changes are staged"), "{late:?}");
+    let renamed = [("4", rows[0].1), ("5", rows[1].1), ("6", rows[2].1)];
+    assert_eq!(connector.send(JobMark::Continues, &renamed).await, Some(0));
+    assert_eq!(connector.send(JobMark::Ends, &[("7", "doc:a#viewer@user:new")]).await, None);
+    for (user, answer) in [("zoe", false), ("ann", true)] {
+        let answers = site.history(&format!("doc:a#view@user:{user}"), before).await;
+        assert!(answers.iter().all(|it| *it == Some(answer)), "{user}: {answers:?}");
+    }
+    assert_eq!(site.stored().await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_reload_revokes_early_and_a_removal_lifts_no_ban_first() {
+    let site = Site::with(&["+doc:a#viewer@user:stray"]).await;
+    let mut connector = Connector::open(&site);
+    let rows = [("1", "doc:a#viewer@user:a"), ("2", "doc:a#viewer@user:b"), ("3", "doc:a#viewer@user:c")];
+    connector.send(JobMark::None, &rows).await;
+    let reloaded =
+        [("1", ""), ("2", "doc:a#viewer@user:d"), ("4", "doc:a#banned@user:e"), ("5", "doc:a#viewer@user:stray")];
+    assert_eq!(connector.send(JobMark::Reloads, &reloaded).await, Some(2));
+    let users =
+        async || site.stored().await.iter().map(|it| it.replace("doc:a#", "").replace("@user", "")).collect::<Vec<_>>();
+    assert_eq!(users().await, ["banned:e", "viewer:b", "viewer:c", "viewer:stray"]);
+    assert_eq!(connector.send(JobMark::Beside, &[("3", "doc:a#viewer@user:e")]).await, Some(3));
+    assert_eq!(users().await, ["banned:e", "viewer:b", "viewer:stray"]);
+    assert_eq!(connector.send(JobMark::Ends, &[]).await, None);
+    assert_eq!(users().await, ["banned:e", "viewer:d", "viewer:e", "viewer:stray"]);
+
+    let before = site.node.applied();
+    while !site.services.sources.remove_source(call(), source(), false).await.expect("it exists").done {}
+    assert!(users().await.is_empty());
+    assert!(!site.history("doc:a#view@user:e", before).await.contains(&Some(true)));
+    assert_eq!(*site.services.jobs.jobs(STORE).expect("readable"), StoreJobs::default());
+}
+
+#[tokio::test]
+async fn a_source_that_is_removed_with_its_relationships_kept_leaves_nothing_of_half_a_job() {
+    let site = Site::with(&[]).await;
+    let mut connector = Connector::open(&site);
+    connector.send(JobMark::None, &[("1", "doc:a#banned@user:zoe")]).await;
+    connector.send(JobMark::Continues, &[("1", ""), ("2", "doc:a#viewer@user:zoe")]).await;
+    while !site.services.sources.remove_source(call(), source(), true).await.expect("it exists").done {}
+    assert_eq!(site.stored().await, ["doc:a#banned@user:zoe"]);
+}
