@@ -2,12 +2,12 @@
 
 import json
 import re
+import runpy
 import sqlite3
 import threading
 from contextlib import chdir
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from typing import Any
 
 from rule import Site
 
@@ -23,11 +23,11 @@ class Receiver(HTTPServer):
     def apply(self, deliveries: list[tuple[str, bytes]]) -> list[set[str]]:
         """Gives each delivery to a new instance of the recipe, twice. Returns the copy after each."""
         [recipe] = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+        (self.home / "recipe.py").write_text(recipe)
         copies = []
         for delivery in deliveries:
-            names: dict[str, Any] = {}
             with chdir(self.home):
-                exec(recipe, names)
+                names = runpy.run_path("recipe.py")
             names["receive"](*delivery)
             names["receive"](*delivery)
             database: sqlite3.Connection = names["db"]
