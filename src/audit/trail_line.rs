@@ -100,6 +100,9 @@ pub struct TrailLine {
     pub zookie: Option<String>,
     /// The name of the key; `None` for what the cluster did by itself.
     pub key: Option<String>,
+    /// On whose behalf the key claimed to act.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actor: Option<String>,
     /// The reason that the caller gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

@@ -13,6 +13,7 @@ use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::authzed::v1::{PartialCaveatInfo, ReadRelationshipsRequest, WriteSchemaRequest};
 use quorate_wire::metadata;
 use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
+use quorate_wire::quorate::v1::relation_service_client::RelationServiceClient;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status, Streaming};
@@ -311,13 +312,22 @@ impl Client {
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
         let mut call = self.keyed_write(write.wait.unwrap_or(self.wait));
         call.metadata.insert(metadata::IDEMPOTENCY_KEY, to_metadata(&key));
-        let send = |channel: NodeChannel| {
-            let request = write.request.clone();
-            async move { permissions(channel).write_relationships(request).await }
+        let zookie = if let Some(replaced) = &write.replaced {
+            let request = crate::relations::to_set_request(&write.request, replaced)?;
+            let send = |channel: NodeChannel| {
+                let request = request.clone();
+                async move { RelationServiceClient::new(channel).set_relation(request).await }
+            };
+            self.store_and_wait(call, send).await?.into_inner().zookie
+        } else {
+            let send = |channel: NodeChannel| {
+                let request = write.request.clone();
+                async move { permissions(channel).write_relationships(request).await }
+            };
+            self.store_and_wait(call, send).await?.into_inner().written_at.unwrap_or_default().token
         };
-        let answer = self.store_and_wait(call, send).await?;
         write.has_succeeded.store(true, Ordering::Relaxed);
-        Ok(answer.into_inner().written_at.unwrap_or_default().token)
+        Ok(zookie)
     }
 
     /// Replaces the schema of the store, and returns the zookie of the first state under it, once that is enforced.

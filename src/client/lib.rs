@@ -26,6 +26,7 @@ pub mod internal;
 mod lookups;
 mod nodes;
 mod query;
+mod relations;
 mod relationships;
 mod requests;
 mod settings;

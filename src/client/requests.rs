@@ -268,6 +268,8 @@ pub(crate) fn bulk_request(checks: &[Check], is_default_full: bool) -> (wire::Ch
 #[derive(Debug)]
 pub struct Write {
     pub(crate) request: wire::WriteRelationshipsRequest,
+    /// The resource and the relation whose other subjects the write deletes.
+    pub(crate) replaced: Option<(Object, String)>,
     pub(crate) idempotency_key: String,
     /// `None` for the client's default.
     pub(crate) wait: Option<Wait>,
@@ -281,6 +283,7 @@ impl Write {
     pub fn new() -> Self {
         Self {
             request: wire::WriteRelationshipsRequest::default(),
+            replaced: None,
             idempotency_key: random_idempotency_key().to_string(),
             wait: None,
             validity: Validity::Valid,
@@ -316,6 +319,13 @@ impl Write {
     #[must_use]
     pub fn create_relationship(self, relationship: Relationship) -> Self {
         self.with_update(Operation::Create, relationship)
+    }
+
+    /// Also deletes all other subjects of this relation of this resource, as [`Client::set_relation`](crate::Client::set_relation)
+    /// does. The write must then touch only that relation.
+    #[must_use]
+    pub fn replace_relation(self, resource: &Object, relation: impl Into<String>) -> Self {
+        Self { replaced: Some((resource.clone(), relation.into())), ..self }
     }
 
     /// Unless a relationship matches `pattern` before the write, the whole write is refused with the

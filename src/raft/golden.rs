@@ -366,6 +366,10 @@ fn history(golden: &mut Golden) {
         metadata_json: String::new(),
         request: None,
     };
+    let set = quorate_state_machine::SetTuples { write: write.clone(), filter: Default::default(), limit: 7 };
+    golden.record("set_tuples", &CommandBody::SetTuples(set));
+    let step = quorate_state_machine::MoveTuples { planned_at: Revision::new(7), write: write.clone() };
+    golden.record("move_tuples", &CommandBody::MoveTuples(step));
     let undo = quorate_state_machine::UndoTuples { of: Revision::new(6), planned_at: Revision::new(7), write };
     let guarded =
         quorate_state_machine::GuardedUndo { undo: undo.clone(), deletions: [key()].into(), touches: BTreeSet::new() };

@@ -68,8 +68,8 @@ pub use enforcement::{
 pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};
 pub use history::{
-    Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
-    UndoResult, Undone,
+    Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, Loss, ReadLog, TrailPage, TupleLog, Undo,
+    UndoAnswer, UndoResult, Undone,
 };
 pub use jobs::{JobPhase, JobService, JobStatus, StageChanges};
 pub use lookup::{

@@ -53,6 +53,8 @@ pub struct ListedSuspension {
     pub suspension: Arc<Suspension>,
     /// The name of its store; `None` if it holds in all.
     pub store: Option<StoreName>,
+    /// On whose behalf its key claimed to act.
+    pub actor: Option<String>,
 }
 
 /// The position of a suspension in the list: its subject, and the entry that set its terms.
@@ -341,7 +343,8 @@ impl SuspensionService {
                         None => continue,
                     },
                 };
-                listed.push(ListedSuspension { suspension: Arc::clone(suspension), store });
+                let actor = quorate_state_machine::suspension_actor(views.key_values(), suspension)?;
+                listed.push(ListedSuspension { suspension: Arc::clone(suspension), store, actor });
                 if listed.len() == limits::SUSPENDED_PER_CALL {
                     break;
                 }

@@ -45,6 +45,8 @@ FIELDS_BY_METHOD: dict[str, dict[str, object]] = {
     # These would destroy the data, or add to it with each call.
     "DeleteRelationships": {"relationship_filter": {"resource_type": "document", "optional_resource_id": "absent"}},
     "DeleteObject": {"object": NOBODY},
+    "SetRelation": {"resource": NOBODY, "clear": True},
+    "MoveRelation": {"dry_run": True},
     "DeleteStore": {"store_id": ABSENT_STORE_ID},
     "CreateStore": {"name": "!"},
     "UpdateStore": {"name": "fga"},

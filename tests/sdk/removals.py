@@ -46,6 +46,22 @@ def a_removal_waits_and_has_a_new_key(store: Store) -> None:
     assert [store.client.resume(stranger, all_stores=it)["ended"] for it in (False, True)] == [0, 1]
 
 
+def setting_a_relation_removes_the_other_subjects_once(store: Store) -> None:
+    def viewers() -> list[str]:
+        return [name for name in ("ann", "bob", "cyd") if client.check("note:1", "viewer", f"user:{name}")]
+
+    with Relay(store.cluster.clients[0]) as relay:
+        client = store.connect(relay.port)
+        store.client.grant(*VIEWER)
+        relay.script("SetRelation", lose_response(lambda: store.command("relationship", "touch", "note:1#viewer@user:cyd")))
+        assert client.set_relation("note:1", "viewer", ["user:bob"])["zookie"]
+        assert viewers() == ["bob", "cyd"]
+        client.set_relation("note:1", "viewer", [])
+        assert viewers() == []
+        with raises("InvalidRequest", effect="none"):
+            client.set_relation("note:1", "view", [])
+
+
 def a_repeated_deletion_deletes_nothing_newer(store: Store) -> None:
     with Relay(store.cluster.clients[0]) as relay:
         client = store.connect(relay.port)
@@ -97,6 +113,7 @@ SCENARIOS = [
     authorize_fails_unless_the_check_allows,
     a_removal_waits_and_has_a_new_key,
     a_repeated_deletion_deletes_nothing_newer,
+    setting_a_relation_removes_the_other_subjects_once,
     an_empty_part_or_a_wildcard_removes_nothing,
     relationships_are_read_whole_from_one_state,
 ]

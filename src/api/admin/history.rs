@@ -2,12 +2,16 @@
 //! undo a write, and read the *trail* (the cluster's change log).
 
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{from_timestamp, from_tuple, to_check_item};
-use quorate_core::model::{Author, Error, ErrorCode, IdempotencyKey, Revision, SuspensionScope, WriteRecord};
+use quorate_convert::{from_timestamp, from_tuple, to_check_item, to_resource, to_tuple};
+use quorate_core::model::{
+    Author, Error, ErrorCode, IdempotencyKey, Language, ObjectId, OriginalWrite, Revision, SuspensionScope,
+    TupleFilter, TupleKey, TypeName, WriteRecord,
+};
 use quorate_runtime::request_attributes::{note_answer, note_request};
 use quorate_service::{
-    Deletion, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
+    Deletion, ListDeleted, LoggedTuple, Loss, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
 };
+use quorate_wire::authzed::v1::{ObjectReference, Relationship};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::history_service_server::HistoryService;
 use tonic::{Request, Response, Status};
@@ -27,7 +31,7 @@ impl HistoryService for Handlers {
     ) -> Result<Response<wire::ReadRelationshipLogResponse>, Status> {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
-        let wire::ReadRelationshipLogRequest { consistency, filter, cursor } = request.into_inner();
+        let wire::ReadRelationshipLogRequest { consistency, filter, cursor, only } = request.into_inner();
         let read = ReadLog {
             consistency: to_consistency(consistency).map_err(to_status)?,
             filter: to_filter(call.language, filter).map_err(to_status)?,
@@ -35,9 +39,14 @@ impl HistoryService for Handlers {
         };
         note_request(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
-        let TupleLog { tuples, cursor, zookie, raised } =
-            self.services.history.read_log(call, read).await.map_err(to_status)?;
-        let relationships = tuples.into_iter().map(from_logged).collect();
+        let log = if only.is_empty() {
+            self.services.history.read_log(call, read).await
+        } else {
+            let keys = to_named(call.language, &read, only).map_err(to_status)?;
+            self.services.history.read_named(call, read.consistency, keys).await
+        };
+        let TupleLog { tuples, cursor, zookie, raised } = log.map_err(to_status)?;
+        let relationships = tuples.into_iter().map(from_stored).collect();
         let cursor = cursor.unwrap_or_default();
         Ok(respond(
             wire::ReadRelationshipLogResponse { relationships, cursor, zookie: zookie.encode() },
@@ -52,13 +61,26 @@ impl HistoryService for Handlers {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let is_bound = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.bound.is_some();
-        let wire::ListDeletedRelationshipsRequest { consistency, filter, all_versions, denying, suspensions } =
-            request.into_inner();
+        let wire::ListDeletedRelationshipsRequest {
+            consistency,
+            filter,
+            all_versions,
+            denying,
+            suspensions,
+            screened_ids,
+        } = request.into_inner();
         let answer = wire::ListDeletedRelationshipsResponse { all_versions, suspensions, ..Default::default() };
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let filter = to_filter(call.language, filter).map_err(to_status)?;
         note_request(|| summary::read(&filter));
         binding.require_named(filter.resource_type.as_ref()).map_err(to_status)?;
+        if !screened_ids.is_empty() {
+            let objects = to_screened(call.language, filter, &screened_ids).map_err(to_status)?;
+            let loss = if suspensions { Loss::Suspensions } else { Loss::Relationships };
+            let ids = self.services.history.without_loss(call, consistency, objects, loss).await.map_err(to_status)?;
+            let ids_without_results = ids.iter().map(ToString::to_string).collect();
+            return Ok(Response::new(wire::ListDeletedRelationshipsResponse { ids_without_results, ..answer }));
+        }
         if suspensions {
             let (lifted, truncated) =
                 self.services.history.list_lifted(call, consistency, filter).await.map_err(to_status)?;
@@ -157,11 +179,48 @@ fn to_undo(request: wire::UndoRelationshipsRequest, key: Option<IdempotencyKey>)
     Ok(Undo { zookie, operation, dry_run, allows_new_access: allow_new_access, cursor, key })
 }
 
+/// The keys of the relationships in `only` that match the filter of `read`.
+fn to_named(language: Language, read: &ReadLog, only: Vec<Relationship>) -> Result<Vec<TupleKey>, Error> {
+    if read.cursor.is_some() || read.filter.traits.is_some() {
+        return Err(Error::new(
+            ErrorCode::InvalidArgument,
+            "`only` excludes a cursor, and a filter by caveat or expiration",
+        ));
+    }
+    let keys = only.into_iter().map(|named| Ok(to_tuple(language, Some(named))?.key));
+    let mut keys: Vec<TupleKey> = keys.collect::<Result<_, Error>>()?;
+    keys.retain(|key| read.filter.matches(key));
+    Ok(keys)
+}
+
+fn to_screened(language: Language, filter: TupleFilter, ids: &[String]) -> Result<(TypeName, Vec<ObjectId>), Error> {
+    let Some(object_type) = filter.resource_type else {
+        return Err(Error::new(ErrorCode::InvalidFilter, "`screened_ids` needs a filter with a resource type"));
+    };
+    let id = |id: &String| {
+        let resource = ObjectReference { object_type: object_type.to_string(), object_id: id.clone() };
+        Ok(to_resource(language, Some(resource))?.object_id)
+    };
+    let ids = ids.iter().map(id).collect::<Result<_, Error>>()?;
+    Ok((object_type, ids))
+}
+
 /// Converts the record of a write to its message.
 pub(super) fn from_record(WriteRecord { time, author }: WriteRecord) -> wire::WriteRecord {
-    let Author { key, reason, operation, .. } = author;
+    let Author { key, reason, operation, actor, .. } = author;
     let operation = if operation == 0 { String::new() } else { format!("{operation:016x}") };
-    wire::WriteRecord { time: Some(from_timestamp(time)), key, reason, operation }
+    wire::WriteRecord { time: Some(from_timestamp(time)), key, reason, operation, actor: actor.unwrap_or_default() }
+}
+
+/// Converts a relationship that exists. One that was moved shows the write that first made it, and the move beside that.
+fn from_stored(mut logged: LoggedTuple) -> wire::LoggedRelationship {
+    let Some(original) = logged.record.as_mut().and_then(|record| record.author.moved_from.take()) else {
+        return from_logged(logged);
+    };
+    let OriginalWrite { time, key, reason, actor } = *original;
+    let record = time.map(|time| WriteRecord { time, author: Author { actor, ..Author::new(key, reason, 0) } });
+    let moved = std::mem::replace(&mut logged.record, record).map(from_record);
+    wire::LoggedRelationship { moved, ..from_logged(LoggedTuple { time, ..logged }) }
 }
 
 fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wire::LoggedRelationship {
@@ -172,6 +231,7 @@ fn from_logged(LoggedTuple { tuple, written, time, record }: LoggedTuple) -> wir
         time: time.map(from_timestamp),
         write: record.map(from_record),
         replaced: false,
+        moved: None,
     }
 }
 
@@ -184,6 +244,10 @@ fn from_undone(Undone { tuple, result, remains }: Undone) -> wire::UndoneRelatio
         UndoResult::Contradicted(at) => {
             (wire::UndoResult::ChangedSince, format!("the write at index {at} speaks against the undo"))
         }
+        UndoResult::Moved(at) => (
+            wire::UndoResult::ChangedSince,
+            format!("the write at index {at} has moved it to another relation; delete it there"),
+        ),
         UndoResult::OwnedBySource(source) => (wire::UndoResult::OwnedBySource, source.to_string()),
         UndoResult::RefusedBySchema(why) => (wire::UndoResult::RefusedBySchema, why),
         UndoResult::NewAccess(query) => (

@@ -34,7 +34,7 @@ impl RelationService for Handlers {
         let awaits = awaits(request.metadata())?;
         let set = to_set(call.language, request.into_inner(), key).map_err(to_status)?;
         note_request(|| summary::set(&set));
-        binding.require(&set.resource.object_type).map_err(to_status)?;
+        binding.require_relation(&set.resource.object_type, &set.relation).map_err(to_status)?;
         binding.require_preconditions(&set.write.preconditions).map_err(to_status)?;
         let receipt = self.services.tuples.set_relation(call, set).await.map_err(to_status)?;
         let response = answer(SetRelationResponse { zookie: receipt.zookie.encode() }, receipt.replayed);

@@ -184,7 +184,7 @@ fn summary(
 }
 
 /// Converts a suspension. A key that `is_bound` to stores does not learn who suspended in all of them, nor why.
-fn from_listed(ListedSuspension { suspension, store }: &ListedSuspension, is_bound: bool) -> wire::Suspension {
+fn from_listed(ListedSuspension { suspension, store, actor }: &ListedSuspension, is_bound: bool) -> wire::Suspension {
     let SuspensionTerms { origin, key, reason, until } = &*suspension.terms;
     let shown = |text: &String| if is_bound && store.is_none() { String::new() } else { text.clone() };
     wire::Suspension {
@@ -192,6 +192,7 @@ fn from_listed(ListedSuspension { suspension, store }: &ListedSuspension, is_bou
         store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
         origin: origin.as_ref().map(ToString::to_string).unwrap_or_default(),
         key: shown(key),
+        actor: actor.as_ref().map(shown).unwrap_or_default(),
         reason: shown(reason),
         since: Some(from_timestamp(suspension.start.time)),
         index: suspension.start.index.index(),

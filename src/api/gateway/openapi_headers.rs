@@ -40,7 +40,7 @@ const OWN: [Header; 18] = [
     (metadata::OPERATION, &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
     (metadata::NEW_ID, &[], "The id that the new store has in another cluster."),
     (metadata::WATCH_SNAPSHOT, TRUTH, "Begin with all relationships."),
-    (metadata::ACTOR, &[], "On whose behalf you call, for the audit log."),
+    (metadata::ACTOR, &[], "On whose behalf you call, for the audit log and the history."),
 ];
 
 type Applies = fn(&Method) -> bool;

@@ -114,7 +114,8 @@ pub(crate) fn author(headers: &HeaderMap, key: Option<&str>) -> Result<Author, E
     }
     let operation = single(headers, &OPERATION)?.map(|text| parse_operation(&String::from_utf8_lossy(text)));
     let operation = operation.transpose()?.unwrap_or_default();
-    Ok(Author::new(key.unwrap_or_default().to_owned(), reason.into_owned(), operation))
+    let actor = headers.get(quorate_audit::ACTOR).map(quorate_audit::actor).filter(|actor| !actor.is_empty());
+    Ok(Author { actor, ..Author::new(key.unwrap_or_default().to_owned(), reason.into_owned(), operation) })
 }
 
 /// Repeats in an answer the metadata that made it one about the past.

@@ -46,20 +46,33 @@ impl ReasonArgs {
     }
 }
 
-/// The time, the key and the reason of a write, as cells of a table. `time` may be known without a record.
-pub fn to_cells(time: Option<Timestamp>, record: Option<&WriteRecord>) -> [String; 3] {
+/// A key, and the actor that the key has named: `billing for ann`.
+pub fn key_and_actor(key: &str, actor: &str) -> String {
+    if actor.is_empty() { key.to_owned() } else { format!("{key} for {actor}") }
+}
+
+/// The time, the key, the reason and the actor of a write. `time` may be known without a record.
+pub fn to_fields(time: Option<Timestamp>, record: Option<&WriteRecord>) -> [String; 4] {
     let time = record.map_or(time, |record| record.time).map_or_else(|| "unknown".to_owned(), |time| time.to_string());
-    match record {
-        Some(record) if record.key.is_empty() => [time, "(unknown)".to_owned(), record.reason.clone()],
-        Some(record) => [time, record.key.clone(), record.reason.clone()],
-        None => [time, NO_RECORD.to_owned(), String::new()],
-    }
+    let Some(WriteRecord { key, reason, actor, .. }) = record else {
+        return [time, NO_RECORD.to_owned(), String::new(), String::new()];
+    };
+    [time, if key.is_empty() { "(unknown)".to_owned() } else { key.clone() }, reason.clone(), actor.clone()]
+}
+
+/// The time, the key with its actor, and the reason of a write, as cells of a table.
+pub fn to_cells(time: Option<Timestamp>, record: Option<&WriteRecord>) -> [String; 3] {
+    let [time, key, reason, actor] = to_fields(time, record);
+    [time, key_and_actor(&key, &actor), reason]
 }
 
 /// Converts a record to JSON; `null` for none.
 pub fn to_json(record: Option<&WriteRecord>) -> Value {
-    let Some(WriteRecord { time, key, reason, operation }) = record else { return Value::Null };
+    let Some(WriteRecord { time, key, reason, operation, actor }) = record else { return Value::Null };
     let mut object = json!({ "time": time.map(|time| time.to_string()), "key": key, "reason": reason });
+    if !actor.is_empty() {
+        object["actor"] = json!(actor);
+    }
     if !operation.is_empty() {
         object["operation"] = json!(operation);
     }

@@ -16,6 +16,7 @@ use quorate_cli_common::duration::parse_duration;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{KeyUse, WriteKey, explain_new_write};
 use quorate_cli_common::output::{Output, counted, note, table};
+use quorate_cli_common::write_record::key_and_actor;
 use quorate_core::model::{ObjectRef, SourceName, UtcTime, escaped_object, limits, unescaped_object};
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
 use quorate_validation::text_format::subject_list::{ALL_STORES, ListedSubject, NO_ORIGIN};
@@ -429,7 +430,7 @@ async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Fai
                 output.json(&to_json(&suspension))?;
                 continue;
             }
-            let Suspension { subject, store, origin, key, reason, since, until, index: _ } = suspension;
+            let Suspension { subject, store, origin, key, reason, since, until, actor, index: _ } = suspension;
             let or = |text: String, empty: &str| if text.is_empty() { empty.to_owned() } else { text };
             let since = time(since).unwrap_or_default();
             let until = time(until).unwrap_or_else(|| "-".to_owned());
@@ -438,7 +439,7 @@ async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Fai
                 or(store, ALL_STORES),
                 since,
                 until,
-                key,
+                key_and_actor(&key, &actor),
                 or(origin, NO_ORIGIN),
                 reason,
             ]);
@@ -462,13 +463,14 @@ fn time(time: Option<prost_types::Timestamp>) -> Option<String> {
 }
 
 fn to_json(suspension: &Suspension) -> Value {
-    let Suspension { subject, store, origin, key, reason, since, index, until } = suspension;
+    let Suspension { subject, store, origin, key, reason, since, index, until, actor } = suspension;
     let named = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     json!({
         "subject": wire_object_to_text(subject.clone()),
         "store": named(store),
         "origin": named(origin),
         "key": key,
+        "actor": named(actor),
         "reason": reason,
         "since": since.map(|since| since.to_string()),
         "index": index,

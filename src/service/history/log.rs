@@ -7,6 +7,7 @@ use quorate_core::model::{Error, Language, TimestampMs, Tuple, TupleFilter, Writ
 use quorate_storage::store::TupleRow;
 
 use super::HistoryService;
+use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::openfga::rows;
 use crate::request_digest::PagedRead;
@@ -47,6 +48,19 @@ pub struct TupleLog {
     pub raised: Option<RaisedFloor>,
 }
 
+/// Adds its write to a stored tuple.
+pub(super) fn logged(call: Call, read_context: &ReadContext, row: TupleRow) -> Result<LoggedTuple, Error> {
+    let TupleRow { tuple, written_at } = row;
+    let metadata = read_context.view.metadata();
+    let record = metadata.write_record(written_at)?;
+    let time = match (&record, call.language) {
+        (Some(record), _) => Some(record.time),
+        (None, Language::Openfga) => metadata.write_time(&tuple.key, written_at)?,
+        (None, Language::Spicedb) => None,
+    };
+    Ok(LoggedTuple { tuple, written: Zookie { revision: written_at, ..read_context.zookie }, time, record })
+}
+
 impl HistoryService {
     /// Reads a part of the log.
     pub fn read_log(&self, call: Call, request: ReadLog) -> BoxFuture<'_, Result<TupleLog, Error>> {
@@ -61,23 +75,8 @@ impl HistoryService {
                 read_context.schema()?.schema().check_filter(&filter)?;
                 let (found, more) = rows(&read_context, &filter, after, PAGE_TUPLES, cancel_token)?;
                 let zookie = read_context.zookie;
-                let metadata = read_context.view.metadata();
                 let last = found.last().filter(|_| more).map(|row| StreamPosition::Tuple(row.tuple.key.clone()));
-                let mut tuples = Vec::with_capacity(found.len());
-                for TupleRow { tuple, written_at } in found {
-                    let record = metadata.write_record(written_at)?;
-                    let time = match (&record, call.language) {
-                        (Some(record), _) => Some(record.time),
-                        (None, Language::Openfga) => metadata.write_time(&tuple.key, written_at)?,
-                        (None, Language::Spicedb) => None,
-                    };
-                    tuples.push(LoggedTuple {
-                        tuple,
-                        written: Zookie { revision: written_at, ..zookie },
-                        time,
-                        record,
-                    });
-                }
+                let tuples = found.into_iter().map(|row| logged(call, &read_context, row)).collect::<Result<_, _>>()?;
                 let cursor = last.map(|last| Cursor::after(zookie, digest, last).encode());
                 Ok(TupleLog { tuples, cursor, zookie, raised: read_context.raised.clone() })
             };

@@ -4,6 +4,7 @@
 //! restores the ban. Had the script deleted a grant instead, `new_access` would first check that restoring the grant admits
 //! nobody new.
 
+mod batches;
 mod deletions;
 mod effects;
 mod influence;
@@ -24,6 +25,7 @@ mod undo_request;
 
 use std::sync::Arc;
 
+pub use batches::Loss;
 pub use deletions::{Deletion, DeletionLog, ListDeleted};
 pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use trail::TrailPage;

@@ -27,6 +27,8 @@ pub(super) struct Reversal {
     pub(super) obstacle: Option<UndoResult>,
     /// Whether a later write that counts has changed it.
     pub(super) is_changed_since: bool,
+    /// The later step of a move that took it to other relations.
+    pub(super) moved_at: Option<Revision>,
     /// Whether later entries, such as a first run of this undo, have already made it what it was before.
     is_reverted: bool,
     /// The undo that has taken back the write that `before` is from.
@@ -58,12 +60,13 @@ impl ReversalReader<'_> {
             keys.extend(stored_values(&*view.tuples(), key)?.into_iter().map(|value| value.key));
         }
         let changes = self.changes(key, is_single)?;
-        let mut is_changed_since = false;
+        let (mut is_changed_since, mut moved_at) = (false, None);
         for &later in changes.iter().filter(|later| **later > at) {
             if self.later.is_own(later)? {
                 return Ok(None);
             }
             is_changed_since = is_changed_since || self.later.counts(later)?;
+            moved_at = moved_at.or(self.is_moved_away(key, later)?.then_some(later));
         }
         let mut first = at;
         for &earlier in changes.range(..at).rev() {
@@ -88,10 +91,18 @@ impl ReversalReader<'_> {
             current,
             obstacle: None,
             is_changed_since,
+            moved_at,
             revoked_by: self.later.undo_of(origin),
             remains: false,
             is_contested: false,
         }))
+    }
+
+    /// Whether the entry at `at` is a step of a move that deleted `key`.
+    fn is_moved_away(&self, key: &TupleKey, at: Revision) -> Result<bool, StoreError> {
+        let metadata = self.view.metadata();
+        Ok(metadata.last_change(key, at)?.is_some_and(|(_, qualifiers)| qualifiers.is_none())
+            && metadata.write_record(at)?.is_some_and(|record| record.author.moved_from.is_some()))
     }
 
     /// The entries since the beginning of the range that have changed the place of `key`.
@@ -129,6 +140,11 @@ fn find<'t>(tuples: &'t [Tuple], key: &TupleKey) -> Option<&'t Tuple> {
 impl Reversal {
     pub(super) fn key(&self) -> &TupleKey {
         &self.updates[0].tuple.key
+    }
+
+    /// Whether what the write left is now in other relations, which the undo does not touch.
+    pub(super) fn is_moved(&self) -> bool {
+        matches!(self.obstacle, Some(UndoResult::Moved(_)))
     }
 
     pub(super) fn changes(&self) -> bool {
@@ -172,12 +188,14 @@ impl Reversal {
             }
             let [before, current, target] = [&self.before, &self.current, &self.target].map(|it| find(it, &tuple.key));
             let result = match (&self.obstacle, target) {
+                (Some(moved @ UndoResult::Moved(_)), _) => moved.clone(),
                 (_, Some(_)) if target != current => UndoResult::Restored,
                 (_, None) if target != current => UndoResult::Deleted,
                 (Some(obstacle), _) if before != current => obstacle.clone(),
                 _ => UndoResult::AsBefore,
             };
-            let remains = self.remains && target != before && (target.is_some() || self.target.is_empty());
+            let remains =
+                self.remains && (self.is_moved() || target != before) && (target.is_some() || self.target.is_empty());
             let remains = remains || (self.is_contested && result == UndoResult::Restored);
             results.push(Undone { tuple: before.unwrap_or(tuple).clone(), result, remains });
         }

@@ -73,6 +73,12 @@ pub(super) fn plan(
             ));
         }
     };
+    if change.author.as_ref().is_some_and(|author| author.moved_from.is_some()) {
+        let message = format!(
+            "nothing was written: the write at index {at} is a step of a move, which cannot be undone; move the relationships back"
+        );
+        return Err(Error::new(ErrorCode::InvalidArgument, message));
+    }
     let readers = [earlier.view.tuples(), latest.view.tuples()];
     let active = latest.active_schema()?;
     let rolled_out = latest.rollout().map(|(_, version)| latest.ready(version)).transpose()?;
@@ -219,7 +225,9 @@ impl<'a> Planner<'a> {
                 .chain([&update.tuple])
                 .map(Tuple::text_bytes)
                 .sum::<usize>();
-            if let Some(obstacle) = self.obstacle(&reversal).filter(|_| reversal.changes()) {
+            if let Some(moved_at) = reversal.moved_at.filter(|_| !reversal.written.is_empty()) {
+                reversal.leave(UndoResult::Moved(moved_at));
+            } else if let Some(obstacle) = self.obstacle(&reversal).filter(|_| reversal.changes()) {
                 reversal.leave(obstacle);
             }
             part.push(reversal);
@@ -446,11 +454,12 @@ impl<'a> Planner<'a> {
     /// Marks what the write gave, and the undo does not take.
     fn name_remainder(&self, part: &mut [Reversal]) -> Result<(), StoreError> {
         let States { before, now, planned } = &self.states(part);
-        for reversal in part.iter_mut().filter(|reversal| reversal.target != reversal.before) {
+        for reversal in part.iter_mut().filter(|reversal| reversal.is_moved() || reversal.target != reversal.before) {
             let gives = |to| {
                 self.effects.of(reversal.key(), (&reversal.before, before), to, Precision::Tuples).map(|it| it.gives)
             };
-            reversal.remains = gives((&reversal.written, now))? && gives((&reversal.target, planned))?;
+            reversal.remains =
+                gives((&reversal.written, now))? && (reversal.is_moved() || gives((&reversal.target, planned))?);
         }
         Ok(())
     }
@@ -489,6 +498,7 @@ fn update_of(Undone { tuple, result, .. }: &Undone) -> Option<TupleUpdate> {
         UndoResult::AsBefore
         | UndoResult::ChangedSince
         | UndoResult::Contradicted(_)
+        | UndoResult::Moved(_)
         | UndoResult::OwnedBySource(_)
         | UndoResult::RefusedBySchema(_)
         | UndoResult::NewAccess(_)

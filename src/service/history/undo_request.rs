@@ -31,6 +31,8 @@ pub enum UndoResult {
     ChangedSince,
     /// The write at this revision changed nothing, but spoke against the access that the undo would give.
     Contradicted(Revision),
+    /// The step at this revision has moved it to other relations, where it stays.
+    Moved(Revision),
     OwnedBySource(SourceName),
     /// The schema no longer accepts what it was, or not so many values, for this reason.
     RefusedBySchema(String),

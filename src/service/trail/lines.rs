@@ -66,7 +66,8 @@ pub(super) fn push_change(
     record: TrailRecord,
     updates: &[TupleUpdate],
 ) {
-    let TrailRecord { previous, time, author: Author { key, mut reason, operation, .. }, store, action, .. } = record;
+    let TrailRecord { previous, time, author: Author { key, mut reason, operation, actor, .. }, store, action, .. } =
+        record;
     let mut subjects = Vec::new();
     if let TrailAction::Command(command) = &action
         && let CommandBody::ChangeSuspensions(change) = &**command
@@ -81,6 +82,7 @@ pub(super) fn push_change(
     let (event, details) = describe(&action);
     let mut line = TrailLine {
         key: Some(key).filter(|key| !key.is_empty()),
+        actor,
         reason: Some(reason).filter(|reason| !reason.is_empty()),
         operation: (operation != 0).then(|| format!("{operation:016x}")),
         details: fields(details),

@@ -11,6 +11,8 @@ mod move_relation;
 mod pages;
 pub(super) mod prescan;
 mod read;
+#[cfg(test)]
+mod relation_tests;
 mod set_relation;
 #[cfg(test)]
 mod tests;

@@ -12,10 +12,12 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, Revision, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeRelation, UpdateKind, limits,
+    Author, Error, ErrorCode, OriginalWrite, Revision, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeRelation,
+    UpdateKind, WriteRecord, limits,
 };
 use quorate_core::mutant::Mutant;
 use quorate_core::schema::RelationMove;
+use quorate_raft::{current_author, with_author};
 use quorate_state_machine::{FeatureLevel, MoveTuples, ProposalResult, WriteRefusal, WriteTuples};
 use quorate_storage::store::{KeyValues, TupleRow};
 
@@ -57,6 +59,7 @@ pub struct MovedPage {
 
 /// The tuples of one earlier write.
 struct Step {
+    original: OriginalWrite,
     tuples: u64,
     command: MoveTuples,
 }
@@ -112,9 +115,10 @@ impl TupleService {
 
     /// Returns the number of the step's tuples, and the step's revision unless a concurrent write prevented the step.
     async fn propose_step(&self, call: Call, step: Step) -> Result<(u64, Option<Revision>), Error> {
-        let Step { tuples, command } = step;
+        let Step { original, tuples, command } = step;
+        let author = Author { moved_from: Some(Box::new(original)), ..current_author().unwrap_or_default() };
         let proposal = self.backend.propose_or_replay(call, None, Precheck::Valid(command), |command| command);
-        let ProposalResult { revision, outcome, .. } = proposal.await?;
+        let ProposalResult { revision, outcome, .. } = with_author(author, proposal).await?;
         match outcome {
             Ok(()) => Ok((tuples, Some(revision))),
             Err(WriteRefusal::Outdated | WriteRefusal::SchemaChanged { .. }) => Ok((tuples, None)),
@@ -182,7 +186,7 @@ fn plan(read_context: &ReadContext, relations: &RelationMove, after: Option<&Tup
     }
     let schema_revision = read_context.validation_revision(read_context.active_schema()?.revision).unwrap_or_default();
     let mut steps = Vec::with_capacity(by_write.len());
-    for tuples in by_write.into_values() {
+    for (written_at, tuples) in by_write {
         let mut updates = Vec::new();
         for tuple in &tuples {
             updates.push(TupleUpdate { kind: UpdateKind::Delete, tuple: Tuple::unqualified(tuple.key.clone()) });
@@ -198,6 +202,7 @@ fn plan(read_context: &ReadContext, relations: &RelationMove, after: Option<&Tup
             request: None,
         };
         steps.push(Step {
+            original: original_write(read_context.view.metadata().write_record(written_at)?),
             tuples: tuples.len() as u64,
             command: MoveTuples { planned_at: read_context.zookie.revision, write },
         });
@@ -258,4 +263,15 @@ fn obstacle(
         }
     }
     Ok(None)
+}
+
+/// The write that first made a tuple whose last write has this record.
+fn original_write(record: Option<WriteRecord>) -> OriginalWrite {
+    match record {
+        Some(WriteRecord { author: Author { moved_from: Some(original), .. }, .. }) => *original,
+        Some(WriteRecord { time, author: Author { key, reason, actor, .. } }) => {
+            OriginalWrite { time: Some(time), key, reason, actor }
+        }
+        None => OriginalWrite { time: None, key: String::new(), reason: String::new(), actor: None },
+    }
 }

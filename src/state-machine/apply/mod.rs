@@ -42,6 +42,7 @@ mod steps;
 mod store_sizes;
 mod store_states;
 mod stores;
+mod suspension_actors;
 mod suspensions;
 #[cfg(test)]
 mod tests;
@@ -71,4 +72,5 @@ pub use shadows::{RunningShadows, Shadow, ShadowTable};
 pub use sources::{SilenceTable, SourceTable, is_row_data};
 pub use store_sizes::StoreSize;
 pub use store_states::{StoreState, StoreStatus, long_paused_stores};
+pub use suspension_actors::suspension_actor;
 pub use suspensions::read as read_suspensions;

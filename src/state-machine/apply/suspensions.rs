@@ -18,6 +18,7 @@ use quorate_core::model::{
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
 
 use super::command_context::CommandContext;
+use super::suspension_actors;
 use crate::{ChangeSuspensions, Outcome, Refusal, SuspensionChange, codec};
 
 const KEY_VALUE_STORE: StoreId = StoreId::DEFAULT;
@@ -26,10 +27,14 @@ const PREFIX: u8 = b'x';
 /// for the response to an incident.
 const RESERVED: usize = 1_000;
 
-fn key(Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
+fn key(suspension: &Suspension) -> Vec<u8> {
+    key_with(PREFIX, suspension)
+}
+
+pub(super) fn key_with(prefix: u8, Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
     let object_type = subject.object_type.as_str().as_bytes();
     let id = subject.object_id.as_str().as_bytes();
-    [&[PREFIX], &from.index().to_be_bytes()[..], object_type, &[0], id].concat()
+    [&[prefix], &from.index().to_be_bytes()[..], object_type, &[0], id].concat()
 }
 
 pub fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreError> {
@@ -90,7 +95,9 @@ pub(super) fn change<B: StateBatch>(
             let start = ending.first().map_or(SuspensionStart { index: context.at, time: context.now }, |it| it.start);
             let subject = subject.clone();
             let terms = Arc::clone(terms);
-            put(batch, changed, Suspension { subject, scope: *scope, terms, start, from: context.at, to: None })?;
+            let new = Suspension { subject, scope: *scope, terms, start, from: context.at, to: None };
+            suspension_actors::put(batch, context, &new)?;
+            put(batch, changed, new)?;
         }
     }
     forget_ended(batch, history, Revision::ZERO)?;
@@ -141,5 +148,6 @@ pub(super) fn put<B: StateBatch>(
 
 fn delete<B: StateBatch>(batch: &mut B, history: &mut SuspensionHistory, gone: &Suspension) -> Result<(), StoreError> {
     history.remove(gone);
+    suspension_actors::delete(batch, gone)?;
     batch.put_value(KEY_VALUE_STORE, &key(gone), None)
 }

@@ -8220,8 +8220,12 @@ pub struct WriteRecord {
     /// The metadata `quorate-operation` of the write; empty for none.
     #[prost(string, tag = "4")]
     pub operation: ::prost::alloc::string::String,
+    /// The metadata `quorate-actor` of the write: on whose behalf the key claimed to act. Quorate does not verify the claim. Empty
+    /// for none, and for writes from before feature level 17.
+    #[prost(string, tag = "5")]
+    pub actor: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadRelationshipLogRequest {
     #[prost(message, optional, tag = "1")]
     pub consistency: ::core::option::Option<super::super::authzed::api::v1::Consistency>,
@@ -8232,6 +8236,10 @@ pub struct ReadRelationshipLogRequest {
     /// From the previous response, to continue at the same state.
     #[prost(string, tag = "3")]
     pub cursor: ::prost::alloc::string::String,
+    /// List only these relationships, at most 250, as far as they exist and match the filter. Their caveats and expirations are
+    /// ignored. Excludes `cursor`.
+    #[prost(message, repeated, tag = "4")]
+    pub only: ::prost::alloc::vec::Vec<super::super::authzed::api::v1::Relationship>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadRelationshipLogResponse {
@@ -8260,13 +8268,17 @@ pub struct LoggedRelationship {
     /// The time of that write, if known. Stores for OpenFGA models know the time even of some writes without a record.
     #[prost(message, optional, tag = "4")]
     pub time: ::core::option::Option<::prost_types::Timestamp>,
-    /// Missing if the write has no record.
+    /// Missing if the write has no record. For a relationship that was moved here from another relation, `time` and `write` are
+    /// those of the write that first made the relationship.
     #[prost(message, optional, tag = "5")]
     pub write: ::core::option::Option<WriteRecord>,
     /// Only in ListDeletedRelationships with `all_versions`: the write changed the caveat or expiration, instead of deleting the
     /// relationship.
     #[prost(bool, tag = "6")]
     pub replaced: bool,
+    /// Only in ReadRelationshipLog: the record of the MoveRelation call that moved the relationship here, at `index`.
+    #[prost(message, optional, tag = "7")]
+    pub moved: ::core::option::Option<WriteRecord>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListDeletedRelationshipsRequest {
@@ -8290,6 +8302,10 @@ pub struct ListDeletedRelationshipsRequest {
     /// Instead of relationships, list the suspensions of the filter's resource that were lifted early.
     #[prost(bool, tag = "5")]
     pub suspensions: bool,
+    /// Instead of a list, return those of these resource ids, at most 250, whose list would certainly be empty. The filter then
+    /// names only their type.
+    #[prost(string, repeated, tag = "6")]
+    pub screened_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListDeletedRelationshipsResponse {
@@ -8308,6 +8324,9 @@ pub struct ListDeletedRelationshipsResponse {
     /// The latest first; at most 250.
     #[prost(message, repeated, tag = "5")]
     pub lifted_suspensions: ::prost::alloc::vec::Vec<LiftedSuspension>,
+    /// The answer to `screened_ids`.
+    #[prost(string, repeated, tag = "6")]
+    pub ids_without_results: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A suspension that would still be in force, and the change that ended it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -15671,6 +15690,9 @@ pub struct Suspension {
     pub index: u64,
     #[prost(message, optional, tag = "8")]
     pub until: ::core::option::Option<::prost_types::Timestamp>,
+    /// On whose behalf the key claimed to act: its metadata `quorate-actor`. Empty for none, and wherever `key` is hidden.
+    #[prost(string, tag = "9")]
+    pub actor: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod suspension_service_client {

@@ -138,6 +138,10 @@ impl Connection {
             "delete_relationships" => {
                 json!({ "deleted": client.delete_relationships(&spelling.pattern(&args[0])).await?.deleted })
             }
+            "set_relation" => {
+                let subjects = args[2].as_array().into_iter().flatten().map(|name| spelling.subject(name));
+                json!({ "zookie": client.set_relation(&spelling.object(&args[0]), text(&args[1]), subjects).await? })
+            }
             "delete_object" => {
                 let deleted = client.delete_object(&spelling.object(&args[0])).await?;
                 json!({

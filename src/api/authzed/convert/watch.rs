@@ -101,7 +101,8 @@ fn from_record(WriteRecord { time, author }: WriteRecord) -> Struct {
     let operation = if author.operation == 0 { String::new() } else { format!("{:016x}", author.operation) };
     let fields =
         [("time", time.to_rfc3339()), ("key", author.key), ("reason", author.reason), ("operation", operation)];
-    Struct { fields: fields.into_iter().map(|(name, text)| (name.to_owned(), text.into())).collect() }
+    let fields = fields.into_iter().chain(author.actor.map(|actor| ("actor", actor)));
+    Struct { fields: fields.map(|(name, text)| (name.to_owned(), text.into())).collect() }
 }
 
 pub(crate) fn from_update(update: &TupleUpdate) -> wire::RelationshipUpdate {

@@ -63,7 +63,7 @@ function matching(words, updates, { index, token, record, metadata, schemaUpdate
 
 /** Whether two writes share a line: those of one operation do, and bulk writes of one key and reason. */
 function belongTogether(one, other) {
-  const origin = ({ record, operation, metadata }) => JSON.stringify([record?.key, record?.reason, operation, operation && metadata]);
+  const origin = ({ record, operation, metadata }) => JSON.stringify([record?.key, record?.actor, record?.reason, operation, operation && metadata]);
   return [one, other].every(({ operation, isBulk }) => operation || isBulk) && origin(one) === origin(other);
 }
 

@@ -9,8 +9,8 @@ const MAX_RECORDS = 60;
 /** A time as 2026-12-01 10:00:00 UTC. */
 export const timeText = (time) => `${new Date(time).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 
-/** The key and the reason of a write. Whoever writes chooses the reason, so its direction of writing ends with it. */
-export const author = ({ key, reason }) => [key ? ["by ", h("b", {}, key)] : "by the cluster", reason && [": ", h("bdi", {}, reason)]];
+/** The key, the actor and the reason of a write. Whoever writes chooses the last two, so their direction of writing ends with them. */
+export const author = ({ key, actor, reason }) => [key ? ["by ", h("b", {}, key)] : "by the cluster", actor && [" for ", h("bdi", {}, actor)], reason && [": ", h("bdi", {}, reason)]];
 
 export const authorText = (record) => h("span", {}, author(record)).textContent;
 

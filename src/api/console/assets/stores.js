@@ -61,8 +61,8 @@ function rowsList(source) {
 }
 
 function suspensionsList() {
-  const draw = ({ subject, store, since, until, key, origin, reason }) =>
-    row(objectLink(objectText(subject)), store || "all stores", timeText(since), until ? timeText(until) : "no end", [key || "not shown", origin && ` for ${origin}`], wrapping(h("bdi", {}, reason || "not shown")));
+  const draw = ({ subject, store, since, until, key, actor, origin, reason }) =>
+    row(objectLink(objectText(subject)), store || "all stores", timeText(since), until ? timeText(until) : "no end", [key || "not shown", actor && [" for ", h("bdi", {}, actor)], origin && ` for ${origin}`], wrapping(h("bdi", {}, reason || "not shown")));
   return paged({
     name: "suspensions-page",
     read: (pageToken) => ask("subjects/suspensions", { pageToken }).then(({ suspensions, nextPageToken }) => ({ rows: suspensions, next: nextPageToken })),

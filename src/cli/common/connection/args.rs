@@ -56,7 +56,7 @@ pub struct ConnectionArgs {
     /// Store to use, by name or id [default: the store that the key is bound to, else `default`]
     #[arg(long, global = true, env = "QUORATE_STORE", value_name = "STORE", help_heading = "Connection")]
     store: Option<StoreRef>,
-    /// Person or service on whose behalf you act, for the audit log
+    /// Person or service on whose behalf you act, for the audit log and the history
     #[arg(long, global = true, env = "QUORATE_ACTOR", value_name = "NAME", value_parser = parse_actor, help_heading = "Connection")]
     actor: Option<HeaderValue>,
     /// The released version of the schema that all calls name.

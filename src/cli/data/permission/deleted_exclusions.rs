@@ -5,7 +5,7 @@
 //! relationship was an exclusion: a ban, a membership in a banned group, or the start of an arrow. A check cannot carry
 //! values of attributes, so the call that lists the former values also tests them.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,6 +29,8 @@ use tonic::metadata::BinaryMetadataValue;
 
 /// The checks for one permission, beyond which the search gives up.
 const MAX_CHECKS: usize = 100;
+/// The most relationships or ids that one request for history may name.
+pub(super) const MAX_NAMED: usize = 250;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Object {
@@ -75,6 +77,27 @@ impl DeletedExclusions {
     /// Whether a search may have missed a deletion that history has.
     pub(super) fn is_incomplete(&self) -> bool {
         self.is_incomplete.load(Ordering::Relaxed)
+    }
+
+    /// Learns in a few calls which subjects and objects of these answers have lost nothing, as most have.
+    pub(super) async fn prefetch(
+        &self,
+        cluster: &Connection,
+        consistency: &Consistency,
+        answers: impl Iterator<Item = (&SubjectReference, &CheckPermissionResponse)>,
+    ) {
+        let (mut subjects, mut objects) = (BTreeSet::new(), BTreeSet::new());
+        for (subject, answer) in answers {
+            subjects.extend(single_subject(subject));
+            objects.extend(self.objects_of(answer));
+        }
+        objects.extend(subjects.iter().filter(|subject| self.holders.contains(&subject.object_type)).cloned());
+        subjects.retain(|subject| !self.lifted.lock().contains_key(subject));
+        objects.retain(|object| !self.deleted.lock().contains_key(object));
+        let free = without_results(cluster, consistency, subjects, true).await;
+        self.lifted.lock().extend(free.into_iter().map(|subject| (subject, Vec::new())));
+        let free = without_results(cluster, consistency, objects, false).await;
+        self.deleted.lock().extend(free.into_iter().map(|object| (object, Arc::default())));
     }
 
     /// The former relationships that would take away what `check` was answered with, each with the write that ended it. If
@@ -130,13 +153,7 @@ impl DeletedExclusions {
         consistency: &Consistency,
         subject: &SubjectReference,
     ) -> Result<Vec<LiftedSuspension>, Failure> {
-        let single = subject
-            .object
-            .clone()
-            .filter(|it| subject.optional_relation.is_empty() && it.object_id != ObjectId::WILDCARD);
-        let Some(object) = single.map(|it| Object { object_type: it.object_type, id: it.object_id }) else {
-            return Ok(Vec::new());
-        };
+        let Some(object) = single_subject(subject) else { return Ok(Vec::new()) };
         let known = self.lifted.lock().get(&object).cloned();
         if let Some(known) = known {
             return Ok(known);
@@ -234,7 +251,7 @@ impl DeletedExclusions {
     ) -> Result<Vec<LoggedRelationship>, Failure> {
         let (consistency, filter) = (check.consistency.clone(), Some(object.to_filter()));
         let request =
-            ListDeletedRelationshipsRequest { consistency, filter, all_versions: true, denying, suspensions: false };
+            ListDeletedRelationshipsRequest { consistency, filter, all_versions: true, denying, ..Default::default() };
         match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
             Ok(listed) => {
                 self.is_incomplete.fetch_or(listed.truncated, Ordering::Relaxed);
@@ -254,6 +271,44 @@ impl DeletedExclusions {
         self.is_incomplete.store(true, Ordering::Relaxed);
         Ok(())
     }
+}
+
+/// The object, unless `subject` is a userset or a wildcard.
+fn single_subject(subject: &SubjectReference) -> Option<Object> {
+    let single =
+        subject.object.clone().filter(|it| subject.optional_relation.is_empty() && it.object_id != ObjectId::WILDCARD);
+    single.map(|it| Object { object_type: it.object_type, id: it.object_id })
+}
+
+/// Those of `objects` that certainly have no deleted relationships, or with `suspensions`, no lifted suspensions. If a call
+/// fails, its objects are asked about one by one later, which reports the error.
+async fn without_results(
+    cluster: &Connection,
+    consistency: &Consistency,
+    objects: BTreeSet<Object>,
+    suspensions: bool,
+) -> Vec<Object> {
+    let mut by_type: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for Object { object_type, id } in objects {
+        by_type.entry(object_type).or_default().push(id);
+    }
+    let mut free = Vec::new();
+    for (object_type, ids) in by_type {
+        for ids in ids.chunks(MAX_NAMED) {
+            let request = ListDeletedRelationshipsRequest {
+                consistency: Some(consistency.clone()),
+                filter: Some(RelationshipFilter { resource_type: object_type.clone(), ..Default::default() }),
+                suspensions,
+                screened_ids: ids.to_vec(),
+                ..Default::default()
+            };
+            let listed =
+                cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await;
+            let ids = listed.into_iter().flat_map(|listed| listed.ids_without_results);
+            free.extend(ids.map(|id| Object { object_type: object_type.clone(), id }));
+        }
+    }
+    free
 }
 
 /// Adds the objects whose relationships can exclude: those with a permission, and all behind an exclusion. The decoder of

@@ -30,6 +30,8 @@ mod lookup;
 mod proof_tree;
 mod proof_writes;
 mod review;
+mod review_grants;
+mod review_paths;
 mod review_report;
 
 /// The arguments of `quorate permission`.
@@ -66,7 +68,7 @@ enum PermissionCommand {
     Filter(Box<filter::FilterArgs>),
     /// Show the relationships that grant a permission on a resource
     Expand(expand::ExpandArgs),
-    /// Access review: list who can do what with a resource, or what a subject can do, and why
+    /// Access review: list who can do what with a resource or a type, or what a subject can do, and why
     Review(review::ReviewArgs),
 }
 

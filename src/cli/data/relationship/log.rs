@@ -109,7 +109,7 @@ pub(crate) async fn read_log(
 ) -> Result<Vec<LoggedRelationship>, Failure> {
     let consistency = Some(consistency.clone());
     let filter = Some(filter);
-    let mut request = ReadRelationshipLogRequest { consistency, filter, cursor: String::new() };
+    let mut request = ReadRelationshipLogRequest { consistency, filter, ..ReadRelationshipLogRequest::default() };
     let mut all = Vec::new();
     while all.len() < MAX_RELATIONSHIPS {
         let page = cluster.read(async |node| node.history().read_relationship_log(request.clone()).await).await?;
@@ -129,6 +129,9 @@ pub(crate) fn logged_to_json(logged: LoggedRelationship) -> Value {
     object["zookie"] = json!(logged.zookie);
     object["time"] = json!(logged.time.map(|time| time.to_string()));
     object["write"] = to_json(logged.write.as_ref());
+    if logged.moved.is_some() {
+        object["moved"] = to_json(logged.moved.as_ref());
+    }
     object
 }
 

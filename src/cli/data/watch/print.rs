@@ -2,7 +2,7 @@
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::Output;
-use quorate_cli_common::write_record::to_json;
+use quorate_cli_common::write_record::{key_and_actor, to_json};
 use quorate_convert::{record_field, to_json_text};
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::relationship_update::Operation;
@@ -51,13 +51,19 @@ fn operation(update: &RelationshipUpdate) -> &'static str {
 fn record(message: &WatchResponse) -> Option<WriteRecord> {
     let text = |name: &str| record_field(message, name).map(str::to_owned);
     let time = Some(text("time")?.parse().ok()?);
-    Some(WriteRecord { time, key: text("key")?, reason: text("reason")?, operation: text("operation")? })
+    Some(WriteRecord {
+        time,
+        key: text("key")?,
+        reason: text("reason")?,
+        operation: text("operation")?,
+        actor: text("actor").unwrap_or_default(),
+    })
 }
 
 /// What follows a change: `  2026-12-01T10:00:00Z by hr: joined finance`.
 fn record_text(record: Option<WriteRecord>) -> String {
-    let Some(WriteRecord { time, key, reason, .. }) = record else { return "  (no record)".to_owned() };
-    let who = if key.is_empty() { "the cluster" } else { key.as_str() };
+    let Some(WriteRecord { time, key, reason, actor, .. }) = record else { return "  (no record)".to_owned() };
+    let who = key_and_actor(if key.is_empty() { "the cluster" } else { &key }, &actor);
     format!("  {} by {who}{}{reason}", time.unwrap_or_default(), if reason.is_empty() { "" } else { ": " })
 }
 

@@ -40,6 +40,8 @@ enum PartSelection {
     FirstFalse,
     /// Each part with this value.
     Each(Verdict),
+    /// Each part that is true or open. Only the open parts add to the condition.
+    NotFalse,
     All,
     /// All parts, which are known to be true.
     AllTrue,
@@ -59,7 +61,7 @@ impl PartSelection {
     fn of_all(whole: Verdict) -> Self {
         match whole {
             Verdict::True => Self::AllTrue,
-            Verdict::Open => Self::Each(Verdict::Open),
+            Verdict::Open => Self::NotFalse,
             Verdict::False => Self::FirstFalse,
         }
     }
@@ -69,8 +71,13 @@ impl PartSelection {
             Self::Support(_) => part == Verdict::True,
             Self::FirstFalse => part == Verdict::False,
             Self::Each(value) => part == value,
+            Self::NotFalse => part != Verdict::False,
             Self::All | Self::AllTrue => true,
         }
+    }
+
+    fn shows_condition(self, part: Verdict) -> bool {
+        self != Self::NotFalse || part == Verdict::Open
     }
 
     fn is_alone(self) -> bool {
@@ -169,11 +176,13 @@ impl<'a> Evaluation<'a> {
             return proof;
         }
         builder.depth += 1;
+        let was_open = std::mem::replace(&mut builder.is_open, verdict == Verdict::Open);
         match self.steps(node, verdict, builder) {
             Ok((steps, condition)) => (proof.steps, proof.condition) = (steps, builder.finish(node, condition)),
             // An evaluation must not be used again after an error, so the explanation ends here.
             Err(_) => (builder.nodes_left, builder.truncated) = (0, true),
         }
+        builder.is_open = was_open;
         builder.depth -= 1;
         proof
     }
@@ -208,7 +217,13 @@ impl<'a> Evaluation<'a> {
             Expr::All(arrow) => self.steps_of_arrow(arrow, at, PartSelection::of_all(whole), " && ", builder),
             Expr::Union(operands) => {
                 let parts: Vec<Part<'a>> = operands.iter().map(Part::Expr).collect();
-                self.steps_of_parts(&parts, at, PartSelection::of_any(whole, self.rank(at)), " || ", builder)
+                self.steps_of_parts(
+                    &parts,
+                    at,
+                    PartSelection::of_any(whole, self.support_rank(at, builder)),
+                    " || ",
+                    builder,
+                )
             }
             Expr::Intersection(operands) => {
                 let parts: Vec<Part<'a>> = operands.iter().map(Part::Expr).collect();
@@ -227,9 +242,13 @@ impl<'a> Evaluation<'a> {
         builder: &mut ExplanationBuilder,
     ) -> Result<(Vec<Step>, Option<Condition>), CheckError> {
         match edge {
-            Edge::Arrow(arrow) => {
-                self.steps_of_arrow(arrow, at, PartSelection::of_any(whole, self.rank(at)), " || ", builder)
-            }
+            Edge::Arrow(arrow) => self.steps_of_arrow(
+                arrow,
+                at,
+                PartSelection::of_any(whole, self.support_rank(at, builder)),
+                " || ",
+                builder,
+            ),
             Edge::Member(member) => {
                 let Some(proof) = self.proof_within(at.beside(*member), builder)? else {
                     return Ok((Vec::new(), None));
@@ -265,12 +284,14 @@ impl<'a> Evaluation<'a> {
                 }
                 // All parts are known to be true.
                 (PartSelection::AllTrue, _) => Verdict::True,
-                (PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::All, Part::Expr(expr)) => {
-                    self.value_of_expr(expr, at)?
-                }
-                (PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::All, Part::Edge(edge)) => {
-                    self.value_of_edge(edge, at)?
-                }
+                (
+                    PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::NotFalse | PartSelection::All,
+                    Part::Expr(expr),
+                ) => self.value_of_expr(expr, at)?,
+                (
+                    PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::NotFalse | PartSelection::All,
+                    Part::Edge(edge),
+                ) => self.value_of_edge(edge, at)?,
             };
             if !show.shows(verdict) {
                 continue;
@@ -280,7 +301,7 @@ impl<'a> Evaluation<'a> {
                 Part::Edge(edge) => self.steps_of_edge(edge, at, verdict, builder)?,
             };
             shown.steps.extend(steps);
-            shown.conditions.extend(condition);
+            shown.conditions.extend(condition.filter(|_| show.shows_condition(verdict)));
             if show.is_alone() {
                 break;
             }
@@ -434,7 +455,9 @@ impl<'a> Evaluation<'a> {
                 PartSelection::Support(rank) if self.is_known(next, rank) => Verdict::True,
                 PartSelection::Support(_) => Verdict::False,
                 PartSelection::AllTrue => Verdict::True,
-                PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::All => self.value(next)?,
+                PartSelection::FirstFalse | PartSelection::Each(_) | PartSelection::NotFalse | PartSelection::All => {
+                    self.value(next)?
+                }
             },
         };
         let verdict = tuple.verdict.and(led);
@@ -450,7 +473,7 @@ impl<'a> Evaluation<'a> {
         };
         let below = proof.as_ref().and_then(|proof| proof.condition.clone());
         // If the tuple leads to a denial whatever the caveats result in, the tuple's own caveat had no influence.
-        if led != Verdict::False || below.is_some() {
+        if (led != Verdict::False || below.is_some()) && show.shows_condition(verdict) {
             let own = tuple.caveat.as_ref().filter(|_| !tuple.expired).map(Condition::of);
             shown.conditions.extend(Condition::join(own.into_iter().chain(below), " && "));
         }
@@ -496,6 +519,8 @@ pub(super) struct ExplanationBuilder {
     pub(super) bytes_left: usize,
     pub(super) depth: usize,
     pub(super) truncated: bool,
+    /// Whether the node that is being explained is open.
+    is_open: bool,
 }
 
 type SharedConditions = HashMap<(ObjectRef, RelationName), Condition>;
@@ -508,7 +533,14 @@ pub(super) enum Visit {
 
 impl ExplanationBuilder {
     pub(super) fn new(ExplanationLimits { nodes, bytes }: ExplanationLimits) -> Self {
-        Self { begun: HashMap::new(), nodes_left: nodes.max(1), bytes_left: bytes, depth: 0, truncated: false }
+        Self {
+            begun: HashMap::new(),
+            nodes_left: nodes.max(1),
+            bytes_left: bytes,
+            depth: 0,
+            truncated: false,
+            is_open: false,
+        }
     }
 
     pub(super) fn begin(&mut self, node: Node) -> Visit {
@@ -586,6 +618,12 @@ impl<'a> Evaluation<'a> {
     pub(super) fn rank(&self, node: Node) -> u64 {
         // A node without a rank gets rank 0, so that no other node is shown as its support.
         self.knowledge.memo.rank(node).unwrap_or(0)
+    }
+
+    /// The rank before which the nodes that explain a true operand of `at` were found to be allowed. No allowed node rests on an
+    /// open node, so any allowed node may explain the operand of an open one.
+    fn support_rank(&self, at: Node, builder: &ExplanationBuilder) -> u64 {
+        if builder.is_open { u64::MAX } else { self.rank(at) }
     }
 
     /// Whether `node` was found to be allowed before `rank`.

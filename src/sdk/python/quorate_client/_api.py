@@ -27,14 +27,14 @@ _READ_PREFIXES = (
 )  # fmt: skip
 _KEYED_WRITES = (
     "CreateStore", "DeleteObject", "DeleteRelationships", "ExperimentalRegisterRelationshipCounter",
-    "ExperimentalUnregisterRelationshipCounter", "KeepSchema", "ReplaceSchema", "Resume", "Suspend", "UndoRelationships",
-    "WriteRelationships", "WriteSchema",
+    "ExperimentalUnregisterRelationshipCounter", "KeepSchema", "ReplaceSchema", "Resume", "SetRelation", "Suspend",
+    "UndoRelationships", "WriteRelationships", "WriteSchema",
 )  # fmt: skip
 # The writes that can take access away, and obey `quorate-await`.
 _AWAITED_WRITES = (
     "BulkImportRelationships", "DeleteObject", "DeleteRelationships", "FinishRollout", "ImportBulkRelationships", "ReleaseSchema",
-    "ReplaceSchema", "RetireSchema", "SetFloors", "SetPointMode", "SetStoreState", "StartRollout", "StepRollout",
-    "StopRollout", "Suspend", "UndoRelationships", "WriteRelationships", "WriteSchema",
+    "ReplaceSchema", "RetireSchema", "SetFloors", "SetPointMode", "SetRelation", "SetStoreState", "StartRollout",
+    "StepRollout", "StopRollout", "Suspend", "UndoRelationships", "WriteRelationships", "WriteSchema",
 )  # fmt: skip
 
 

@@ -153,6 +153,7 @@ class AsyncClient(BaseClient):
     set_attribute = _awaitable(_writes.set_attribute)
     write = _awaitable(_writes.write)
     delete_relationships = _awaitable(_writes.delete_relationships)
+    set_relation = _awaitable(_writes.set_relation)
     delete_object = _awaitable(_writes.delete_object)
     suspend = _awaitable(_writes.suspend)
     resume = _awaitable(_writes.resume)

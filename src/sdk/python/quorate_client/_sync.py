@@ -105,6 +105,7 @@ class Client(BaseClient):
     set_attribute = _blocking(_writes.set_attribute)
     write = _blocking(_writes.write)
     delete_relationships = _blocking(_writes.delete_relationships)
+    set_relation = _blocking(_writes.set_relation)
     delete_object = _blocking(_writes.delete_object)
     suspend = _blocking(_writes.suspend)
     resume = _blocking(_writes.resume)

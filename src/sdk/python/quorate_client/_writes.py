@@ -110,6 +110,36 @@ def revoke(
     return write(self, [update], wait=wait, reason=reason, idempotency_key=idempotency_key, timeout=timeout)
 
 
+def set_relation(
+    self: BaseClient,
+    resource: Name,
+    relation: str,
+    subjects: list[Any],
+    *,
+    preconditions: Iterable[Precondition] = (),
+    wait: bool | None = None,
+    reason: str | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Flow[Written]:
+    """Makes `subjects` the only ones in a relation of a resource. For a caveat or an expiration, give a subject as `touch(…)`."""
+    # An exhausted iterator would delete all subjects, and a tuple is one name.
+    if not isinstance(subjects, list):
+        raise InvalidRequest(f"`subjects` must be a list, but is {subjects!r}; to delete all subjects, pass []")
+    named = {"resource": self._spelling.object(resource), "relation": relation}
+    encoded = []
+    for subject in subjects:
+        update = subject if isinstance(subject, Update) else touch(resource, relation, subject)
+        touched = encode_update(self._spelling, update)["relationship"]
+        if update.operation != "touch" or any(touched[name] != given for name, given in named.items()):
+            raise InvalidRequest(f"a subject must be a name, or a touch(…) of this resource and relation, but is {subject!r}")
+        encoded.append({name.removeprefix("optional_"): it for name, it in touched.items() if name not in named})
+    conditions = [encode_precondition(self._spelling, it) for it in preconditions]
+    fields = {**named, "subjects": encoded, "clear": not encoded, "preconditions": conditions}
+    answer, unawaited = yield from _write(self, "SetRelation", fields, wait, reason, idempotency_key, timeout)
+    return Written(answer.zookie, unawaited)
+
+
 def set_attribute(
     self: BaseClient,
     object: Name,

@@ -3,12 +3,13 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { type DescMessage, type JsonObject, type MessageInitShape, type MessageShape } from '@bufbuild/protobuf';
 import { create, fromJson, toJson } from '@bufbuild/protobuf';
-import type { Cursor } from '../generated/authzed/api/v1/core_pb.js';
+import { type Cursor, RelationshipUpdate_Operation } from '../generated/authzed/api/v1/core_pb.js';
 import * as permissions from '../generated/authzed/api/v1/permission_service_pb.js';
 import { SchemaService } from '../generated/authzed/api/v1/schema_service_pb.js';
 import { ConsistencyService } from '../generated/quorate/v1/consistency_pb.js';
 import { type FilterResourcesResponse, FilterService } from '../generated/quorate/v1/filter_pb.js';
 import { ObjectService } from '../generated/quorate/v1/object_pb.js';
+import { RelationService } from '../generated/quorate/v1/relation_pb.js';
 import { StoreService } from '../generated/quorate/v1/store_pb.js';
 import { SuspensionService } from '../generated/quorate/v1/suspension_pb.js';
 import { AbortError, AlreadyExists, Denied, InvalidRequest, QuorateError } from './errors.js';
@@ -226,6 +227,36 @@ export class Client {
     refuseSpareArguments(arguments, 4);
     requireOptions(options, WRITE_OPTIONS);
     return this.write([remove(resource, relation, subject)], options);
+  }
+
+  /** Makes `subjects` the only ones in a relation of a resource. For a caveat or an expiration, give a subject as `touch(…)`. */
+  async setRelation(
+    resource: ObjectName,
+    relation: string,
+    subjects: readonly (SubjectName | Update)[],
+    options: ConditionalWriteOptions = {},
+  ): Promise<Written> {
+    refuseSpareArguments(arguments, 4);
+    requireOptions(options, [...WRITE_OPTIONS, 'preconditions']);
+    const session = this.#session;
+    const named = { resource: session.names.object(resource), relation: requireText('the relation', relation) };
+    const toSubject = (given: SubjectName | Update) => {
+      const update = given instanceof Part ? given : touch(resource, relation, given);
+      const { operation, relationship: it } = Part.toWire('update', update, session.names);
+      const isOfResource = it?.resource?.objectType === named.resource.objectType && it.resource.objectId === named.resource.objectId;
+      if (operation !== RelationshipUpdate_Operation.TOUCH || !isOfResource || it.relation !== relation) {
+        throw invalid('a subject', 'a name, or a touch(…) of this resource and relation', given);
+      }
+      return { subject: it.subject, caveat: it.optionalCaveat, expiresAt: it.optionalExpiresAt };
+    };
+    const request = {
+      ...named,
+      subjects: requireArray('the subjects', subjects).map(toSubject),
+      clear: subjects.length === 0,
+      preconditions: this.#preconditions(options),
+    };
+    const { response, ...edges } = await session.unary(RelationService.method.setRelation, request, session.write(options));
+    return { zookie: response.zookie, ...edges };
   }
 
   /** Replaces the value of an attribute; for a set, adds the value. */

@@ -17,6 +17,7 @@ const KEYED_WRITES = [
   'WriteRelationships',
   'DeleteRelationships',
   'DeleteObject',
+  'SetRelation',
   'Resume',
   'WriteSchema',
   'ReplaceSchema',
@@ -30,7 +31,7 @@ const KEYED_BUT_SENT_ONCE = ['Suspend', 'UndoRelationships'];
 
 /** The writes that can take access away, and obey `quorate-await`. */
 const AWAITED_WRITES = [
-  ...['WriteRelationships', 'DeleteRelationships', 'DeleteObject', 'UndoRelationships', 'Suspend'],
+  ...['WriteRelationships', 'DeleteRelationships', 'DeleteObject', 'SetRelation', 'UndoRelationships', 'Suspend'],
   ...['WriteSchema', 'ReplaceSchema', 'ReleaseSchema', 'RetireSchema', 'SetFloors', 'SetPointMode', 'SetStoreState'],
   ...['StartRollout', 'StepRollout', 'FinishRollout', 'StopRollout'],
 ];
