@@ -51,6 +51,8 @@ MUTANTS = {
     "contextual-relationship-dropped": ["checks with contextual relationships"],
     "announced-count-ignored": ["a shortened list is answered"],
     "object-keeps-usersets": ["relationships"],
+    "set-keeps-usersets": ["relationships"],
+    "move-ignores-schema": ["a move changes a check"],
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],
     "tables-ignore-schema-changes": ["the permission tables", "permission tables stay open"],

@@ -72,6 +72,16 @@ class Generator:
             return [["write", relationships, []], deletion, ["undo", 0]]
         return [["write", relationships, []], ["write", [], relationships], deletion, ["undo", 1]]
 
+    def assignment(self) -> list[Step]:
+        """A relation is set. That is undone, or else a deletion before it, which must not bring back a subject."""
+        relationships = self.relationships(6)
+        relation = relationships[0].partition("@")[0]
+        subjects = [it for it in [self.varied(relationships[0]), *self.relationships(12)] if it.startswith(f"{relation}@")]
+        assignment: Step = ["set_relation", relation, subjects[self.random.randrange(2) :]]
+        if self.random.random() < 0.5:
+            return [["write", relationships, []], assignment, ["undo", 0]]
+        return [["write", relationships, []], ["write", [], relationships], assignment, ["undo", 1]]
+
     def row(self) -> dict[str, str | None]:
         choose = self.random.choice
         return {
@@ -175,6 +185,8 @@ class Generator:
             (4, self.outweighed),
             (2, self.uncovered),
             (4, self.object_deletion),
+            (4, self.assignment),
+            (2, lambda: [["move_relation", number, self.random.randrange(1000)]]),
             (2, lambda: [["lapse", f"document:{choose(DOCUMENTS)}#{choose(['viewer', 'banned'])}@user:{person}"]]),
             (1, lambda: [["toggle_floor", choose(["document", "group"])]]),
             (4, lambda: [["undo", number]]),

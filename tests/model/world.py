@@ -34,6 +34,7 @@ from queries import (
 )
 from read_only import promote, refuse_writes
 from reader_keys import ReaderKeys
+from relation_moves import move_under_traffic
 from repetitions import KeyedCalls
 from reused_keys import KeyedWrite, write_with_reused_keys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
@@ -216,6 +217,19 @@ class World:
             self.undo_arguments.append(printed_undo(answer))
             if self.model.allowed() - before and not answer["lifted_restrictions"]:
                 raise Violation("a ban is lifted without a warning", f"{answer}")
+
+    def set_relation(self, relation: str, touches: list[str]) -> None:
+        """`touches` are relationships of `relation`, such as `document:d1#viewer`."""
+        touches = list({slot(touch): touch for touch in touches if self.model.accepts(touch)}.values())
+        resource, _, name = relation.partition("#")
+        subjects = [touch.partition("@")[2] for touch in touches] or ["--clear"]
+        [answer] = self.cluster.run("relationship", "set", resource, name, *subjects)
+        resource_type, _, resource_id = resource.partition(":")
+        self.model.write(touches, [], {"resource-type": resource_type, "resource-id": resource_id, "relation": name})
+        self.undo_arguments.append([answer["zookie"]])
+
+    def move_relation(self, layout: int, seed: int) -> None:
+        move_under_traffic(self.cluster, layout, seed)
 
     def import_lines(self, lines: list[str]) -> None:
         if lines := list({unqualified(line): line for line in lines if self.model.accepts(line)}.values()):
