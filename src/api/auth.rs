@@ -54,6 +54,10 @@ pub(crate) struct Admission {
     pub(crate) permit: RequestPermit,
 }
 
+/// The extension of a request whose cluster key the node could not look up in time, with the answer to it.
+#[derive(Debug, Clone)]
+pub(crate) struct UnverifiedKey(pub(crate) Status);
+
 impl RequireKey {
     pub(crate) fn new(keyring: Arc<Keyring>, quotas: Quotas, recorder: Recorder) -> Self {
         Self { keyring, quotas: Arc::new(quotas), recorder, node: None }
@@ -72,25 +76,29 @@ impl RequireKey {
         extensions: &Extensions,
         method: Option<&'static Method>,
     ) -> Result<Admission, Status> {
+        if let Some(UnverifiedKey(status)) = extensions.get() {
+            return Err(status.clone());
+        }
         let holder = self.admit(extensions, headers, method)?;
         let owner = || Some(connection_owner(holder.name.clone(), method));
         if extensions.get::<ConnectionHandle>().is_some_and(|handle| !handle.prove_as(owner)) {
             const FULL: &str = "this node has no room for the connection; see limits.connections";
             return Err(to_status(Error::new(ErrorCode::Unavailable, FULL)));
         }
-        let store = presumed_store(headers, holder.stores.as_deref());
+        let store = presumed_store(headers, holder.presumed_stores());
         let admitted = self.quotas.begin(&holder, store, method).map_err(to_status).map_err(|status| {
             WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
         })?;
         let rates = self.quotas.stores();
         let may_copy_suspensions = method.is_some_and(|method| method.has(crate::methods::Property::CopiesSuspensions))
             && self.keyring.admit(bearer(headers), Scope::Suspend).is_ok();
-        let KeyHolder { name, token, usage: _, stores, sources, points, binding } = holder;
+        let KeyHolder { name, token, cluster_key, usage: _, stores, store_names: _, sources, points, binding } = holder;
         let read_store = read_store(&self.keyring, headers, method, stores.as_deref());
         let called = CallInfo {
             may_copy_suspensions,
             method,
             key: Some(name),
+            cluster_key,
             token,
             bound: stores,
             read_store,
@@ -105,7 +113,7 @@ impl RequireKey {
     /// Whom a request with these headers would count for; `None` if its key may not make the call.
     pub(crate) fn client_of(&self, headers: &HeaderMap, method: &Method) -> Option<Client> {
         let holder = self.keyring.admit(bearer(headers), self.scope_of(headers, Some(method))).ok()?;
-        Some(client_of(&holder, presumed_store(headers, holder.stores.as_deref()), Some(method)))
+        Some(client_of(&holder, presumed_store(headers, holder.presumed_stores()), Some(method)))
     }
 
     /// The memory for the bodies of requests over HTTP.
@@ -117,10 +125,16 @@ impl RequireKey {
         self.quotas.admission_control()
     }
 
-    /// Waits for the keys of the issuer, if a request has a token that is signed by a new one.
-    pub(crate) async fn await_issuer(&self, headers: &HeaderMap) {
-        if let Some(fetch) = bearer(headers).and_then(|token| self.keyring.pending(token)) {
+    /// Waits until the node can decide about a request's key: for the keys of an issuer, if a new one has signed the token, or for
+    /// the log, if it may have a new cluster key. After an error, the request must not be refused for a wrong key.
+    pub(crate) async fn await_key(&self, headers: &HeaderMap) -> Result<(), Status> {
+        let Some(key) = bearer(headers) else { return Ok(()) };
+        if let Some(fetch) = self.keyring.pending(key) {
             fetch.await;
+        }
+        match self.keyring.pending_in_cluster(key) {
+            Some(catch_up) => catch_up.await.map_err(to_status),
+            None => Ok(()),
         }
     }
 
@@ -139,8 +153,10 @@ impl RequireKey {
         let covers = |KeyHolder { binding, stores, .. }: KeyHolder| {
             (!binding.is_bound() || binding == called.binding) && (stores.is_none() || stores == called.bound)
         };
-        if self.keyring.admit(bearer(headers), scope).is_ok_and(covers) {
-            return Ok(());
+        match self.keyring.admit(bearer(headers), scope).map(covers) {
+            Ok(true) => return Ok(()),
+            Err(Denied::Undecided(error)) => return Err(to_status(error)),
+            Ok(false) | Err(_) => {}
         }
         let message = format!("this call also needs the scope {scope}, which the key lacks, or has with other limits");
         Err(to_status(Error::new(ErrorCode::ScopeMissing, message).with("scope", scope)))
@@ -172,7 +188,9 @@ impl RequireKey {
             }
             Err(denied) => {
                 let (known, known_token) = match &denied {
-                    Denied::Scope { name, .. } => (Some(name.clone()), None),
+                    // Nobody was refused: the client asks another node.
+                    Denied::Undecided(error) => return Err(to_status(error.clone())),
+                    Denied::Scope { name, .. } | Denied::Expired { name, .. } => (Some(name.clone()), None),
                     Denied::TokenScope { token, .. } => (None, Some(Arc::clone(token))),
                     Denied::Missing | Denied::Wrong | Denied::Token(_) => (None, None),
                 };
@@ -191,14 +209,19 @@ impl RequireKey {
         Err(status)
     }
 
-    /// When the streams of an admitted request end; `None` for checks, which have none, and if keys never change.
+    /// When the streams of an admitted request end; `None` for checks, which have none, and for a key that never changes.
     fn stream_end(&self, request: &Request<Body>, method: &Method) -> Option<StreamEnd> {
-        if method.checks.is_some() || !self.keyring.has_file() {
+        let called = request.extensions().get::<CallInfo>().filter(|_| method.checks.is_none())?;
+        if called.cluster_key.is_none() && !self.keyring.has_file() {
             return None;
         }
-        let CallInfo { token, bound: stores, points, binding, .. } = request.extensions().get::<CallInfo>()?.clone();
+        let CallInfo { cluster_key, token, bound: stores, points, binding, .. } = called.clone();
         let scope = self.scope_of(request.headers(), Some(method));
-        Some(self.keyring.stream_end(bearer(request.headers()), scope, CallRights { token, stores, points, binding }))
+        Some(self.keyring.stream_end(
+            bearer(request.headers()),
+            scope,
+            CallRights { cluster_key, token, stores, points, binding },
+        ))
     }
 
     pub(crate) fn keyring(&self) -> &Arc<Keyring> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ecow::EcoString;
 use http::Extensions;
-use quorate_core::model::{Error, ErrorCode, KeyBinding, SourceName, StoreRef};
+use quorate_core::model::{Error, ErrorCode, KeyBinding, Revision, SourceName, StoreRef};
 use quorate_runtime::security::{PointQuota, TokenIdentity};
 
 use crate::methods::Method;
@@ -19,6 +19,8 @@ pub(crate) struct CallInfo {
     pub(crate) method: Option<&'static Method>,
     /// The name of the request's key.
     pub(crate) key: Option<EcoString>,
+    /// The id of that key, if it is a cluster key.
+    pub(crate) cluster_key: Option<Revision>,
     /// Who holds the token, if the key is one.
     pub(crate) token: Option<Arc<TokenIdentity>>,
     /// The stores that this key may access; `None` for all of them.
@@ -49,6 +51,7 @@ impl CallInfo {
         Self {
             method: None,
             key: None,
+            cluster_key: None,
             token: None,
             bound: None,
             read_store: None,

@@ -37,7 +37,8 @@ impl HistoryMetadata<'_> {
             self.0.require(headers, called, *scope)?;
         }
         let author = method.changes().then(|| author(headers, called.key.as_deref()));
-        Ok((past, author.transpose().map_err(to_status)?))
+        let author = author.transpose().map_err(to_status)?;
+        Ok((past, author.map(|author| Author { cluster_key: called.cluster_key, ..author })))
     }
 
     /// Whether a request says that a person has typed it, but has no key that a closed cluster answers.

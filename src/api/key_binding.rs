@@ -1,4 +1,4 @@
-//! Enforces the *binding* of an API key: its restriction to certain object types and calls. This file decides which
+//! Enforces the *binding* of an API key: its restriction to certain object types, relations and calls. This file decides which
 //! calls such a key can make at all (by `methods/table.rs`), and limits checks, watches, errors and expanded trees to
 //! the key's types.
 
@@ -15,6 +15,9 @@ use crate::to_status;
 pub(crate) fn admit(binding: &KeyBinding, method: Option<&Method>) -> Result<(), Error> {
     let (full_name, name) = method.map_or(("this call", "this call"), |method| (&method.full_name, method.name));
     binding.require_call(full_name)?;
+    if !method.is_some_and(Method::admits_relations) {
+        binding.require_all_relations(name)?;
+    }
     if method.is_some_and(Method::admits_types) { Ok(()) } else { binding.require_all_types(name) }
 }
 
@@ -31,6 +34,8 @@ pub struct ServedCall {
     pub scope: Scope,
     /// Whether a key that is bound to types can make it.
     pub admits_types: bool,
+    /// Whether a key that is bound to relations can make it.
+    pub admits_relations: bool,
     /// Whether it can be about the past, and then needs [`Scope::Audit`] instead.
     pub takes_past: bool,
 }
@@ -41,6 +46,7 @@ pub fn served_calls() -> Vec<ServedCall> {
         full_name: &method.full_name,
         scope: Method::needed(Some(method)),
         admits_types: method.admits_types(),
+        admits_relations: method.admits_relations(),
         takes_past: method.takes_past(),
     };
     let mut calls: Vec<ServedCall> = Method::all().map(describe).collect();

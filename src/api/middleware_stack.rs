@@ -3,7 +3,7 @@
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|
 //! | under overload: the wait for a turn, or an early refusal | small calls | | `quotas/overload.rs` |
-//! | wait for a new key of a token's issuer | all calls | before the key | `auth.rs` |
+//! | wait for a new cluster key, or a new key of a token's issuer | all calls | before the key | `auth.rs` |
 //! | state of the connection: is it in use, has its client a key | all calls | | `connection_auth.rs` |
 //! | headers and trailers of the answer | all calls | | `response.rs` |
 //! | metrics | all calls | all calls | `call_metrics.rs` |
@@ -38,7 +38,7 @@ use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::Service as _;
 
-use crate::auth::RequireKey;
+use crate::auth::{RequireKey, UnverifiedKey};
 use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::note_request;
@@ -108,8 +108,13 @@ impl Handler for ClientCalls {
     async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
         let server = &*self.server;
         let method = Method::from_request(&request);
+        // Health needs no key, and must not wait for one.
+        if method.is_some()
+            && let Err(status) = server.key.await_key(request.headers()).await
+        {
+            request.extensions_mut().insert(UnverifiedKey(status));
+        }
         let headers = request.headers();
-        server.key.await_issuer(headers).await;
         let call = note_request(&self.connection, &server.key, headers, method);
         request.extensions_mut().insert(self.connection.clone());
         let mut additions = server.meta.begin(&request);

@@ -18,6 +18,7 @@ use quorate_wire::authzed::v1::schema_service_server::SchemaServiceServer;
 use quorate_wire::authzed::v1::watch_service_server::WatchServiceServer;
 use quorate_wire::openfga::v1::open_fga_service_server::OpenFgaServiceServer;
 use quorate_wire::quorate::v1::backup_service_server::BackupServiceServer;
+use quorate_wire::quorate::v1::cluster_key_service_server::ClusterKeyServiceServer;
 use quorate_wire::quorate::v1::cluster_service_server::ClusterServiceServer;
 use quorate_wire::quorate::v1::connector_service_server::ConnectorServiceServer;
 use quorate_wire::quorate::v1::consistency_service_server::ConsistencyServiceServer;
@@ -42,7 +43,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::Layer as _;
 
-use crate::admin::{Backup, Cluster, Connectors, Handlers, Keys, Shadows, Suspensions};
+use crate::admin::{Backup, Cluster, ClusterKeys, Connectors, Handlers, Keys, Shadows, Suspensions};
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
 use crate::authzed::{Experimental, Permissions, Schema, Watch};
@@ -259,6 +260,8 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .send_compressed(CompressionEncoding::Gzip);
     let stores = StoreServiceServer::new(handlers.clone());
     let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)));
+    let cluster_keys =
+        ClusterKeyServiceServer::new(ClusterKeys::new(Arc::clone(key.keyring()), Arc::clone(&api.services)));
     let filters = FilterServiceServer::new(handlers.clone()).send_compressed(CompressionEncoding::Gzip);
     let relations = RelationServiceServer::new(handlers.clone());
     let jobs = JobServiceServer::new(handlers.clone());
@@ -279,6 +282,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded_up_to!(consistency, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(edge, OPEN_MESSAGE_BYTES))
         .add_service(guarded_up_to!(keys, OPEN_MESSAGE_BYTES))
+        .add_service(guarded_up_to!(cluster_keys, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(suspensions, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(stores, limits::MESSAGE_BYTES))
         .add_service(guarded_up_to!(filters, limits::MESSAGE_BYTES))
@@ -372,6 +376,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.EdgeService")
         .with_service_name("quorate.v1.FilterService")
         .with_service_name("quorate.v1.JobService")
+        .with_service_name("quorate.v1.ClusterKeyService")
         .with_service_name("quorate.v1.KeyService")
         .with_service_name("quorate.v1.ObjectService")
         .with_service_name("quorate.v1.RelationService")

@@ -326,6 +326,12 @@ pub enum AdminRequest {
         store: String,
         store_state: String,
     },
+    /// The creation of a cluster key with these `scopes`, or its removal.
+    ApiKey {
+        api_key: String,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        scopes: Vec<String>,
+    },
     ForgetBackup {
         place: String,
     },

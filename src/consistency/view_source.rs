@@ -116,6 +116,11 @@ pub trait ViewSource: Send + Sync {
     /// The maximum possible age of the state that this node has applied; `None` while it is unknown.
     fn age(&self) -> Option<Duration>;
 
+    /// Whether the state that this node has applied is within the ceiling, and has every write that has waited for this node.
+    fn is_current(&self) -> bool {
+        self.age().is_some_and(|age| age <= self.ceiling())
+    }
+
     fn lineage(&self) -> Lineage;
 
     /// The feature level of the state that this node has applied. The cluster never loses it.

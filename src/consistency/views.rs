@@ -385,6 +385,11 @@ impl ViewSource for ReplicaViews {
         self.freshness.age()
     }
 
+    fn is_current(&self) -> bool {
+        let least = self.freshness.min_revision_within(self.ceiling);
+        least.is_some_and(|least| self.applied.borrow().revision >= least) && self.is_member().is_ok()
+    }
+
     fn lineage(&self) -> Lineage {
         self.lineage
     }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use ecow::EcoString;
-use quorate_core::model::{Error, ErrorCode, KeyBinding, StoreRef};
-use quorate_tokens::AdmissionCheck;
+use quorate_core::model::{Error, ErrorCode, KeyBinding, Revision, StoreRef};
+use quorate_tokens::{AdmissionCheck, Admitted};
 
 use super::{Denied, KeyHolder, Keyring, LimitExceeded, PointQuota, Scope, TokenIdentity};
 
@@ -16,7 +16,10 @@ impl From<Denied> for Error {
             Denied::Missing => Self::new(ErrorCode::Unauthenticated, MISSING),
             // As in SpiceDB.
             Denied::Wrong => Self::new(ErrorCode::PermissionDenied, "invalid preshared key: invalid token"),
-            Denied::Token(error) => error,
+            Denied::Token(error) | Denied::Undecided(error) => error,
+            Denied::Expired { name, expiry } => {
+                Self::new(ErrorCode::Unauthenticated, format!("the key {name} expired at {expiry}; use a new key"))
+            }
             Denied::TokenScope { name, needs, .. } => {
                 let message =
                     format!("no grant in the key file gives the {name} the scope {needs}, which this call needs");
@@ -67,6 +70,7 @@ impl KeyHolder {
 /// The rights with which a call was admitted; see [`KeyHolder`].
 #[derive(Debug)]
 pub struct CallRights {
+    pub cluster_key: Option<Revision>,
     pub token: Option<Arc<TokenIdentity>>,
     pub stores: Option<Arc<[StoreRef]>>,
     pub points: Arc<PointQuota>,
@@ -74,8 +78,8 @@ pub struct CallRights {
 }
 
 impl From<KeyHolder> for CallRights {
-    fn from(KeyHolder { token, stores, points, binding, .. }: KeyHolder) -> Self {
-        Self { token, stores, points, binding }
+    fn from(KeyHolder { cluster_key, token, stores, points, binding, .. }: KeyHolder) -> Self {
+        Self { cluster_key, token, stores, points, binding }
     }
 }
 
@@ -91,9 +95,9 @@ impl Keyring {
     pub fn identify(&self, key: Option<&str>) -> Option<(EcoString, Option<Arc<TokenIdentity>>)> {
         match self.admit(key, Scope::Read) {
             Ok(KeyHolder { name, token, .. }) => Some((name, token)),
-            Err(Denied::Scope { name, .. }) => Some((name, None)),
+            Err(Denied::Scope { name, .. } | Denied::Expired { name, .. }) => Some((name, None)),
             Err(Denied::TokenScope { name, token, .. }) => Some((name, Some(token))),
-            Err(Denied::Missing | Denied::Wrong | Denied::Token(_)) => None,
+            Err(Denied::Missing | Denied::Wrong | Denied::Token(_) | Denied::Undecided(_)) => None,
         }
     }
 
@@ -102,12 +106,17 @@ impl Keyring {
         let at_s = rights.token.as_ref().map_or(u64::MAX, |token| token.ends_at_s);
         let key = key.map(str::to_owned);
         let keyring = Arc::clone(self);
-        let is_admitted = move || {
-            keyring.admit(key.as_deref(), scope).is_ok_and(|KeyHolder { binding, stores, points, .. }| {
-                (!binding.is_bound() || binding == rights.binding)
+        let has_rights = move |KeyHolder { cluster_key, binding, stores, points, .. }: KeyHolder| {
+            // A cluster key loses only stores that were deleted, whose streams end by themselves.
+            (cluster_key.is_some() && cluster_key == rights.cluster_key)
+                || ((!binding.is_bound() || binding == rights.binding)
                     && (stores.is_none() || stores == rights.stores)
-                    && (points.types.is_none() || points.types == rights.points.types)
-            })
+                    && (points.types.is_none() || points.types == rights.points.types))
+        };
+        let is_admitted = move || match keyring.admit(key.as_deref(), scope).map(&has_rights) {
+            Ok(true) => Admitted::Yes,
+            Err(Denied::Undecided(_)) => Admitted::Unknown,
+            Ok(false) | Err(_) => Admitted::No,
         };
         StreamEnd { at_s, is_admitted: Arc::new(is_admitted) }
     }

@@ -14,6 +14,7 @@
 //! types = ["document"] # that its enforcement points answer queries about; without it, all of them
 //! points = 10        # enforcement points at the same time
 //! rate = 500         # requests a second; with burst, and concurrent: all three may be left out
+//! expires = "2030-01-01T00:00:00Z"
 //! only.read.types = ["document"] # limits of single scopes: see `scope_limits.rs`
 //! ```
 
@@ -29,7 +30,7 @@ use quorate_core::text_encoding;
 use quorate_io::atomic_file;
 use serde::{Deserialize, Serialize};
 
-use super::{IssuerEntry, RateLimits, Scope, ScopeLimits, scope_limits, tokens};
+use super::{Expiry, IssuerEntry, RateLimits, Scope, ScopeLimits, scope_limits, tokens};
 
 /// The maximum number of keys. A file with more is probably not a key file.
 const MAX_KEYS: usize = 10_000;
@@ -108,7 +109,10 @@ pub struct KeyEntry {
     /// Concurrent requests on each node; if not set, the limit for all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concurrent: Option<NonZeroU32>,
-    /// The types, stores and calls that single scopes are limited to.
+    /// From this time on, the key is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Expiry>,
+    /// The types, relations, stores and calls that single scopes are limited to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub only: BTreeMap<Scope, ScopeLimits>,
 }
@@ -155,6 +159,7 @@ impl KeyEntry {
             rate: None,
             burst: None,
             concurrent: None,
+            expires: None,
             only: BTreeMap::new(),
         }
     }
@@ -317,7 +322,7 @@ pub(super) fn check_rights(entry: &KeyEntry) -> Result<(), String> {
     let name = &entry.name;
     if entry.scopes.is_empty() {
         return Err(format!(
-            "gives {name} no scopes; use some of read, write, schema, admin, connect, edge, suspend, audit"
+            "gives {name} no scopes; use some of read, write, schema, admin, connect, edge, suspend, audit, backup"
         ));
     }
     if (entry.types.is_some() || entry.points.is_some()) && !entry.scopes.contains(&Scope::Edge) {
@@ -439,6 +444,14 @@ mod tests {
             (entry("a", &good, "[\"read\"]") + "stores = [\"a\"]\nonly.read.stores = [\"b\"]\n", "not among"),
             (entry("a", &good, "[\"read\"]").repeat(2), "two keys"),
             (entry("a", &good, "[\"read\"]") + &entry("b", &good, "[\"admin\"]"), "a and b the same key"),
+            (entry("a", &good, "[\"read\"]") + "expires = \"soon\"\n", "see line 5, expected one like"),
+            (entry("a", &good, "[\"read\"]") + "only.read.relations = [\"org#member\"]\n", "only the scope write"),
+            (entry("a", &good, "[\"write\"]") + "only.write.relations = []\n", "to 0 relations"),
+            (entry("a", &good, "[\"write\"]") + "only.write.relations = [\"member\"]\n", "like org#member"),
+            (
+                entry("a", &good, "[\"write\"]") + "only.write = { types = [\"doc\"], relations = [\"org#member\"] }\n",
+                "not among",
+            ),
             ("[[keys]]".to_owned(), "see line 1, expected `key`"),
             ("key = \"secret\"".to_owned(), "see line 1"),
         ];

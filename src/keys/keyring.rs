@@ -1,22 +1,27 @@
 //! The keyring authenticates clients: it finds the rights of a presented API key or token (JWT).
 //!
-//! Only the hashes of keys are kept here, and comparisons take constant time, so that their duration reveals no key.
+//! Only the hashes of keys are kept and compared here, so the duration of a search reveals no key.
 //! Keys may also remain in the environment and the arguments of the process, which this module cannot change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use ecow::EcoString;
+use foldhash::HashMap;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorate_audit::Credential;
+use quorate_core::model::{Error, StoreName, StoreRef};
 
+use super::cluster_entry::CLUSTER_KEY_PREFIX;
+use super::cluster_ring::ClusterRing;
+use super::hashed_key::HashedKey;
 use super::key_file::KeyFileError;
-use super::key_use::{LastUse, now_s};
+use super::key_use::now_s;
 use super::tokens::TokenRing;
 use super::{
-    Denied, KeyEntry, KeyHolder, KeyUses, PointQuota, RateLimits, Scope, Usage, credentials, key_file, scope_limits,
+    ClusterKeySource, Denied, Expiry, IssuerEntry, KeyEntry, KeyHolder, KeyUses, RateLimits, Scope, credentials,
+    key_file,
 };
 
 /// The target by which filters of the log know this file.
@@ -29,64 +34,36 @@ pub struct Keyring {
     file: Option<PathBuf>,
     /// The limits for keys that have none of their own.
     rate_limits: RateLimits,
-    current: RwLock<Arc<[HashedKey]>>,
+    current: RwLock<Arc<LocalKeys>>,
+    /// Only set on a node.
+    cluster: OnceLock<ClusterRing>,
     tokens: RwLock<Arc<TokenRing>>,
     /// The holder for any key, if every key is accepted.
     anybody: Option<KeyHolder>,
     record: Mutex<UseRecord>,
 }
 
-#[derive(Clone)]
-struct HashedKey {
-    name: EcoString,
-    hash: blake3::Hash,
-    /// Its entry in the file; `None` for a fixed key.
-    entry: Option<KeyEntry>,
-    rate_limits: RateLimits,
-    usage: Arc<Usage>,
-    last_use: Arc<LastUse>,
-    /// Its scopes, and its rights in each.
-    holders: Vec<(Scope, KeyHolder)>,
+/// The keys of the configuration and of the file.
+struct LocalKeys {
+    keys: Vec<HashedKey>,
+    /// The position of each key, by its hash.
+    positions: HashMap<[u8; 32], usize>,
+    /// The digest of the keys and the issuers, once it was asked for.
+    digest: OnceLock<[u8; 32]>,
 }
 
-impl HashedKey {
-    fn fixed(name: &str, hash: blake3::Hash, rate_limits: RateLimits) -> Self {
-        let holder = KeyHolder::unbound(name, rate_limits);
-        let holders = Scope::ALL.map(|scope| (scope, holder.clone())).to_vec();
-        Self {
-            name: holder.name,
-            hash,
-            entry: None,
-            rate_limits,
-            usage: holder.usage,
-            last_use: Arc::default(),
-            holders,
-        }
+impl LocalKeys {
+    fn new(keys: Vec<HashedKey>) -> Arc<Self> {
+        let positions = keys.iter().enumerate().map(|(at, known)| (*known.hash.as_bytes(), at)).collect();
+        Arc::new(Self { keys, positions, digest: OnceLock::new() })
     }
 
-    /// A key of the file. Reading the file again does not reset the use that the key had `before`.
-    fn from_entry(entry: KeyEntry, hash: blake3::Hash, default: RateLimits, before: Option<&Self>) -> Self {
-        let rate_limits = entry.rate_limits(default);
-        let mut holder = KeyHolder {
-            stores: entry.stores.clone().map(Arc::from),
-            sources: entry.sources.clone().map(Arc::from),
-            points: Arc::new(PointQuota { types: entry.types.clone().map(Arc::from), max_points: entry.points }),
-            ..KeyHolder::unbound(&entry.name, rate_limits)
-        };
-        if let Some(before) = before.filter(|before| before.rate_limits == rate_limits) {
-            holder.usage = Arc::clone(&before.usage);
-        }
-        let limits = |scope: &Scope| entry.only.get(scope).cloned().unwrap_or_default();
-        let holders = entry.scopes.iter().map(|it| (*it, scope_limits::limited(&holder, *it, limits(it)))).collect();
-        let last_use = before.map(|before| Arc::clone(&before.last_use)).unwrap_or_default();
-        Self { name: holder.name, hash, entry: Some(entry), rate_limits, usage: holder.usage, last_use, holders }
+    fn find(&self, hash: blake3::Hash) -> Option<&HashedKey> {
+        self.positions.get(hash.as_bytes()).map(|at| &self.keys[*at])
     }
-}
 
-/// Compares only the content of the file, not the current use.
-impl PartialEq for HashedKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.hash == other.hash && self.entry == other.entry
+    fn iter(&self) -> impl Iterator<Item = &HashedKey> {
+        self.keys.iter()
     }
 }
 
@@ -147,7 +124,8 @@ impl Keyring {
         };
         let fixed: Vec<HashedKey> = keys.iter().enumerate().map(hashed).collect();
         Self {
-            current: RwLock::new(fixed.clone().into()),
+            current: RwLock::new(LocalKeys::new(fixed.clone())),
+            cluster: OnceLock::new(),
             fixed,
             file: None,
             rate_limits,
@@ -165,7 +143,8 @@ impl Keyring {
 
     /// The name of `key`, if it is one of the setting's keys. Takes no lock, and records no use.
     pub fn fixed_name(&self, key: &[u8]) -> Option<&str> {
-        find(&self.fixed, blake3::hash(key)).map(|found| &*found.name)
+        let hash = blake3::hash(key);
+        self.fixed.iter().rfind(|known| known.hash == hash).map(|found| &*found.name)
     }
 
     /// Takes the keys and issuers of the file into use, and returns whether they changed.
@@ -190,11 +169,12 @@ impl Keyring {
         if known.is_empty() && !has_issuers {
             return Err(KeyringError::NoKey);
         }
-        let is_new = tokens.is_some() || **self.current.read() != *known;
-        *self.current.write() = known.into();
+        let is_new = tokens.is_some() || self.current.read().keys != known;
+        // The issuers first, since the digest of the new keys covers them.
         if let Some(tokens) = tokens {
             *self.tokens.write() = Arc::new(tokens);
         }
+        *self.current.write() = LocalKeys::new(known);
         Ok(is_new)
     }
 
@@ -206,6 +186,7 @@ impl Keyring {
     /// fetch the keys of issuers, where that is due.
     pub fn reload(&self) -> Result<bool, KeyringError> {
         let read = self.read();
+        self.cluster.get().into_iter().for_each(ClusterRing::forget_removed);
         self.keep_issuer_keys();
         self.tokens().discovered().for_each(|(_, keys)| keys.refresh());
         read
@@ -222,19 +203,67 @@ impl Keyring {
 
     /// How many enforcement points each key may register, by the names of the keys that have such a limit.
     pub fn point_limits(&self) -> BTreeMap<String, usize> {
-        let limit = |known: &HashedKey| {
-            let limit = known.entry.as_ref()?.points?;
-            Some((known.name.to_string(), limit.get() as usize))
-        };
-        self.current.read().iter().filter_map(limit).collect()
+        let of_cluster = self.cluster.get().map(ClusterRing::point_limits).unwrap_or_default();
+        self.current.read().iter().filter_map(HashedKey::point_limit).chain(of_cluster).collect()
     }
 
     /// How metrics show the key with this name: by its [id](KeyEntry::metrics_id), or else by its name. `None` if there is no
     /// such key.
     pub fn metrics_label(&self, name: &str) -> Option<String> {
         let current = Arc::clone(&self.current.read());
-        let known = current.iter().find(|known| known.name.as_str() == name)?;
-        Some(known.entry.as_ref().and_then(KeyEntry::metrics_id).unwrap_or_else(|| name.to_owned()))
+        let id = match current.iter().find(|known| known.name.as_str() == name) {
+            Some(known) => known.entry.as_ref().and_then(KeyEntry::metrics_id),
+            None => KeyEntry::from(&self.cluster.get()?.source.named(name).ok()??.key).metrics_id(),
+        };
+        Some(id.unwrap_or_else(|| name.to_owned()))
+    }
+
+    /// From now on, also admits the keys of the cluster. Call it after [`Self::keep_in`].
+    pub fn attach_cluster(&self, source: Box<dyn ClusterKeySource>) {
+        let earlier_uses = self.record.lock().saved.last_used.clone();
+        let _ = self.cluster.set(ClusterRing::new(source, self.rate_limits, earlier_uses));
+    }
+
+    /// Whether the file or the configuration has a key of this name.
+    pub fn has_local_name(&self, name: &str) -> bool {
+        self.current.read().iter().any(|known| known.name.as_str() == name)
+    }
+
+    /// Whether the file or the configuration has a key with this hash.
+    pub fn has_local_hash(&self, hash: [u8; 32]) -> bool {
+        self.current.read().find(hash.into()).is_some()
+    }
+
+    /// A key or a grant of the file that is bound to a store by this name.
+    pub fn file_key_for(&self, store: &StoreName) -> Option<String> {
+        let (current, tokens, store) = (Arc::clone(&self.current.read()), self.tokens(), StoreRef::Name(store.clone()));
+        let names_it = |entry: &KeyEntry| entry.named_stores().any(|named| *named == store);
+        let mut keys = current.iter().filter_map(|known| known.entry.as_ref());
+        let mut grants = tokens.entries().flat_map(|issuer| issuer.grants.iter().map(|grant| issuer.as_key(grant)));
+        let key = keys.find(|entry| names_it(entry)).map(|entry| format!("the key {}", entry.name));
+        key.or_else(|| grants.find(names_it).map(|entry| entry.name))
+    }
+
+    /// The first time at which a key of the file will expire.
+    pub fn next_expiry(&self) -> Option<Expiry> {
+        let current = Arc::clone(&self.current.read());
+        current.iter().filter_map(|known| known.entry.as_ref()?.expires).filter(|expiry| !expiry.has_passed()).min()
+    }
+
+    /// A digest of all that the file and the configuration admit, in any order, and without the paths and proxies of this machine.
+    /// A key that a person has invented can be guessed from it.
+    pub fn digest(&self) -> [u8; 32] {
+        let current = Arc::clone(&self.current.read());
+        *current.digest.get_or_init(|| {
+            let keys = current.iter().map(|known| serde_json::json!([known.hash.to_hex().as_str(), known.entry]));
+            let tokens = self.tokens();
+            let portable = |issuer: &IssuerEntry| IssuerEntry { keys: None, ca: None, proxy: None, ..issuer.clone() };
+            let issuers = tokens.entries().map(|issuer| serde_json::json!(portable(issuer)));
+            let mut lines: Vec<String> = keys.chain(issuers).map(|line| line.to_string()).collect();
+            lines.sort_unstable();
+            lines.dedup();
+            *blake3::hash(lines.join("\n").as_bytes()).as_bytes()
+        })
     }
 
     /// Whether keys can be removed while the process runs.
@@ -258,6 +287,18 @@ impl Keyring {
         key.starts_with('e').then(|| self.tokens().pending(key))?
     }
 
+    /// What to wait for before [`Self::admit`], if `key` may be a cluster key that this node does not know yet, or must not decide
+    /// about. If the wait fails, its error is the answer: the key may be valid.
+    pub fn pending_in_cluster(&self, key: &str) -> Option<BoxFuture<'static, Result<(), Error>>> {
+        let cluster = self.cluster_of(key)?;
+        let presented = blake3::hash(key.as_bytes());
+        cluster.pending(presented).filter(|_| self.current.read().find(presented).is_none())
+    }
+
+    fn cluster_of(&self, key: &str) -> Option<&ClusterRing> {
+        self.cluster.get().filter(|_| key.starts_with(CLUSTER_KEY_PREFIX))
+    }
+
     /// Checks that `key` has the scope `needs`, and returns its holder.
     pub fn admit(&self, key: Option<&str>, needs: Scope) -> Result<KeyHolder, Denied> {
         if let Some(anybody) = &self.anybody {
@@ -268,10 +309,11 @@ impl Keyring {
         };
         let presented = blake3::hash(key.as_bytes());
         let current = Arc::clone(&self.current.read());
-        let Some(found) = find(&current, presented) else { return self.tokens().admit(key, presented, needs, now_s()) };
-        found.last_use.note(now_s());
-        let holder = found.holders.iter().find(|(scope, _)| *scope == needs).map(|(_, holder)| holder.clone());
-        holder.ok_or_else(|| Denied::Scope { name: found.name.clone(), needs })
+        match (current.find(presented), self.cluster_of(key)) {
+            (Some(found), _) => found.admit(needs),
+            (None, Some(cluster)) => cluster.admit(presented, needs),
+            (None, None) => self.tokens().admit(key, presented, needs, now_s()),
+        }
     }
 
     /// When each key was last presented, whether or not its call was admitted.
@@ -280,18 +322,15 @@ impl Keyring {
         let last_used = current.iter().filter_map(|known| Some((known.name.to_string(), known.last_use.get()?)));
         let tokens = self.tokens();
         let of_grants = tokens.last_uses().filter_map(|(name, last_use)| Some((name.to_owned(), last_use.get()?)));
+        let of_cluster = self.cluster.get().map(ClusterRing::uses).unwrap_or_default();
         KeyUses {
             observed_since: self.record.lock().saved.observed_since,
-            last_used: last_used.chain(of_grants).collect(),
+            last_used: of_cluster.into_iter().chain(last_used).chain(of_grants).collect(),
         }
     }
 
-    /// Continues from the uses and the keys of issuers that are saved in `directory`, and saves further ones there. Only keys
-    /// of a file have names that last, so without one nothing is kept.
+    /// Continues from the uses and the keys of issuers that are saved in `directory`, and saves further ones there.
     pub fn keep_in(&self, directory: &Path) {
-        if self.file.is_none() {
-            return;
-        }
         self.record.lock().directory = Some(directory.to_owned());
         self.keep_issuer_keys();
         let Some(saved) = KeyUses::read(directory) else { return };
@@ -305,6 +344,10 @@ impl Keyring {
 
     /// Saves the uses, if they have changed. A failure is logged: it must not stop anything.
     pub fn save_uses(&self) {
+        // The names of the configuration's keys do not last.
+        if self.file.is_none() && self.cluster.get().is_none_or(|cluster| cluster.uses().is_empty()) {
+            return;
+        }
         let uses = self.uses();
         let Some(directory) =
             Some(self.record.lock()).filter(|it| it.saved != uses).and_then(|it| it.directory.clone())
@@ -321,19 +364,16 @@ impl Keyring {
     }
 }
 
-/// Every hash is compared, and each comparison is in constant time.
-fn find(keys: &[HashedKey], hash: blake3::Hash) -> Option<&HashedKey> {
-    keys.iter().fold(None, |found, known| if known.hash == hash { Some(known) } else { found })
-}
-
 impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Keyring({} keys)", self.current.read().len())
+        write!(f, "Keyring({} keys)", self.current.read().keys.len())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ecow::EcoString;
+
     use super::*;
     use crate::{KEY_USE_FILE, LimitExceeded};
 
@@ -478,6 +518,24 @@ mod tests {
         assert_eq!(start().uses(), uses);
         std::fs::write(directory.path().join(KEY_USE_FILE), "{").expect("writable");
         assert!(start().uses().last_used.is_empty());
+    }
+
+    #[test]
+    fn a_key_works_until_its_expiry_and_each_right_changes_the_digest() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let (key, entry) = KeyEntry::generate("reader", &[Scope::Read]);
+        let ring = |more: &str| {
+            std::fs::write(file.path(), entry.to_toml() + more).expect("writable");
+            Keyring::new::<&str>(&[], Some(file.path().to_owned())).expect("one key")
+        };
+        let (lasting, ended) =
+            (ring("expires = \"2999-01-01T00:00:00Z\""), ring("expires = \"2020-01-01T01:00:00+01\""));
+        assert_eq!(admitted(&lasting, Some(&key), Scope::Read), Ok("reader".into()));
+        let refused = Error::from(admitted(&ended, Some(&key), Scope::Read).expect_err("it has expired"));
+        assert_eq!(refused.message, "the key reader expired at 2020-01-01T00:00:00Z; use a new key");
+        assert_eq!([lasting.next_expiry().is_some(), ended.next_expiry().is_some()], [true, false]);
+        assert_ne!(lasting.digest(), ended.digest());
+        assert_eq!(ring("").digest(), ring("# a comment").digest());
     }
 
     #[test]

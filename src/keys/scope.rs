@@ -1,6 +1,7 @@
 //! The scopes of API keys and tokens. A scope is a kind of call that a client may make, such as `read` or `write`.
 
 use std::fmt;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ pub enum Scope {
     Write,
     /// Writing the schema and its versions; shadows, which show requests of others; sources and counters.
     Schema,
-    /// Administration of the cluster: members, snapshots, floors, stores; backups, which contain everything.
+    /// Administration of the cluster: members, snapshots, floors, stores, keys; also backups.
     Admin,
     /// Running a connector: sending and reading a source's rows. Writes only the relations that the source owns.
     Connect,
@@ -25,12 +26,31 @@ pub enum Scope {
     Suspend,
     /// Point-in-time queries, which minimum consistency levels (floors) do not restrict.
     Audit,
+    /// Making backups, which contain everything.
+    Backup,
 }
 
 impl Scope {
     /// All of them.
-    pub const ALL: [Self; 8] =
-        [Self::Read, Self::Write, Self::Schema, Self::Admin, Self::Connect, Self::Edge, Self::Suspend, Self::Audit];
+    pub const ALL: [Self; 9] = [
+        Self::Read,
+        Self::Write,
+        Self::Schema,
+        Self::Admin,
+        Self::Connect,
+        Self::Edge,
+        Self::Suspend,
+        Self::Audit,
+        Self::Backup,
+    ];
+}
+
+impl FromStr for Scope {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|scope| scope.to_string() == name).ok_or_else(|| format!("{name:?} is not a scope"))
+    }
 }
 
 impl fmt::Display for Scope {
@@ -44,6 +64,7 @@ impl fmt::Display for Scope {
             Self::Edge => "edge",
             Self::Suspend => "suspend",
             Self::Audit => "audit",
+            Self::Backup => "backup",
         })
     }
 }

@@ -1,5 +1,8 @@
 //! Assembles the services of a node over one [`Backend`], and connects them to the node's lifecycle.
 
+#[path = "keys/mod.rs"]
+mod keys;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +13,7 @@ use quorate_runtime::config::{DefaultConsistency, ForeignZookies, OpenfgaSection
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::keys::KeyService;
 use crate::backend::Backend;
 use crate::openfga::OpenfgaService;
 use crate::overload::AdmissionControl;
@@ -40,6 +44,8 @@ pub struct Services {
     pub shadows: ShadowService,
     /// Lists, finds, creates and deletes stores.
     pub stores: StoreService,
+    /// Creates, lists and removes the API keys that the cluster stores.
+    pub keys: KeyService,
     /// Registers sources, and stores and reconciles their rows.
     pub sources: SourceService,
     /// Stages and publishes changes that take several log entries.
@@ -84,6 +90,7 @@ impl Services {
             releases: ReleaseService::new(&backend, &schemas, &versions),
             tuples: TupleService::new(&backend),
             counters: CounterService::new(&backend),
+            keys: KeyService::new(&backend),
             sources: SourceService::new(&backend),
             jobs: JobService::new(&backend),
             suspensions: SuspensionService::new(&backend),

@@ -14,11 +14,22 @@ use tonic::body::Body;
 const EXPIRED: &str = "the token has expired; continue with a new one, after what has arrived";
 const REMOVED: &str =
     "the key or grant of this call was removed or changed; continue with a valid one, after what has arrived";
+const UNKNOWN: &str =
+    "this node cannot verify the key of this call any more; continue at another one, after what has arrived";
 /// How often a stream without messages asks whether its call is still admitted.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Says whether a call would be admitted again now, with at least the rights that it began with.
-pub type AdmissionCheck = Arc<dyn Fn() -> bool + Send + Sync>;
+pub type AdmissionCheck = Arc<dyn Fn() -> Admitted + Send + Sync>;
+
+/// The answer of an [`AdmissionCheck`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admitted {
+    Yes,
+    No,
+    /// The server may have missed the removal of the key. The stream ends too, but its client should ask another server.
+    Unknown,
+}
 
 /// The body of a request or an answer, until a time. A first message that is ready passes in any case, and so does the
 /// status after it: a write that was admitted must say what became of it.
@@ -64,14 +75,19 @@ impl<T> ExpiringBody<T> {
         Self { is_admitted: Some(is_admitted), ..self }
     }
 
-    fn reason_to_end(&self) -> Option<&'static str> {
-        let is_removed = self.is_admitted.as_ref().is_some_and(|is_admitted| !is_admitted());
+    fn reason_to_end(&self) -> Option<Status> {
+        let admitted = self.is_admitted.as_ref().map_or(Admitted::Yes, |is_admitted| is_admitted());
         // An expired token is not admitted either, so the time is read last.
-        if SystemTime::now() >= self.end { Some(EXPIRED) } else { is_removed.then_some(REMOVED) }
+        match admitted {
+            _ if SystemTime::now() >= self.end => Some(Status::unauthenticated(EXPIRED)),
+            Admitted::Yes => None,
+            Admitted::No => Some(Status::unauthenticated(REMOVED)),
+            Admitted::Unknown => Some(Status::unavailable(UNKNOWN)),
+        }
     }
 
     /// The reason to end a body that has nothing ready. If there is none, the task is woken when there may be one.
-    fn poll_timer(&mut self, context: &mut Context<'_>) -> Option<&'static str> {
+    fn poll_timer(&mut self, context: &mut Context<'_>) -> Option<Status> {
         loop {
             let left = self.end.duration_since(SystemTime::now()).unwrap_or_default();
             let wait = if self.is_admitted.is_some() { left.min(IDLE_CHECK_INTERVAL) } else { left };
@@ -86,11 +102,10 @@ impl<T> ExpiringBody<T> {
         }
     }
 
-    fn expire(&mut self, reason: &'static str) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn expire(&mut self, status: Status) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         // Dropping the stream ends the work for it.
         self.body = Body::empty();
         self.has_ended = true;
-        let status = Status::unauthenticated(reason);
         let mut trailers = http::HeaderMap::new();
         let frame = if self.is_answer {
             status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))

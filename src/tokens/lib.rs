@@ -18,7 +18,7 @@ mod verify;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use discovery::{IssuerAddress, IssuerAddressError};
-pub use expiring_body::{AdmissionCheck, ExpiringBody};
+pub use expiring_body::{AdmissionCheck, Admitted, ExpiringBody};
 pub use issuer_keys::{ISSUER_KEYS_DIRECTORY, IssuerKeys};
 pub use keys::{Keys, KeysError};
 pub use settings::{JwtSettings, token_type};

@@ -3,6 +3,7 @@
 
 mod backup;
 mod cluster;
+mod cluster_keys;
 mod connector;
 mod consistency;
 mod copies;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 pub(super) use backup::Backup;
 pub(super) use cluster::{Cluster, overview};
+pub(super) use cluster_keys::ClusterKeys;
 pub(super) use connector::Connectors;
 pub(super) use keys::Keys;
 use quorate_service::Services;

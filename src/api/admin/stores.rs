@@ -110,7 +110,7 @@ impl StoreService for Handlers {
         let call = cluster_call(&self.services, &request);
         idempotency_key(request.metadata())?;
         let id = crate::openfga::new_store_id(&request)?;
-        let wire::CreateStoreRequest { name, language, incomplete, display_name, reuse_name: _ } = request.into_inner();
+        let wire::CreateStoreRequest { name, language, incomplete, display_name, reuse_name } = request.into_inner();
         if incomplete && !name.is_empty() {
             return Err(to_status(Error::new(
                 ErrorCode::InvalidArgument,
@@ -129,6 +129,9 @@ impl StoreService for Handlers {
             return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
         }
         note_request(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
+        if let Some(name) = valid.as_ref().filter(|_| !reuse_name) {
+            self.services.keys.require_unclaimed(call, name, id.as_slice()).await.map_err(to_status)?;
+        }
         let created = self.services.stores.create(call, valid, id, language, display_name).await;
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
@@ -162,11 +165,16 @@ impl StoreService for Handlers {
         request: Request<wire::CompleteStoreRequest>,
     ) -> Result<Response<wire::CompleteStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CompleteStoreRequest { store, name, original, reuse_name: _ } = request.into_inner();
+        let wire::CompleteStoreRequest { store, name, original, reuse_name } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         let name = to_name(&name).map_err(to_status)?;
         note_request(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
         let original = original.as_ref().map(to_original).transpose().map_err(to_status)?;
+        if !reuse_name {
+            let copy = self.services.stores.find_store(&called, call.deadline).await.map_err(to_status)?;
+            let own = Vec::from_iter([copy.ulid].into_iter().chain(original.as_ref().map(|original| original.origin)));
+            self.services.keys.require_unclaimed(call, &name, &own).await.map_err(to_status)?;
+        }
         let CompletedStore { zookie, missing } =
             self.services.stores.complete_store(call, &called, name, original).await.map_err(to_status)?;
         let deleted_copies = missing.into_iter().map(from_missing).collect();

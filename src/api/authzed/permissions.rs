@@ -77,7 +77,7 @@ impl Permissions {
         });
         let batches = batches.map(move |batch| {
             let batch = batch?;
-            binding.require_all(batch.iter().map(|tuple| &tuple.key.resource.object_type)).map(|()| batch)
+            binding.require_tuples(batch.iter().map(|tuple| &tuple.key)).map(|()| batch)
         });
         let imported = self.services.tuples.import_tuples(call, batches).await;
         let imported = imported.map_err(|error| to_status(with_undo(error, metadata.as_ref())))?;
@@ -119,7 +119,7 @@ impl PermissionsService for Permissions {
         let awaits = awaits(request.metadata())?;
         let write = convert::to_write(call.language, request.into_inner(), key).map_err(to_status)?;
         note_request(|| summary::write(&write));
-        binding.require_all(write.updates.iter().map(|it| &it.tuple.key.resource.object_type)).map_err(to_status)?;
+        binding.require_tuples(write.updates.iter().map(|it| &it.tuple.key)).map_err(to_status)?;
         binding.require_preconditions(&write.preconditions).map_err(to_status)?;
         let additions =
             awaits.additions(write.updates.iter().map(|it| (it.kind != UpdateKind::Delete).then_some(&it.tuple)));
@@ -139,7 +139,7 @@ impl PermissionsService for Permissions {
         let awaits = awaits(request.metadata())?;
         let delete = convert::to_delete(call.language, request.into_inner(), key).map_err(to_status)?;
         note_request(|| summary::delete(&delete));
-        binding.require_named(delete.filter.resource_type.as_ref()).map_err(to_status)?;
+        binding.require_filter(&delete.filter).map_err(to_status)?;
         binding.require_preconditions(&delete.preconditions).map_err(to_status)?;
         let deleted = self.services.tuples.delete_tuples(call, delete).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::Deleted { deleted: deleted.count, partial: deleted.partial });

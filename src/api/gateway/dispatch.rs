@@ -97,7 +97,7 @@ impl Gateway {
         body: Body,
         parse: impl FnOnce(MessageDescriptor, &[u8], &mut MemoryShare) -> Result<DynamicMessage, Status> + Send + 'static,
     ) -> Result<ResponseMessages, Status> {
-        self.key.await_issuer(&parts.headers).await;
+        self.key.await_key(&parts.headers).await?;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
         let memory = self.memory.of(admitted.permit.client());
         let query = body::one_as(method.descriptor.input(), body, &memory, parse).await?;
@@ -113,7 +113,7 @@ impl Gateway {
         body: Body,
         fault: &BodyError,
     ) -> Result<(Admission, RequestMessages), Status> {
-        self.key.await_issuer(&parts.headers).await;
+        self.key.await_key(&parts.headers).await?;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
         let memory = self.memory.of(admitted.permit.client());
         let message = method.descriptor.input();

@@ -99,7 +99,16 @@ impl Method {
     /// The scopes that do as well as the one that the call needs.
     pub(crate) fn other_scopes(&self) -> &'static [Scope] {
         const WRITERS: &[Scope] = &[Scope::Write, Scope::Schema, Scope::Suspend, Scope::Admin];
-        if self.properties.contains(&Property::AnyWriter) { WRITERS } else { &[] }
+        match self.scope {
+            Scope::Backup => &[Scope::Admin],
+            _ if self.has(Property::AnyWriter) => WRITERS,
+            _ => &[],
+        }
+    }
+
+    /// Whether a key that is bound to relations can make the call.
+    pub(crate) fn admits_relations(&self) -> bool {
+        self.has(Property::Relations) || self.type_rule == TypeRule::NoObjects
     }
 
     /// Whether a key that is bound to types can make the call.

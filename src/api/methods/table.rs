@@ -5,14 +5,14 @@
 //! call is closed until its row says who may make it. Likewise it refuses the metadata that its row does not list, wherever
 //! that could matter: see `headers/names.rs`.
 
-use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema, Suspend, Write};
+use quorate_runtime::security::Scope::{self, Admin, Backup, Connect, Edge, Read, Schema, Suspend, Write};
 
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
     AlsoReads, AlsoWrites, AnyState, AnyWriter, Await, Compiles, Contextual, CopiesSuspensions, DecidesNothing,
     Evaluates, Idempotency, Kind, Lookup, ManyChecks, MayShorten, NewId, NoSchema, NoSnapshot, OneCheck, Page, Past,
-    ReadOnly, Repeatable, Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
+    ReadOnly, Relations, Repeatable, Short, TupleWrite, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -52,6 +52,8 @@ pub(crate) enum Property {
     TupleWrite,
     /// Most such calls need little work, so they take the short path: see `direct_routes.rs`.
     Short,
+    /// The handler checks each relation that the write changes. Other writes refuse a key that is bound to relations.
+    Relations,
     /// The call reads a page of relationships.
     Page,
     /// A request may have contextual relationships.
@@ -131,9 +133,9 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("LookupSubjects", Read, Store, Obeys, &[Lookup, Kind(Evaluated), Contextual, Version, Past, Short]),
         ("ReadRelationships", Read, Store, Obeys, &[Page, Past]),
         ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("WriteRelationships", Write, Store, Obeys, &[TupleWrite, Version, Await, Idempotency, Short]),
-        ("DeleteRelationships", Write, Store, Obeys, &[TupleWrite, Await, Idempotency]),
-        ("ImportBulkRelationships", Write, Store, Obeys, &[Kind(Import), Await]),
+        ("WriteRelationships", Write, Store, Obeys, &[Relations, TupleWrite, Version, Await, Idempotency, Short]),
+        ("DeleteRelationships", Write, Store, Obeys, &[Relations, TupleWrite, Await, Idempotency]),
+        ("ImportBulkRelationships", Write, Store, Obeys, &[Relations, Kind(Import), Await]),
     ]),
     ("authzed.api.v1.SchemaService", &[
         ("ReadSchema", Read, Store, NoObjects, &[Past]),
@@ -154,7 +156,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ExperimentalDependentRelations", Read, Store, NoObjects, &[Version, Past]),
         ("ExperimentalDiffSchema", Read, Store, NoObjects, &[Past, Compiles]),
         ("ExperimentalCountRelationships", Read, Store, AllTypes, &[]),
-        ("BulkImportRelationships", Write, Store, Obeys, &[Kind(Import), Await]),
+        ("BulkImportRelationships", Write, Store, Obeys, &[Relations, Kind(Import), Await]),
         ("ExperimentalRegisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
         ("ExperimentalUnregisterRelationshipCounter", Schema, Store, AllTypes, &[DecidesNothing, Idempotency]),
     ]),
@@ -172,7 +174,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ReadAssertions", Read, Store, AllTypes, &[]),
         ("GetStore", Read, Store, NoObjects, &[NoSchema, AnyState]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("Write", Write, Store, Obeys, &[TupleWrite, Await, Idempotency, WriteTimes, Short]),
+        ("Write", Write, Store, Obeys, &[Relations, TupleWrite, Await, Idempotency, WriteTimes, Short]),
         ("WriteAuthorizationModel", Schema, Store, AllTypes, &[Await, Idempotency, NewId]),
         ("WriteAssertions", Schema, Store, AllTypes, &[DecidesNothing]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, NewId]),
@@ -192,15 +194,15 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("DeleteObject", Write, Store, AllTypes, &[TupleWrite, Await, Idempotency]),
     ]),
     ("quorate.v1.RelationService", &[
-        ("SetRelation", Write, Store, Obeys, &[TupleWrite, Await, Idempotency]),
+        ("SetRelation", Write, Store, Obeys, &[Relations, TupleWrite, Await, Idempotency]),
         // A step moves only what is in the source at that moment, and changes no permission.
         ("MoveRelation", Write, Store, AllTypes, &[AlsoReads, DecidesNothing, Repeatable]),
     ]),
     ("quorate.v1.JobService", &[
         // A late repetition begins an empty job, or has an old sequence number. `WaitEnforced` takes a published job's zookie.
-        ("BeginJob", Write, Store, Obeys, &[DecidesNothing, Repeatable]),
-        ("StageChanges", Write, Store, Obeys, &[Repeatable]),
-        ("AbandonJob", Write, Store, Obeys, &[DecidesNothing, Repeatable]),
+        ("BeginJob", Write, Store, Obeys, &[Relations, DecidesNothing, Repeatable]),
+        ("StageChanges", Write, Store, Obeys, &[Relations, Repeatable]),
+        ("AbandonJob", Write, Store, Obeys, &[Relations, DecidesNothing, Repeatable]),
         ("WaitForJob", Read, Store, NoObjects, &[AnyWriter, AnyState]),
         ("ListJobs", Read, Store, NoObjects, &[AnyState]),
     ]),
@@ -268,12 +270,18 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ReportCopy", Schema, Store, AllTypes, &[AlsoWrites, ReadOnly]),
     ]),
     ("quorate.v1.BackupService", &[
-        ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),
-        ("ReadLog", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
-        ("ListBackups", Admin, Cluster, AllTypes, &[ReadOnly]),
+        ("CreateBackup", Backup, Cluster, AllTypes, &[Unlogged]),
+        ("ReadLog", Backup, Cluster, AllTypes, &[ReadOnly, Unsampled]),
+        ("ListBackups", Backup, Cluster, AllTypes, &[ReadOnly]),
         // A sign of life, every few seconds: it changes nothing that an auditor asks about.
-        ("ReportBackup", Admin, Cluster, AllTypes, &[ReadOnly]),
-        ("ForgetBackup", Admin, Cluster, AllTypes, &[DecidesNothing]),
+        ("ReportBackup", Backup, Cluster, AllTypes, &[ReadOnly]),
+        ("ForgetBackup", Backup, Cluster, AllTypes, &[DecidesNothing]),
+    ]),
+    ("quorate.v1.ClusterKeyService", &[
+        ("CreateKey", Admin, Cluster, AllTypes, &[DecidesNothing, Idempotency]),
+        ("ListKeys", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
+        // A removal always waits for the nodes, and no edge knows the key.
+        ("RemoveKey", Admin, Cluster, AllTypes, &[DecidesNothing, Idempotency]),
     ]),
     ("quorate.v1.KeyService", &[
         ("ListKeyUse", Read, Cluster, AllTypes, &[]),

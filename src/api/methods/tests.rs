@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::*;
 
 const OPENFGA: &str = "openfga.v1.OpenFGAService";
-const READ_ONLY: [&str; 11] = [
+const READ_ONLY: &[&str] = &[
+    "ListKeys",
     "ReportCopy",
     "ExportStore",
     "Report",

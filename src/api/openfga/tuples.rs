@@ -54,7 +54,7 @@ pub(super) async fn write(
         RequestSummary::write(&changes)
     });
     let keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
-    binding.require_all(keys.map(|key| &key.resource.object_type)).map_err(from_error)?;
+    binding.require_tuples(keys).map_err(from_error)?;
     let additions = awaits.additions(write.deletes.iter().map(|_| None).chain(write.writes.iter().map(Some)));
     let written = services.openfga.write(call, write).await;
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;

@@ -2,7 +2,7 @@
 //! to the tokens that have certain claims.
 //!
 //! Invariant: a token can do nothing that none of its grants allows by itself. Grants are merged if their union can be
-//! written as one list each of stores, connector sources, types and calls; otherwise the first grant counts for that
+//! written as one list each of stores, connector sources, types, relations and calls; otherwise the first grant counts for that
 //! scope.
 
 use std::collections::BTreeMap;
@@ -70,13 +70,14 @@ fn stores_in(claims: &Map<String, Value>, name: &str) -> Option<Vec<StoreRef>> {
 
 impl Rights {
     /// For each list, whether it has all that the list of `other` has.
-    fn covers(&self, other: &Self) -> [bool; 4] {
+    fn covers(&self, other: &Self) -> [bool; 5] {
         fn covers<T: PartialEq>(own: Option<&Vec<T>>, other: Option<&Vec<T>>) -> bool {
             own.is_none_or(|own| other.is_some_and(|other| other.iter().all(|one| own.contains(one))))
         }
-        let ScopeLimits { types, stores, calls } = &self.limits;
+        let ScopeLimits { types, relations, stores, calls } = &self.limits;
         [
             covers(types.as_ref(), other.limits.types.as_ref()),
+            covers(relations.as_ref(), other.limits.relations.as_ref()),
             covers(stores.as_ref(), other.limits.stores.as_ref()),
             covers(calls.as_ref(), other.limits.calls.as_ref()),
             covers(self.sources.as_ref(), other.sources.as_ref()),
@@ -96,8 +97,9 @@ impl Rights {
         let forth = self.covers(other);
         let back = other.covers(self);
         let differing = forth.into_iter().zip(back).filter(|(forth, back)| !(*forth && *back)).count();
-        if differing <= 1 || back == [true; 4] {
+        if differing <= 1 || back == [true; 5] {
             join(&mut self.limits.types, other.limits.types.as_ref());
+            join(&mut self.limits.relations, other.limits.relations.as_ref());
             join(&mut self.limits.stores, other.limits.stores.as_ref());
             join(&mut self.limits.calls, other.limits.calls.as_ref());
             join(&mut self.sources, other.sources.as_ref());

@@ -96,6 +96,7 @@ impl IssuerEntry {
             rate: self.rate,
             burst: self.burst,
             concurrent: self.concurrent,
+            expires: None,
             only: grant.only.clone(),
         }
     }

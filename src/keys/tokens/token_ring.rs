@@ -134,6 +134,10 @@ impl TokenRing {
         })
     }
 
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &IssuerEntry> {
+        self.issuers.iter().map(|issuer| &issuer.entry)
+    }
+
     /// The issuers, for the audit log.
     pub(crate) fn credentials(&self) -> Vec<Credential> {
         self.issuers

@@ -162,8 +162,8 @@ impl EnforcementPoints {
         self.known_nodes.lock().update(&members, &retired, self.now());
     }
 
-    /// The nodes that may still answer from a state before `at` at the deadline.
-    async fn missing_nodes(self: &Arc<Self>, at: Revision, ceiling: Duration, deadline: Instant) -> Vec<NodeId> {
+    /// The nodes that may still answer from a state before `at` at the deadline. This node must have applied that entry.
+    pub async fn missing_nodes(self: &Arc<Self>, at: Revision, ceiling: Duration, deadline: Instant) -> Vec<NodeId> {
         self.note_cluster();
         let max_wait = Self::max_node_wait(ceiling);
         let me = self.peers.node_id();

@@ -10,8 +10,9 @@ pub use quorate_io::{
     OpenCall, Pem, Role, TlsError, TlsFiles, Validity,
 };
 pub use quorate_keys::{
-    CallRights, Denied, Grant, IssuerEntry, KEY_USE_FILE, KeyEntry, KeyEntryError, KeyFileError, KeyHolder, KeyUses,
-    Keyring, KeyringError, LimitExceeded, PointQuota, RateLimits, Scope, ScopeLimits, StreamEnd, TokenIdentity, Usage,
-    certificate_credential,
+    CallRights, ClusterKeySource, Denied, Expiry, Grant, IssuerEntry, KEY_USE_FILE, KeyEntry, KeyEntryError,
+    KeyFileError, KeyHolder, KeyUses, Keyring, KeyringError, LimitExceeded, PointQuota, RateLimits, RelationLimit,
+    Scope, ScopeLimits, StreamEnd, TokenIdentity, Usage, certificate_credential, check_cluster_key_name,
+    generate_cluster_secret,
 };
 pub use tls::{CertificateExpiry, Protocol, Tls};

@@ -63,6 +63,8 @@ labels! {
     pub struct CertificateLabels { listener: &'static str, kind: &'static str }
     /// The issuer's name in the key file.
     pub struct IssuerLabels { issuer: String }
+    /// file or cluster.
+    pub struct KeyKindLabels { kind: &'static str }
     /// The id of another member.
     pub struct MemberLabels { member: u64 }
     /// enforced or missing.
@@ -211,6 +213,8 @@ metrics! {
         pub certificate_not_before: Family<CertificateLabels, SecondsGauge>, "certificate_not_before_timestamp" in Seconds;
         /// Time at which the keys of an issuer of tokens were last fetched, in seconds since 1970; 0 for never.
         pub issuer_contact: Family<IssuerLabels, SecondsGauge>, "issuer_contact_timestamp" in Seconds;
+        /// Time at which the next API key expires, in seconds since 1970, by kind.
+        pub key_expiry: Family<KeyKindLabels, SecondsGauge>, "key_expiry_timestamp" in Seconds;
         /// Lines of the log on standard error that were dropped, because they were not read in time.
         pub stderr_lines_lost: Counter, "stderr_lines_lost";
         /// Memory that the process uses.
@@ -542,6 +546,7 @@ mod tests {
         drop(METRICS.member_lateness.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.certificate_not_after.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
         drop(METRICS.certificate_not_before.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
+        drop(METRICS.key_expiry.get_or_create(&KeyKindLabels { kind: "file" }));
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));
         drop(METRICS.store_bytes.get_or_create(&PartLabels { part: "files" }));
         drop(METRICS.disk_bytes.get_or_create(&PartLabels { part: "free" }));

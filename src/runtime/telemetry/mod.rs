@@ -22,8 +22,8 @@ pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use method_metrics::MethodMetrics;
 pub use metrics::{
     BudgetLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
-    IngestLabels, IssuerLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels, PositionLabels,
-    ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
+    IngestLabels, IssuerLabels, KeyKindLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels,
+    PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
 pub use older_processes::{OlderProcess, note_process, older_processes};
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};

@@ -37,6 +37,8 @@ pub enum WarningKind {
     CertificateEnds,
     /// The new content of a file with secrets or CAs cannot be used.
     SecretRefused,
+    /// The node leads, and its key file or configured keys have differed from those of another member for a minute.
+    KeysDiffer,
     /// The disk with the data directory has little room left.
     DiskFull,
     /// A file of the node is damaged.
@@ -50,7 +52,7 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Removed,
         Self::Fenced,
         Self::HashDiffers,
@@ -67,6 +69,7 @@ impl WarningKind {
         Self::MajoritySilent,
         Self::CertificateEnds,
         Self::SecretRefused,
+        Self::KeysDiffer,
         Self::DiskFull,
         Self::FileDamaged,
         Self::AuditFails,
@@ -93,6 +96,7 @@ impl WarningKind {
             Self::MajoritySilent => "MAJORITY_SILENT",
             Self::CertificateEnds => "CERTIFICATE_ENDS",
             Self::SecretRefused => "SECRET_REFUSED",
+            Self::KeysDiffer => "KEYS_DIFFER",
             Self::DiskFull => "DISK_FULL",
             Self::FileDamaged => "FILE_DAMAGED",
             Self::AuditFails => "AUDIT_FAILS",
@@ -119,6 +123,7 @@ impl WarningKind {
             Self::MajoritySilent => "no-leader",
             Self::CertificateEnds => "a-certificate-is-about-to-expire",
             Self::SecretRefused => "a-new-secret-is-refused",
+            Self::KeysDiffer => "the-key-files-differ",
             Self::DiskFull => "a-disk-is-full",
             Self::FileDamaged => "a-disk-is-corrupt",
             Self::AuditFails => "the-audit-log-cannot-be-written",

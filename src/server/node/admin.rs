@@ -421,6 +421,7 @@ pub(super) fn own_status(node: &Node, keyring: &Keyring) -> wire::StatusResponse
     if status.state() == State::Leader {
         warnings.extend(backups.iter().filter_map(backup_warning));
     }
+    warnings.extend(node.key_differences.warning(std::time::Instant::now()));
     warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
     let refused = quorate_io::refused_files().into_iter();
     warnings.extend(refused.map(|why| WarningKind::SecretRefused.says(format!("a new file is not in use: {why}"))));

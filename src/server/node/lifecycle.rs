@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard, SetOnce};
 
 use super::identity::{DataDir, Identity, IdentityError, Origin};
+use super::key_watch::KeyDifferences;
 use super::raft_runtime::run_on;
 
 /// Why a node could not become a member.
@@ -67,6 +68,7 @@ pub(super) struct Node {
     /// Held while the node's membership changes.
     transition: Mutex<()>,
     last_hour: LastHour,
+    pub(super) key_differences: KeyDifferences,
 }
 
 /// The exclusive right to change a node's membership.
@@ -134,6 +136,7 @@ impl Node {
             member: SetOnce::new(),
             serving: Arc::new(SetOnce::new()),
             transition: Mutex::new(()),
+            key_differences: KeyDifferences::default(),
             last_hour: LastHour::default(),
         }
     }

@@ -7,6 +7,7 @@ mod backup_server;
 mod data_dir_swap;
 mod formation;
 mod identity;
+mod key_watch;
 mod lifecycle;
 mod listeners;
 mod metric_labels;

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admin::{Admin, own_status};
 use super::identity::DataDir;
+use super::key_watch::{watch_keys, with_digest};
 use super::lifecycle::{LifecycleError, MembershipState, Node};
 use super::listeners::BoundListeners;
 use super::observer::observe;
@@ -89,6 +90,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
     let services = services.with_default_consistency(config.reads.default_consistency);
     let services = Arc::new(services.with_foreign_zookies(config.reads.foreign_zookies));
+    services.keys.attach(&secrets.keyring);
     let peer_services = PeerServer::default();
     let connections = Arc::new(Connections::new(secrets.peer.clone()));
     let shared = Arc::clone(&services);
@@ -97,7 +99,9 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let reporter = Arc::downgrade(&node);
     let keyring = Arc::clone(&secrets.keyring);
     peer_services.report_with(move || {
-        reporter.upgrade().map_or_else(Vec::new, |node| own_status(&node, &keyring).encode_to_vec())
+        reporter
+            .upgrade()
+            .map_or_else(Vec::new, |node| with_digest(own_status(&node, &keyring).encode_to_vec(), &keyring))
     });
     node.resume().await.map_err(not_a_member)?;
 
@@ -126,6 +130,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         error = formation::enroll(&node) => Some(not_a_member(error)),
         never = node.last_hour().record() => match never {},
         never = observe(&node) => match never {},
+        never = watch_keys(&node, &stopping, &secrets.keyring) => match never {},
         never = suspension_ends::record(&node, audit.as_deref()) => match never {},
         never = secrets.keep_current(reload_timer, audit.as_deref()) => match never {},
     };

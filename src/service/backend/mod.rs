@@ -63,6 +63,8 @@ pub(crate) struct Backend {
     points: OnceLock<Arc<EnforcementPoints>>,
     /// Whether a task publishes jobs while this node leads.
     pub(crate) has_publisher: AtomicBool,
+    /// Only set on a node.
+    pub(crate) keyring: OnceLock<Arc<quorate_runtime::security::Keyring>>,
     pub(crate) stopping: CancellationToken,
     pub(crate) schemas: Arc<SchemaCache>,
     pub(crate) pool: EvaluationPool,
@@ -90,6 +92,7 @@ impl Backend {
             member: OnceLock::new(),
             absence: OnceLock::new(),
             points: OnceLock::new(),
+            keyring: OnceLock::new(),
             has_publisher: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             schemas: Arc::default(),

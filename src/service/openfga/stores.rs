@@ -48,7 +48,7 @@ impl From<StoreRecord> for Store {
 
 impl OpenfgaService {
     /// Creates a store. `id` can be the id that it has elsewhere. `name` also becomes its unique name for operators, if
-    /// it is valid as one and not taken. If a store with this id and name already exists, the call succeeds.
+    /// it is valid as one, not taken, and gives no key of a deleted store access. If a store with this id and name already exists, the call succeeds.
     pub fn create_store(
         &self,
         call: Call,
@@ -61,6 +61,9 @@ impl OpenfgaService {
             let names = [(StoreName::new(&name).ok(), String::new()), (Some(own), name.clone())];
             for (called, label) in names {
                 let Some(called) = called else { continue };
+                if self.backend.obstacle_to_name(call, &called, &[ulid]).await?.is_some() {
+                    continue;
+                }
                 let create = CreateStore { ulid, name: called, language: Language::Openfga };
                 let change = OpenfgaChange::CreateStore { create, label };
                 let created = proposal_result::<CreateStore>(self.backend.propose(call, change.into()).await?)?;

@@ -82,8 +82,8 @@ impl AuthZen {
         if let Some(from) = parts.extensions.get::<ConnectionHandle>().map(ConnectionHandle::from) {
             parts.extensions.insert(PeerAddress(from));
         }
-        self.key.await_issuer(&parts.headers).await;
-        let mut refused = match self.begin(endpoint, store, &parts, id) {
+        let awaited = self.key.await_key(&parts.headers).await;
+        let mut refused = match awaited.and_then(|()| self.begin(endpoint, store, &parts, id)) {
             Ok(asker) => match whole(body, &self.memory.of(&asker.client)).await {
                 Ok((text, _share)) => match self.answer_body(asker, endpoint, &parts, &text).await {
                     Ok(answer) => return answer.map(Body::from),

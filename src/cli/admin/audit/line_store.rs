@@ -7,7 +7,8 @@ use quorate_audit::{AdminRequest, RequestSummary, StoredCall};
 use quorate_core::model::{StoreName, StoreRecord, StoreUlid};
 
 /// The services whose calls are about no single store.
-const CLUSTER_SERVICES: [&str; 4] = ["ClusterService", "StoreService", "BackupService", "KeyService"];
+const CLUSTER_SERVICES: [&str; 5] =
+    ["ClusterService", "StoreService", "BackupService", "KeyService", "ClusterKeyService"];
 
 /// What a line knows of its store.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -180,7 +180,7 @@ Examples:
   quorate cluster open
 
 A restored or recovered cluster starts closed, since it may lack revocations. It takes writes and suspensions, but refuses \
-watches, edges, and the queries of applications. Repeat the lost revocations, let the connectors catch up, and check the \
+watches, edges, and the queries of applications. Repeat the lost revocations and removals of cluster keys, let the connectors catch up, and check the \
 result with `quorate permission check` and a key that also has the scope `admin`. Then run this command, at any node.
 
 Repeating the command is safe. No command closes a cluster again.";
@@ -189,7 +189,10 @@ async fn open(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
     let answer = cluster.write(async |node| node.cluster().open(OpenRequest {}).await).await?;
     let already = if answer.changed { "" } else { " already" };
-    print_answer(connection.json, json!({ "changed": answer.changed }), format_args!("the cluster is open{already}"))
+    let (keys, remark) = crate::key::at_opening(&cluster).await;
+    let remark = remark.map(|remark| format!("\n{remark}")).unwrap_or_default();
+    let document = json!({ "changed": answer.changed, "cluster_keys": keys });
+    print_answer(connection.json, document, format_args!("the cluster is open{already}{remark}"))
 }
 
 const TRANSFER_LEADER_EXAMPLES: &str = "\

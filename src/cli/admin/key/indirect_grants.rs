@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::model::{RelationName, TypeName};
+use quorate_core::model::{RelationName, TypeName, TypeRelation};
 use quorate_core::schema::{Question, Schema, stored_for};
 
 /// Permissions of one type that depend on relationships of others.
@@ -40,14 +40,24 @@ impl Dependencies {
         self.0.contains_key(name)
     }
 
-    /// What writes to the types `written` can grant on others. The right side of an exclusion counts: deleting there grants.
-    pub(super) fn indirect_grants(&self, written: &[TypeName]) -> Vec<IndirectGrant> {
+    /// Whether the schema has this relation or permission.
+    pub(super) fn has_member(&self, TypeRelation { object_type, relation }: &TypeRelation) -> bool {
+        self.0.get(object_type).is_some_and(|members| members.iter().any(|(member, _)| member == relation))
+    }
+
+    /// What writes to the types `written` can grant on others: to all of their relations, or `only` to some.
+    /// The right side of an exclusion counts: deleting there grants.
+    pub(super) fn indirect_grants(&self, written: &[TypeName], only: Option<&[TypeRelation]>) -> Vec<IndirectGrant> {
+        let is_written = |(of, relation): &&StoredRelation| match only {
+            Some(only) => only.iter().any(|it| it.object_type == *of && it.relation == *relation),
+            None => written.contains(of),
+        };
         let mut grants = Vec::new();
         for (name, members) in self.0.iter().filter(|(name, _)| !written.contains(name)) {
             let mut permissions = Vec::new();
             let mut through = BTreeSet::new();
             for (member, stored) in members {
-                let mut own = stored.iter().filter(|(of, _)| written.contains(of)).peekable();
+                let mut own = stored.iter().filter(is_written).peekable();
                 if own.peek().is_some() {
                     permissions.push(member.clone());
                     through.extend(own.map(|(of, relation)| format!("{of}#{relation}")));
@@ -83,7 +93,7 @@ mod tests {
         let dependencies = Dependencies::from_schema(&spicedb::parse(schema).expect("valid"));
         let shown = |written: &[&str]| -> Vec<String> {
             let written: Vec<_> = written.iter().map(|name| TypeName::new(name).expect("valid")).collect();
-            let grants = dependencies.indirect_grants(&written);
+            let grants = dependencies.indirect_grants(&written, None);
             grants.iter().map(|it| format!("{} {:?} {:?}", it.resource_type, it.permissions, it.through)).collect()
         };
         assert_eq!(shown(&["group"]), [r#"account [owner] {"group#member"}"#, r#"payment [approve] {"group#member"}"#]);

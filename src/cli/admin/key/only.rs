@@ -1,13 +1,12 @@
 //! The flags of `quorate key create` that limit one scope of an API key (such as `read` or `write`), or all of its
-//! scopes, to some object types, stores and API calls.
+//! scopes, to some object types, relations, stores and API calls.
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum as _;
 use quorate_api::{ServedCall, served_calls};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{KeyBinding, StoreRef, TypeName};
-use quorate_runtime::security::{KeyEntry, Scope, ScopeLimits};
+use quorate_runtime::security::{KeyEntry, RelationLimit, Scope, ScopeLimits};
 use quorate_validation::text_format::relationship_syntax::parse_type;
 
 #[derive(Debug, clap::Args)]
@@ -15,6 +14,9 @@ pub(super) struct OnlyArgs {
     /// Resource types that the key can use, separated by commas: in one scope, or in all of its scopes [default: all types]
     #[arg(long, value_name = "[SCOPE=]TYPES", value_parser = |text: &str| Scoped::parse(text, parse_type))]
     only_type: Vec<Scoped<TypeName>>,
+    /// Relations that the scope `write` can change, such as org#member, separated by commas [default: all relations]
+    #[arg(long, value_name = "RELATIONS", value_delimiter = ',')]
+    only_relation: Vec<RelationLimit>,
     /// Stores that the key can use in one scope, separated by commas [default: those of --store]
     #[arg(long, value_name = "[SCOPE=]STORES", value_parser = |text: &str| Scoped::parse(text, str::parse::<StoreRef>))]
     only_store: Vec<Scoped<StoreRef>>,
@@ -37,7 +39,7 @@ impl<T: Clone + PartialEq> Scoped<T> {
         if values.contains('=') {
             return Err("repeat the flag for each scope".to_owned());
         }
-        let scope = scope.map(|name| Scope::from_str(name, false).map_err(|_| format!("{name:?} is not a scope")));
+        let scope = scope.map(str::parse::<Scope>);
         let values = values.split(',').map(|value| parse(value.trim()).map_err(|error| error.to_string()));
         Ok(Self { scope: scope.transpose()?, values: values.collect::<Result<_, _>>()? })
     }
@@ -58,6 +60,7 @@ impl OnlyArgs {
     /// The limits of a key with these scopes.
     pub(super) fn limits(&self, scopes: &[Scope]) -> Result<BTreeMap<Scope, ScopeLimits>, Failure> {
         let named = self.only_type.iter().map(|flag| flag.scope).chain(self.only_store.iter().map(|flag| flag.scope));
+        let named = named.chain(self.only_relation.iter().map(|_| Some(Scope::Write)));
         let mut named = named.chain(self.only_call.iter().map(|flag| flag.scope)).flatten();
         if let Some(other) = named.find(|scope| !scopes.contains(scope)) {
             return Err(Failure::usage(format!("the key has no scope {other} to limit; add it to --scope")));
@@ -78,7 +81,8 @@ impl OnlyArgs {
             }
             let types = Scoped::for_scope(&self.only_type, scope);
             let stores = Scoped::for_scope(&self.only_store, scope);
-            let limits = ScopeLimits { types, stores, calls };
+            let relations = Some(self.only_relation.clone()).filter(|all| scope == Scope::Write && !all.is_empty());
+            let limits = ScopeLimits { types, relations, stores, calls };
             if limits != ScopeLimits::default() {
                 only.insert(scope, limits);
             }
@@ -88,8 +92,12 @@ impl OnlyArgs {
 }
 
 /// The calls that `scope` allows.
-fn calls_in_scope(served: &[ServedCall], scope: Scope) -> impl Iterator<Item = &ServedCall> {
-    served.iter().filter(move |call| call.scope == scope || (scope == Scope::Audit && call.takes_past))
+fn calls_in_scope(served: &[ServedCall], scope: Scope) -> impl Iterator<Item = &ServedCall> + Clone {
+    served.iter().filter(move |call| {
+        call.scope == scope
+            || (scope == Scope::Audit && call.takes_past)
+            || (scope, call.scope) == (Scope::Admin, Scope::Backup)
+    })
 }
 
 fn is_served(served: &[ServedCall], scope: Scope, name: &str) -> bool {
@@ -119,12 +127,14 @@ pub(super) fn warnings(KeyEntry { name, scopes, only, .. }: &KeyEntry) -> Vec<St
     if only.contains_key(&Scope::Read) && scopes.contains(&Scope::Audit) && !only.contains_key(&Scope::Audit) {
         warnings.push(format!("{name}: the scope audit is not limited, so it reads what the scope read cannot"));
     }
-    for (&scope, ScopeLimits { types, calls, .. }) in only {
+    for (&scope, ScopeLimits { types, relations, calls, .. }) in only {
         for call in calls.iter().flatten() {
             let mut meant =
                 calls_in_scope(&served, scope).filter(|it| KeyBinding::names_call(call, it.full_name)).peekable();
             if meant.peek().is_none() {
                 warnings.push(format!("{name}: {call} is no call of the scope {scope}"));
+            } else if relations.is_some() && !meant.clone().any(|it| it.admits_relations) {
+                warnings.push(format!("{name}: {call} cannot be limited to relations, so it is refused"));
             } else if types.is_some() && !meant.any(|it| it.admits_types) {
                 warnings.push(format!("{name}: {call} cannot be limited to types, so it is refused"));
             }
@@ -167,6 +177,7 @@ mod tests {
                 "--only-type doc --only-type read=folder,doc",
                 r#"{"read":{"types":["doc","folder"]},"write":{"types":["doc"]}}"#,
             ),
+            ("--only-relation org#member,org#guest", r#"{"write":{"relations":["org#member","org#guest"]}}"#),
             ("--only-store write=acme", r#"{"write":{"stores":["acme"]}}"#),
             ("--only-call Check,Write", r#"{"read":{"calls":["Check"]},"write":{"calls":["Write"]}}"#),
             ("--only-call read=CheckPermission", r#"{"read":{"calls":["CheckPermission"]}}"#),

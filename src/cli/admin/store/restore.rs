@@ -56,6 +56,9 @@ pub(super) struct RestoreArgs {
     /// Go on if the cluster no longer has the store and the backup ends before its deletion, so later suspensions are unknown
     #[arg(long)]
     without_later_suspensions: bool,
+    /// Take the name of another deleted store although a key in the key file names it, and so reaches the new store
+    #[arg(long)]
+    reuse_name: bool,
 }
 
 /// A store in a backup that this process serves.
@@ -134,7 +137,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
         store: copy.id.clone(),
         name: name.clone(),
         original: Some(original.store.clone()),
-        reuse_name: false,
+        reuse_name: args.reuse_name,
     };
     // It can be repeated like a read.
     let completed =
@@ -143,6 +146,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
                 .hint(format!("if `quorate store list` still has {}, delete it, and repeat the command", copy.name))
         })?;
     report_restore(&original.connection.open(DEFAULT_TIMEOUT)?).await;
+    note("no cluster key names the new store; create its keys with `quorate key create --cluster`");
     if !unowned.is_empty() {
         note(format_args!(
             "warning: no connector keeps these relations current in the new store, not even their revocations: {}. Register \

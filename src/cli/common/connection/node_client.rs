@@ -8,6 +8,7 @@ use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::authzed::v1::watch_service_client::WatchServiceClient;
 use quorate_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
 use quorate_wire::quorate::v1::backup_service_client::BackupServiceClient;
+use quorate_wire::quorate::v1::cluster_key_service_client::ClusterKeyServiceClient;
 use quorate_wire::quorate::v1::cluster_service_client::ClusterServiceClient;
 use quorate_wire::quorate::v1::connector_service_client::ConnectorServiceClient;
 use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
@@ -72,6 +73,10 @@ impl NodeClient {
 
     pub fn jobs(self) -> JobServiceClient<NodeChannel> {
         JobServiceClient::new(self.0)
+    }
+
+    pub fn cluster_keys(self) -> ClusterKeyServiceClient<NodeChannel> {
+        ClusterKeyServiceClient::new(self.0)
     }
 
     pub fn keys(self) -> KeyServiceClient<NodeChannel> {

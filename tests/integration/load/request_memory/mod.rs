@@ -223,7 +223,7 @@ async fn every_grpc_method_survives_its_largest_requests() {
     let mut never_fit = 0;
     for method in requests::methods() {
         let path = method.path.as_str();
-        let is_of_edge = ["PermissionsService", "EdgeService", "KeyService"].iter().any(|name| path.contains(name));
+        let is_of_edge = ["PermissionsService", "EdgeService", ".KeyService"].iter().any(|name| path.contains(name));
         let fronts = if is_of_edge { vec![&node, &edge] } else { vec![&node] };
         let growths = chosen(&method, &mut random);
         let decoded = |message: &[u8]| RequestType::at(path).decoded_bytes(message, usize::MAX).expect("valid");
