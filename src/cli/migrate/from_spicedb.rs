@@ -11,11 +11,13 @@ use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::job::{GATE_POLL_INTERVAL, Gates};
+use quorate_cli_common::max_silence::{MaxSilence, MaxSilenceArgs};
 use quorate_cli_common::output::{note, print_line};
 use quorate_convert::Zookie;
 use quorate_core::model::Language;
 use serde_json::json;
 
+use super::copy::{self, CopyOptions, CurrentReports, Route};
 use super::destination::{Destination, types_of};
 use super::initial_copy::CopyResult;
 use super::replication::{ReplicationResult, SchemaChanges, SourceReplication, StopCondition, schema_changed};
@@ -33,8 +35,9 @@ Examples:
 
 Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once everything \
 is copied. The file of --state records the progress: after any interruption, repeat the command to continue. From another \
-Quorate, suspensions and floors are copied too, and a schema rollout must end first. docs/start/from-spicedb.md describes a \
-whole migration.";
+Quorate, suspensions and floors are copied too. A read-only store then follows every change of the schema, and stores its own \
+position; for any other store, a schema rollout must end first. With --follow, a read-only store needs a maximum silence, and \
+the command outlasts any outage. docs/start/from-spicedb.md describes a whole migration.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -45,9 +48,11 @@ pub(super) struct FromSpicedbArgs {
     store: SourceStoreArgs,
     #[command(flatten)]
     copy: ReplicationArgs,
+    #[command(flatten)]
+    max_silence: MaxSilenceArgs,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(super) struct ReplicationArgs {
     /// The address of the source, for messages.
     #[arg(skip)]
@@ -55,6 +60,8 @@ pub(super) struct ReplicationArgs {
     /// For a move: the token to stop at. A move copies the restrictions itself.
     #[arg(skip)]
     goal: Option<String>,
+    #[arg(skip)]
+    max_silence: Option<MaxSilence>,
     /// Keep following changes of the source until Ctrl-C
     #[arg(long)]
     follow: bool,
@@ -84,6 +91,7 @@ impl ReplicationArgs {
         Self {
             from,
             goal: Some(goal),
+            max_silence: None,
             follow: false,
             state,
             schema_changes,
@@ -97,7 +105,7 @@ impl ReplicationArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: FromSpicedbArgs) -> Result<Exit, Failure> {
     let source = args.source.open(&args.store)?;
-    let args = ReplicationArgs { from: args.source.from, ..args.copy };
+    let args = ReplicationArgs { from: args.source.from, max_silence: args.max_silence.chosen(), ..args.copy };
     let destination = Destination::open(connection, args.patience)?;
     let mut interrupt = Interrupt::listen()?;
     let (saved, copied, followed) = replicate(&source, &destination, &args, &mut interrupt).await?;
@@ -117,10 +125,116 @@ pub(super) async fn replicate(
     destination: &Destination,
     args: &ReplicationArgs,
     interrupt: &mut Interrupt,
-) -> Result<(MigrationProgress, Option<CopyResult>, ReplicationResult), Failure> {
-    let (mut file, found) = StateFile::open(&args.state)?;
+) -> Result<Replicated, Failure> {
+    let (mut file, mut found) = StateFile::open(&args.state)?;
+    let chosen = interrupt.unless_interrupted(Box::pin(route(source, destination, args, found.as_ref()))).await;
+    let (route, store) = chosen.ok_or_else(|| interrupt.stopped_in_preparation())??;
+    let polling = Polling { source, destination, store: &store };
+    let mut migration = match route {
+        Route::Stream(migration) => migration,
+        Route::Polling(reports) => return Box::pin(polling.run(args, &mut file, found, reports, interrupt)).await,
+    };
+    // A migration that was stopped may have written more than its state file says. Catching up makes the two agree.
+    let mut may_catch_up = !migration.was_promoted();
+    while let Some(saved) = found.as_ref().filter(|saved| migration.can_adopt(saved)) {
+        let adopted = interrupt.unless_interrupted(Box::pin(migration.adopt(saved))).await;
+        if adopted.ok_or_else(|| interrupt.stopped_in_preparation())?? {
+            break;
+        }
+        if std::mem::take(&mut may_catch_up) {
+            let once = ReplicationArgs { follow: false, schema_changes: SchemaChanges::Apply, ..args.clone() };
+            found = Some(Box::pin(polling.run(&once, &mut file, found, None, interrupt)).await?.0);
+        } else if migration.has_floors() && !migration.was_promoted() {
+            note(
+                "warning: under the source's floors, the copy can get a position only while nobody writes; it continues without",
+            );
+            return Box::pin(polling.run(args, &mut file, found, Some(migration.into_reports()), interrupt)).await;
+        } else {
+            return Err(copy::CopyMigration::differs());
+        }
+    }
+    Box::pin(migration.run(&mut file, found, interrupt)).await
+}
+
+type Replicated = (MigrationProgress, Option<CopyResult>, ReplicationResult);
+
+/// How the destination gets the changes, and the id of its store, if the state file fits that store.
+async fn route<'a>(
+    source: &'a Source,
+    destination: &'a Destination,
+    args: &ReplicationArgs,
+    found: Option<&MigrationProgress>,
+) -> Result<(Route<'a>, String), Failure> {
+    let state = args.state.display();
+    if found.is_some() && (args.replace || args.keep) {
+        return Err(Failure::usage(format!("{state} belongs to a migration that has already started"))
+            .hint("omit --replace and --keep to continue it, or choose another file with --state to start again"));
+    }
+    // Before the migration starts, an unreachable server is more likely a wrong address than a restart.
+    let patience = if found.is_some() || args.goal.is_some() { args.patience } else { Duration::ZERO };
+    let store = match copy::latest_store(&destination.reader().connection(), patience).await {
+        Ok(store) => store,
+        Err(error) => return newest(source, args, false).await.and_then(|_| Err(error.into())),
+    };
+    let id = store.as_ref().map(|store| store.id.clone()).unwrap_or_default();
+    if let Some(saved) = found.filter(|saved| !saved.store.is_empty() && !id.is_empty() && saved.store != id) {
+        return Err(Failure::usage(format!(
+            "{state} is of a migration into another store ({}, and this is {id})",
+            saved.store
+        ))
+        .hint("choose that store with --store, or another file with --state"));
+    }
+    let options = CopyOptions {
+        from: args.from.clone(),
+        goal: args.goal.clone(),
+        follows: args.follow,
+        replaces: args.replace,
+        keeps: args.keep,
+        patience: args.patience,
+        restrictions: args.restrictions,
+        max_silence: args.max_silence,
+    };
+    Ok((copy::choose_route(source, destination, store, options, found).await?, id))
+}
+
+/// A migration without positions.
+struct Polling<'a> {
+    source: &'a Source,
+    destination: &'a Destination,
+    /// The id of the destination's store.
+    store: &'a str,
+}
+
+impl Polling<'_> {
+    /// With `reports`, the destination is read-only: it must not be left without a migration when its source is back.
+    async fn run(
+        &self,
+        args: &ReplicationArgs,
+        file: &mut StateFile,
+        found: Option<MigrationProgress>,
+        reports: Option<CurrentReports>,
+        interrupt: &mut Interrupt,
+    ) -> Result<Replicated, Failure> {
+        let patience = if args.follow && reports.is_some() { Duration::MAX } else { args.patience };
+        let args = ReplicationArgs { patience, ..args.clone() };
+        let replicated = poll(self, &args, file, found, reports.as_ref(), interrupt).await;
+        if let Some(reports) = reports {
+            reports.finish().await;
+        }
+        replicated
+    }
+}
+
+async fn poll(
+    &Polling { source, destination, store }: &Polling<'_>,
+    args: &ReplicationArgs,
+    file: &mut StateFile,
+    found: Option<MigrationProgress>,
+    reports: Option<&CurrentReports>,
+    interrupt: &mut Interrupt,
+) -> Result<Replicated, Failure> {
     let prepared = async {
-        let head = newest(source, args).await?;
+        let head = newest(source, args, found.is_some() && args.follow && reports.is_some()).await?;
         match found {
             Some(saved) => resume(saved, destination, &head, args).await,
             None => begin(source, destination, &head, args).await,
@@ -129,9 +243,14 @@ pub(super) async fn replicate(
     let mut saved = tokio::select! {
         biased;
         () = interrupt.asked() => return Err(interrupt.stopped_in_preparation()),
-        saved = prepared => saved?,
+        saved = prepared => saved?.in_store(store),
     };
     file.save(&saved)?;
+    if args.follow && reports.is_none() && Zookie::decode(&saved.start).is_ok() {
+        note(
+            "warning: only a read-only store gets schemas and suspensions in the source's order; see `quorate store read-only`",
+        );
+    }
     // They come first, so that no relationship ever counts here without them.
     let mut restrictions = restriction_copy(source, destination, &saved.start, args).filter(|_| args.goal.is_none());
     if let Some(restrictions) = &mut restrictions {
@@ -144,9 +263,8 @@ pub(super) async fn replicate(
     let mut copied = None;
     if saved.through.is_none() {
         let types = types_of(&saved.schema)?;
-        copied = Some(
-            initial_copy::copy(source, destination, &types, args.patience, &mut saved, &mut file, interrupt).await?,
-        );
+        copied =
+            Some(initial_copy::copy(source, destination, &types, args.patience, &mut saved, file, interrupt).await?);
         note(format_args!("copied {} relationships; following the changes since", saved.copied));
     }
     let schema = saved.schema.clone();
@@ -154,7 +272,8 @@ pub(super) async fn replicate(
         source,
         destination,
         saved: &mut saved,
-        file: &mut file,
+        file,
+        reports,
         interrupt,
         restrictions,
         attributes: SingleAttributes::new(&schema, source, args.patience)?,
@@ -179,7 +298,7 @@ fn restriction_copy(
     Some(RestrictionCopy::new(source.connection(), target, Language::Spicedb, args.patience, args.restrictions))
 }
 
-async fn newest(source: &Source, args: &ReplicationArgs) -> Result<Head, Failure> {
+async fn newest(source: &Source, args: &ReplicationArgs, waits: bool) -> Result<Head, Failure> {
     let mut budget = RetryBudget::new(args.patience);
     loop {
         match source.head().await {
@@ -190,7 +309,7 @@ async fn newest(source: &Source, args: &ReplicationArgs) -> Result<Head, Failure
             },
             Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.from))),
             // Before the migration starts, an unreachable source is more likely a wrong address than a restart.
-            Err(error) if error.reached_no_server() => return Err(problem(&args.from, error)),
+            Err(error) if error.reached_no_server() && !waits => return Err(problem(&args.from, error)),
             Err(error) => budget.wait(error).await.map_err(|error| problem(&args.from, error))?,
         }
     }
@@ -217,10 +336,7 @@ async fn begin(
     }
     let (types, held) = destination.content().await?;
     if let (Some(example), false, false) = (&held, args.replace, args.keep) {
-        return Err(Failure::new(format!("the cluster already has relationships, for example {example}")).hint(
-            "to continue a migration, use its --state file; to start one, use an empty cluster, --replace to delete these \
-             relationships, or --keep to add to them",
-        ));
+        return Err(not_empty(example));
     }
     if held.is_some() && args.replace {
         // What takes the place of the deleted relationships must be readable: a key may only show the schema.
@@ -238,6 +354,14 @@ async fn begin(
     Ok(MigrationProgress::new(&args.from, &lineage, &head.schema, &head.token))
 }
 
+/// The failure of a new migration into a store that has the relationship `example`.
+pub(super) fn not_empty(example: &str) -> Failure {
+    Failure::new(format!("the cluster already has relationships, for example {example}")).hint(
+        "to continue a migration, use its --state file; to start one, use an empty cluster, --replace to delete these \
+         relationships, or --keep to add to them",
+    )
+}
+
 /// Resumes a migration if its state file belongs to this source and destination.
 async fn resume(
     mut saved: MigrationProgress,
@@ -246,10 +370,6 @@ async fn resume(
     args: &ReplicationArgs,
 ) -> Result<MigrationProgress, Failure> {
     let state = args.state.display();
-    if args.replace || args.keep {
-        return Err(Failure::usage(format!("{state} belongs to a migration that has already started"))
-            .hint("omit --replace and --keep to continue it, or choose another file with --state to start again"));
-    }
     let has_changed = *head.schema != *saved.schema;
     if has_changed && args.schema_changes == SchemaChanges::Stop {
         return Err(schema_changed());

@@ -8,6 +8,7 @@
 // `println!` and `eprintln!` panic if nobody reads the output, which must not affect a command: see `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod copy;
 mod destination;
 mod from_backup;
 mod from_spicedb;

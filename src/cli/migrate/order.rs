@@ -1,11 +1,14 @@
 //! Compares two revision tokens (ZedTokens or zookies) of a migration's source, and computes the time between them.
 //!
-//! Tokens are opaque by contract. They are decoded only to show the lag, to notice that a watch has caught up, to skip
+//! Tokens are opaque by contract. They are decoded only to show the lag, to notice that a watch has caught up (which a read-only store is told), to skip
 //! needless comparisons of suspensions and minimum consistency levels, and to refuse to copy a cluster onto itself. If
 //! tokens cannot be decoded, a silent watch counts as caught up. No written data depends on the decoding.
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost::Message as _;
 use quorate_convert::{ZedToken, Zookie};
 use quorate_core::model::Lineage;
 
@@ -21,8 +24,40 @@ enum TokenPosition {
     Index(Lineage, u64),
     /// Of SpiceDB: the number of a transaction or a time, and its decimals.
     Number(u128, u64),
-    /// Of SpiceDB with PostgreSQL, for example: can only be compared for equality.
+    /// Of SpiceDB with PostgreSQL, for example: a [`PostgresSnapshot`], or else a text that can only be equal to another.
     Text(String),
+}
+
+/// The transactions that have ended in a state of PostgreSQL: those below `xmax` that are not in progress. SpiceDB writes all
+/// numbers as their distance from `xmin`.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PostgresSnapshot {
+    #[prost(uint64, tag = "1")]
+    xmin: u64,
+    #[prost(int64, tag = "2")]
+    xmax: i64,
+    #[prost(int64, repeated, tag = "3")]
+    in_progress: Vec<i64>,
+}
+
+impl PostgresSnapshot {
+    fn from_text(text: &str) -> Option<Self> {
+        Self::decode(&STANDARD.decode(text).ok()?[..]).ok().filter(|snapshot| snapshot.xmin > 0)
+    }
+
+    fn id(&self, distance: i64) -> i128 {
+        i128::from(self.xmin) + i128::from(distance)
+    }
+
+    fn has_ended(&self, id: i128) -> bool {
+        id < self.id(self.xmax) && self.in_progress.iter().all(|open| self.id(*open) != id)
+    }
+
+    /// Whether all transactions that have ended in `other` have ended here.
+    fn includes(&self, other: &Self) -> bool {
+        self.id(self.xmax) >= other.id(other.xmax)
+            && self.in_progress.iter().all(|open| !other.has_ended(self.id(*open)))
+    }
 }
 
 impl TokenPosition {
@@ -50,6 +85,10 @@ pub(super) fn covers(seen: &str, head: &str) -> Option<bool> {
         (TokenPosition::Index(of, seen), TokenPosition::Index(other, head)) if of == other => Some(seen >= head),
         (TokenPosition::Number(seen, after), TokenPosition::Number(head, then)) => Some((seen, after) >= (head, then)),
         (TokenPosition::Text(seen), TokenPosition::Text(head)) if seen == head => Some(true),
+        // The database may have other users, whose transactions no watch reports. So the opposite proves nothing.
+        (TokenPosition::Text(seen), TokenPosition::Text(head)) => {
+            PostgresSnapshot::from_text(&seen)?.includes(&PostgresSnapshot::from_text(&head)?).then_some(true)
+        }
         _ => None,
     }
 }
@@ -74,8 +113,6 @@ pub(super) fn lag(seen: &str, head: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
     use quorate_core::model::{Revision, StoreId};
 
     use super::*;
@@ -109,6 +146,17 @@ mod tests {
         ] {
             assert_eq!(covers(&seen, &head), expected, "{seen} {head}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_of_postgresql_covers_those_whose_ended_transactions_it_has() {
+        let token = |xmin, xmax, in_progress: &[i64]| {
+            zed(&STANDARD.encode(PostgresSnapshot { xmin, xmax, in_progress: in_progress.to_vec() }.encode_to_vec()))
+        };
+        // 101 and 103 are in progress.
+        let head = token(101, 4, &[0, 2]);
+        let seen = [token(110, 0, &[]), token(103, 4, &[0]), token(102, 5, &[0]), token(104, 0, &[])];
+        assert_eq!(seen.map(|seen| covers(&seen, &head)), [Some(true), Some(true), None, None]);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 
+use super::copy::{CurrentReports, SourceStates};
 use super::destination::{Destination, types_of};
 use super::order::{covers, lag};
 use super::restrictions::{RestrictionCopy, Restrictions, tighten_at_stop};
@@ -96,6 +97,8 @@ pub(super) struct SourceReplication<'a> {
     pub(super) interrupt: &'a mut Interrupt,
     /// Copies suspensions and floors; `None` if the source is not a Quorate cluster.
     pub(super) restrictions: Option<RestrictionCopy>,
+    /// Tells a read-only destination when it is current.
+    pub(super) reports: Option<&'a CurrentReports>,
     pub(super) attributes: SingleAttributes,
     pub(super) schema_changes: SchemaChanges,
     pub(super) retry_timeout: Duration,
@@ -134,6 +137,7 @@ impl SourceReplication<'_> {
         let mut budget = RetryBudget::new(self.retry_timeout);
         let mut heads = ChangeStream::heads(self.source, self.retry_timeout);
         let mut head: Option<Head> = None;
+        let mut states = SourceStates::new();
         let mut heard = Instant::now();
         let mut look = tokio::time::interval(LAG_CHECK_INTERVAL);
         let mut announced = false;
@@ -173,12 +177,18 @@ impl SourceReplication<'_> {
                     let fresh = fresh.expect("the task goes on until it told an error");
                     let fresh = fresh.map_err(|error| problem(&self.saved.source, error))?;
                     self.compare_schema(&fresh).await?;
+                    states.push(fresh.asked, fresh.token.clone());
                     head = Some(fresh);
                 }
                 _ = look.tick() => {}
             }
             self.follow_restrictions(&mut unrelaxed).await?;
             let Some(head) = head.as_ref().filter(|_| self.goal.is_none()) else { continue };
+            if let Some(reports) = self.reports
+                && let Some(asked) = states.reached(|token| covers(self.through(), token) == Some(true))
+            {
+                reports.note(asked);
+            }
             followed.lag = lag(self.through(), &head.token);
             // Compare with this head: a newer one arrives only with the next check.
             let caught_up = covers(self.through(), &head.token) == Some(true)

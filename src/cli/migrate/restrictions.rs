@@ -31,19 +31,20 @@ use super::order::covers;
 use super::retry_budget::{retry, retry_with_key};
 use super::suspensions::{self, SuspensionDifferences};
 
-/// The shortest time between two comparisons while a source is followed, and as a multiple of the time that one takes.
+/// The time between two comparisons while a source is followed: a multiple of the time that one takes, within bounds.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 10;
 /// How long a command that was asked to stop takes at most for its last comparison.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const HINT: &str = "suspensions need the scope `suspend` on both sides, and floors `admin` at the target; \
+pub(super) const HINT: &str = "suspensions need the scope `suspend` on both sides, and floors `admin` at the target; \
                     --skip-restrictions goes on without them, and lets the suspended in there";
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct RestrictionArgs {
     /// Continue even if suspensions or floors cannot be copied
     #[arg(long)]
-    skip_restrictions: bool,
+    pub(super) skip_restrictions: bool,
 }
 
 /// The restrictions of one store of Quorate.
@@ -58,6 +59,16 @@ pub(super) struct Restrictions {
     suspensions: Option<Vec<Suspension>>,
     /// Whether there certainly are some.
     has_suspensions: bool,
+}
+
+impl Restrictions {
+    /// The floors of an answer, with suspensions that are not known.
+    fn of_floors(answer: GetFloorsResponse) -> Result<Self, Failure> {
+        let zookie = answer.read_at.clone().unwrap_or_default().token;
+        let (floors_version, has_suspensions) = (answer.version, answer.has_suspensions == Some(true));
+        let floors = floor::by_type(answer)?;
+        Ok(Self { read_after: zookie.clone(), zookie, floors, floors_version, suspensions: None, has_suspensions })
+    }
 }
 
 /// Compares the restrictions of two stores, and copies them.
@@ -131,7 +142,7 @@ impl RestrictionCopy {
         let began = Instant::now();
         let wanted = self.copy().await;
         let is_foreign = matches!(wanted, Ok(None));
-        self.due = (!is_foreign).then(|| Instant::now() + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR));
+        self.due = (!is_foreign).then(|| Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE));
         self.has_source_changed = false;
         let wanted = self.unless_skipped(wanted)?;
         if !is_foreign {
@@ -151,8 +162,9 @@ impl RestrictionCopy {
         self.refuse_rollouts().await
     }
 
-    /// Fails while a side rolls out a schema. That cannot be skipped, since the rollout can be ended at any time.
+    /// Fails while a side has a rollout that the other lacks. That cannot be skipped, since the rollout can be ended at any time.
     pub(super) async fn refuse_rollouts(&mut self) -> Result<(), Failure> {
+        let mut rollouts = Vec::new();
         for (name, side) in [("source", Some(self.source.clone())), ("target", self.target.clone())] {
             let Some(side) = side else { continue };
             let answer = retry(&side, self.retry_timeout, async |node| {
@@ -165,18 +177,21 @@ impl RestrictionCopy {
             };
             let rollout = self.unless_skipped(rollout)?;
             let rollout = if Mutant::MoveIgnoresRollout.is_on() { None } else { rollout };
-            if let Some(rollout) = rollout {
+            rollouts.extend(rollout.map(|rollout| (name, (rollout.version, rollout.by, rollout.share))));
+        }
+        match &rollouts[..] {
+            [] => Ok(()),
+            [(_, original), (_, copy)] if original == copy => Ok(()),
+            [(name, (version, ..)), ..] => {
                 let message = format!(
-                    "the {name} has a rollout of the schema version {}, so it decides checks by another schema than the other side",
-                    rollout.version
+                    "the {name} has a rollout of the schema version {version}, so it decides checks by another schema than the other side"
                 );
                 let hint = format!(
                     "end it in that store of the {name} with `schema rollout finish` or `back`, and repeat the command"
                 );
-                return Err(Failure::new(message).hint(hint));
+                Err(Failure::new(message).hint(hint))
             }
         }
-        Ok(())
     }
 
     /// Gives the target the restrictions that it lacks, whatever else either side has.
@@ -188,6 +203,22 @@ impl RestrictionCopy {
         let added = self.add(&wanted).await;
         self.copied_through.clone_from(&wanted.read_after);
         added.map(|()| Some(wanted))
+    }
+
+    /// Gives the target the floors that it lacks, for a migration whose stream has the suspensions.
+    pub(super) async fn copy_floors(&mut self) -> Result<(), Failure> {
+        let copied = async {
+            let Some(target) = &self.target else { return Ok(()) };
+            let (wanted, held) = (self.floors(&self.source).await?, self.floors(target).await?);
+            self.add_floors(target, &Restrictions::of_floors(wanted)?, &Restrictions::of_floors(held)?).await
+        };
+        let copied = copied.await;
+        self.unless_skipped(copied)
+    }
+
+    /// Keeps trying for as long as a side is away.
+    pub(super) fn never_give_up(&mut self) {
+        self.retry_timeout = Duration::MAX;
     }
 
     /// Ends or shortens the copied suspensions as the source has done. The target must have the relationships of the state
@@ -348,17 +379,7 @@ impl RestrictionCopy {
             suspensions = self.suspensions(side).await?;
             answer = self.floors(side).await?;
         }
-        let zookie = answer.read_at.clone().unwrap_or_default().token;
-        let floors_version = answer.version;
-        let has_suspensions = answer.has_suspensions == Some(true);
-        Ok(Some(Restrictions {
-            zookie,
-            read_after,
-            floors: floor::by_type(answer)?,
-            floors_version,
-            suspensions,
-            has_suspensions,
-        }))
+        Ok(Some(Restrictions { read_after, suspensions, ..Restrictions::of_floors(answer)? }))
     }
 
     async fn floors(&self, side: &Connection) -> Result<GetFloorsResponse, CallError> {

@@ -30,6 +30,9 @@ pub(super) struct MigrationProgress {
     pub(super) source: String,
     /// The lineage of the destination cluster.
     pub(super) destination: String,
+    /// The id of the destination's store; empty in the files of 1.7.0.
+    #[serde(default)]
+    pub(super) store: String,
     /// The schema of the source that was written to the destination.
     pub(super) schema: String,
     /// The token of the source's state that is copied.
@@ -55,6 +58,7 @@ impl MigrationProgress {
             format: FORMAT,
             source: source.to_owned(),
             destination: destination.to_owned(),
+            store: String::new(),
             schema: schema.to_owned(),
             start: start.to_owned(),
             salt: random_idempotency_key().to_string(),
@@ -64,6 +68,12 @@ impl MigrationProgress {
             transactions: 0,
             changes: 0,
         }
+    }
+
+    /// The same, for the destination's store with this id.
+    pub(super) fn in_store(mut self, id: &str) -> Self {
+        id.clone_into(&mut self.store);
+        self
     }
 }
 

@@ -35,8 +35,8 @@ impl SuspensionDifferences {
         let mut held = longest(target.iter().filter(|it| !it.store.is_empty()));
         let mut differences = Self::default();
         for (identity, wanted) in longest(source.iter()) {
-            let reason = if wanted.store.is_empty() { NEUTRAL_REASON } else { &wanted.reason };
-            let copy = Suspension { reason: marked(reason, &mark), ..wanted.clone() };
+            let copy =
+                Suspension { reason: copied_reason(&wanted.reason, wanted.store.is_empty(), &mark), ..wanted.clone() };
             match held.remove(&identity) {
                 Some(own) if end(own) > end(wanted) && own.reason.ends_with(&mark) => differences.shortened.push(copy),
                 Some(own) if end(own) >= end(wanted) => {}
@@ -112,12 +112,14 @@ fn longest<'s>(all: impl Iterator<Item = &'s Suspension>) -> BTreeMap<(String, S
 
 /// What the reasons of the copies from one store end with. Whoever suspends the subject again replaces it, and so keeps a
 /// later run from ending the suspension.
-fn mark(zookie: &str) -> String {
+pub(super) fn mark(zookie: &str) -> String {
     let source = Zookie::decode(zookie).map(|it| format!("{}/{}", it.lineage, it.store.get()));
     format!("(moved from {})", source.unwrap_or_default())
 }
 
-fn marked(reason: &str, mark: &str) -> String {
+/// The reason of the copy of a suspension.
+pub(super) fn copied_reason(reason: &str, is_in_all_stores: bool, mark: &str) -> String {
+    let reason = if is_in_all_stores { NEUTRAL_REASON } else { reason };
     if mark.is_empty() {
         return reason.to_owned();
     }

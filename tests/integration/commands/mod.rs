@@ -1,6 +1,7 @@
 //! The command line and the JSON gateway, as people use them.
 
 mod cli;
+mod copies;
 mod dev;
 mod files;
 mod gateway;

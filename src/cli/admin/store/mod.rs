@@ -8,7 +8,8 @@ use clap::Subcommand;
 use quorate_cli_common::await_enforced::{AwaitArgs, NoWaitArgs};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, confirm, print_answer, print_line, table};
+use quorate_cli_common::max_silence::MaxSilenceArgs;
+use quorate_cli_common::output::{Output, confirm, note, print_answer, print_line, table};
 use quorate_cli_migrate::{MoveArgs, SealArgs, UnsealArgs, state_name};
 use quorate_core::model::{StoreName, StoreRef};
 use quorate_wire::openfga::v1 as openfga;
@@ -18,6 +19,7 @@ use quorate_wire::quorate::v1::{
 };
 use serde_json::{Value, json};
 
+mod copy_status;
 mod restore;
 
 /// The arguments of `quorate store`.
@@ -50,6 +52,8 @@ enum StoreCommand {
         /// Name of the API key that `quorate migrate` uses [default: the key of this command]
         #[arg(long, value_name = "KEY_NAME")]
         writer: Option<String>,
+        #[command(flatten)]
+        max_silence: MaxSilenceArgs,
     },
     /// Let a read-only store take writes again, and refuse those of its migration
     #[command(after_help = PROMOTE_EXAMPLES)]
@@ -57,6 +61,9 @@ enum StoreCommand {
         /// Name or id of the store
         #[arg(value_name = "STORE")]
         which: StoreRef,
+        /// Promote a copy that is still being filled, although it may have grants without their bans
+        #[arg(long)]
+        lose_uncopied_bans: bool,
     },
     /// Move a store to another cluster, while it is in use
     Move(MoveArgs),
@@ -76,8 +83,21 @@ pub(super) async fn run(args: StoreArgs) -> Result<Exit, Failure> {
         StoreCommand::List => list(&args.connection).await,
         StoreCommand::Show => show(&args.connection).await,
         StoreCommand::Limit(new) => limit(&args.connection, new).await,
-        StoreCommand::ReadOnly { which, writer } => set_read_only(&args.connection, &which, true, writer).await,
-        StoreCommand::Promote { which } => set_read_only(&args.connection, &which, false, None).await,
+        StoreCommand::ReadOnly { which, writer, max_silence } => {
+            let request = SetStoreReadOnlyRequest {
+                store: which.to_string(),
+                read_only: true,
+                writer: writer.unwrap_or_default(),
+                max_silence_ms: Some(max_silence.required(&format!("the read-only store {which}"))?.millis()),
+                lose_uncopied_bans: false,
+            };
+            set_read_only(&args.connection, request).await
+        }
+        StoreCommand::Promote { which, lose_uncopied_bans } => {
+            let request =
+                SetStoreReadOnlyRequest { store: which.to_string(), lose_uncopied_bans, ..Default::default() };
+            set_read_only(&args.connection, request).await
+        }
         StoreCommand::Move(command) => Box::pin(command.run(&args.connection)).await,
         StoreCommand::Seal(command) => command.run(&args.connection).await,
         StoreCommand::Unseal(command) => command.run(&args.connection).await,
@@ -191,6 +211,7 @@ async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     } else if let Some(writer) = &store.only_writer {
         output.line(format_args!("writes    read-only, except for a migration with the key {writer}"))?;
     }
+    copy_status::lines(&store).into_iter().try_for_each(|line| output.line(line))?;
     output.flush()?;
     Ok(Exit::Done)
 }
@@ -235,35 +256,28 @@ async fn limit(connection: &ConnectionArgs, args: LimitArgs) -> Result<Exit, Fai
 
 const READ_ONLY_EXAMPLES: &str = "\
 Examples:
-  quorate store read-only default --writer migration
+  quorate store read-only default --writer migration --max-silence 15m
 
 The key needs the scope `admin`. Until `quorate store promote`, only `quorate migrate` with the named key can change the \
-store's relationships and schemas. Suspensions and floors stay possible. Reads with a zookie of another Quorate cluster \
-are refused, since the store may lack that write.";
+store's relationships and schemas. Suspensions and floors stay possible. Once the migration has not been current for the \
+maximum silence, every query fails; repeat the command to change that time.";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
   quorate store promote default
 
 The key needs the scope `admin`. Changes that the migration has not copied yet are lost, including revocations: if the \
-source still runs, stop its writes and run `quorate migrate verify` first. The store then accepts zookies of other \
-clusters again.";
+source still runs, stop its writes and run `quorate migrate verify` first. The promotion lifts the maximum silence.";
 
-async fn set_read_only(
-    connection: &ConnectionArgs,
-    which: &StoreRef,
-    read_only: bool,
-    writer: Option<String>,
-) -> Result<Exit, Failure> {
+async fn set_read_only(connection: &ConnectionArgs, request: SetStoreReadOnlyRequest) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = SetStoreReadOnlyRequest {
-        store: which.to_string(),
-        read_only,
-        writer: writer.unwrap_or_default(),
-        ..Default::default()
-    };
     let answer = cluster.write(async |node| node.stores().set_store_read_only(request.clone()).await).await?;
     let store = require_store(answer.store)?;
+    if request.max_silence_ms.is_some_and(|limit| limit > 0) && store.copy.is_none() {
+        note(
+            "warning: below feature level 17 the store has no maximum silence; give --max-silence to its migration too",
+        );
+    }
     let text = match &store.only_writer {
         Some(writer) => format!("store {} is read-only, except for a migration with the key {writer}", store.name),
         None => format!("store {} takes writes, and refuses those of its migration", store.name),
@@ -345,6 +359,9 @@ fn to_json_with(store: &Store, display_name: Option<&String>) -> Value {
         (json!(store.relationships), json!(store.relationship_limit));
     if let Some(writer) = &store.only_writer {
         document["only_writer"] = json!(writer);
+    }
+    if let Some(copy) = copy_status::to_json(store) {
+        document["copy"] = copy;
     }
     if store.state_version > 0 {
         document["state"] = json!(state_name(store));

@@ -31,6 +31,7 @@ pub(super) const PAGE: i32 = 100;
 const MODELS: i32 = 10;
 const _: () = assert!(MODELS as usize * (1 << 20) <= limits::MESSAGE_BYTES);
 
+#[derive(Clone)]
 pub(super) struct OpenfgaEndpoint {
     calls: Connection,
     role: EndpointRole,
@@ -38,6 +39,7 @@ pub(super) struct OpenfgaEndpoint {
 }
 
 /// The role of a side, which decides how errors are explained, and whether it accepts ids.
+#[derive(Clone)]
 enum EndpointRole {
     /// The cluster that the command connects to; its errors are explained as in every command.
     Cluster,
@@ -62,6 +64,11 @@ impl OpenfgaEndpoint {
             role: EndpointRole::Cluster,
             retry_timeout,
         })
+    }
+
+    /// The same server, whose calls are retried for as long as it is away.
+    pub(super) fn never_giving_up(&self) -> Self {
+        Self { retry_timeout: Duration::MAX, ..self.clone() }
     }
 
     /// Whether this is the cluster that the command connects to.

@@ -15,6 +15,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs, parse_endpoint}
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
+use quorate_cli_common::max_silence::{MaxSilence, MaxSilenceArgs};
 use quorate_cli_common::output::{Output, note, print_line, progress};
 use quorate_cli_common::tls::TlsArgs;
 use quorate_wire::openfga::v1::Store;
@@ -22,6 +23,7 @@ use serde_json::json;
 use store_copy::{StoreCopy, StoreCopyResult};
 pub(super) use to_openfga as run_back;
 
+use super::copy::{CurrentReports, latest_store, limit_to_set};
 use super::restrictions::{RestrictionArgs, tighten_at_stop};
 use super::source::SourceArgs;
 
@@ -62,6 +64,8 @@ pub(super) struct FromOpenfgaArgs {
     moved: CopyArgs,
     #[command(flatten)]
     progress: ProgressArgs,
+    #[command(flatten)]
+    max_silence: MaxSilenceArgs,
 }
 
 /// What is moved, and for how long; the same in both directions.
@@ -81,12 +85,16 @@ pub(super) struct CopyArgs {
     /// Whether the destination is the target of `quorate store move`.
     #[arg(skip)]
     is_move: bool,
+    /// For the read-only stores of a cluster.
+    #[arg(skip)]
+    max_silence: Option<MaxSilence>,
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: FromOpenfgaArgs) -> Result<Exit, Failure> {
     let source = OpenfgaEndpoint::source(&args.source, args.moved.patience)?;
     let destination = OpenfgaEndpoint::cluster(connection, args.moved.patience)?;
-    move_stores(&source, &destination, IdMap::Same, &args.moved, Some(&args.progress), connection.json).await
+    let moved = CopyArgs { max_silence: args.max_silence.chosen(), ..args.moved };
+    move_stores(&source, &destination, IdMap::Same, &moved, Some(&args.progress), connection.json).await
 }
 
 async fn move_stores(
@@ -103,7 +111,7 @@ async fn move_stores(
         let left = "repeat the command to continue: what was copied is found again";
         Failure::with_exit(interrupt.exit(), "stopped before both sides were equal").hint(left)
     };
-    let (mut moving, left_over) = migrated.ok_or_else(stopped)??;
+    let (mut moving, mut reports, left_over) = migrated.ok_or_else(stopped)??;
     for Store { id, name, .. } in &left_over {
         note(format_args!(
             "warning: the target has the store {id} ({name}), and the source has not; if it is the copy of a deleted one, it \
@@ -113,7 +121,7 @@ async fn move_stores(
     report(&moving, &left_over, &ids, as_json)?;
     if args.follow {
         note("both sides are equal; following the changes of the source");
-        match interrupt.unless_interrupted(follow(source, destination, &mut ids, &mut moving)).await {
+        match interrupt.unless_interrupted(follow(source, destination, &mut ids, &mut moving, &reports)).await {
             Some(Err(failure)) => {
                 let deleted = tokio::time::timeout(STORES_INTERVAL, deleted_store(source, &moving)).await;
                 return Err(deleted.ok().flatten().unwrap_or(failure));
@@ -125,18 +133,19 @@ async fn move_stores(
             }
         }
     }
+    futures::future::join_all(reports.drain(..).flatten().map(CurrentReports::finish)).await;
     Ok(Exit::Done)
 }
 
-/// Copies each store, and follows its changes until both sides are equal. Also returns the stores of the destination that may
-/// be copies of deleted ones.
+/// Copies each store, and follows its changes until both sides are equal. Also returns the reports of each copy that is
+/// read-only, and the stores of the destination that may be copies of deleted ones.
 async fn migrate(
     source: &OpenfgaEndpoint,
     destination: &OpenfgaEndpoint,
     ids: &mut IdMap,
     args: &CopyArgs,
     saved: Option<&ProgressArgs>,
-) -> Result<(Vec<StoreCopy>, Vec<Store>), Failure> {
+) -> Result<(Vec<StoreCopy>, Vec<Option<CurrentReports>>, Vec<Store>), Failure> {
     source.probe().await?;
     destination.probe().await?;
     let mut stores = source.stores().await?;
@@ -153,8 +162,16 @@ async fn migrate(
         return Err(if let Some(copy) = copy { failure.hint(copy_hint(&copy.id)) } else { failure });
     }
     stores.retain(|store| args.only.is_empty() || args.only.contains(&store.id));
-    let mut moving = Vec::new();
-    for store in stores {
+    let (mut moving, mut reports) = (Vec::new(), Vec::new());
+    for store in &stores {
+        let copy = destination.in_store(&store.id);
+        let found = if saved.is_some() { latest_store(&copy, args.patience).await? } else { None };
+        let limit =
+            found.filter(|it| it.only_writer.is_some()).map(|it| limit_to_set(&it, args.max_silence, args.follow));
+        reports.push(limit.transpose()?.map(|limit| CurrentReports::start(copy, limit)));
+    }
+    for (store, reports) in stores.into_iter().zip(&reports) {
+        let began = Instant::now();
         let mut one = StoreCopy::begin(source, destination, ids, store, args, saved).await?;
         let wanted = one.restrictions.tighten().await?;
         one.settle(source, destination, ids, args.follow, args.patience).await?;
@@ -163,9 +180,10 @@ async fn migrate(
         }
         crate::store_parts::report_migration(&source.in_store(&one.moved.id), &destination.in_store(&one.copied.id))
             .await;
+        reports.iter().for_each(|reports| reports.note(began));
         moving.push(one);
     }
-    Ok((moving, left_over))
+    Ok((moving, reports, left_over))
 }
 
 fn copy_hint(copy: &str) -> String {
@@ -185,7 +203,12 @@ async fn follow(
     destination: &OpenfgaEndpoint,
     ids: &mut IdMap,
     moving: &mut [StoreCopy],
+    reports: &[Option<CurrentReports>],
 ) -> Result<std::convert::Infallible, Failure> {
+    // A read-only store must not be left without a migration when its source is back.
+    let keeps_trying = reports.iter().any(Option::is_some);
+    let source = &if keeps_trying { source.never_giving_up() } else { source.clone() };
+    moving.iter_mut().filter(|_| keeps_trying).for_each(|one| one.restrictions.never_give_up());
     let bar = progress(None);
     let mut total = 0;
     let mut listed = Instant::now();
@@ -195,9 +218,14 @@ async fn follow(
             listed = Instant::now();
         }
         let mut changes = 0;
-        for one in &mut *moving {
+        for (one, reports) in moving.iter_mut().zip(reports) {
+            let began = Instant::now();
             let wanted = if one.restrictions.is_due() { one.restrictions.tighten().await? } else { None };
-            changes += one.catch_up(source, destination, ids).await?;
+            let count = one.catch_up(source, destination, ids).await?;
+            if let Some(reports) = reports.as_ref().filter(|_| count < store_copy::MAX_CHANGES) {
+                reports.note(began);
+            }
+            changes += count;
             if let Some(wanted) = wanted {
                 one.restrictions.relax(&wanted).await?;
             }

@@ -27,7 +27,7 @@ use super::tuple_writer::TupleWriter;
 use crate::restrictions::RestrictionCopy;
 
 /// The number of changes from which on they are applied before further ones are read.
-const MAX_CHANGES: usize = 1_000_000;
+pub(super) const MAX_CHANGES: usize = 1_000_000;
 /// After this many pages that were not full, the end of the changes counts as reached: a busy source never has an empty one.
 const SHORT_PAGES: usize = 3;
 /// The time between two comparisons of sides that differ.

@@ -17,6 +17,7 @@ pub(crate) async fn copy(
     let args = CopyArgs {
         only: Vec::new(),
         follow: true,
+        max_silence: None,
         patience: PATIENCE,
         restrictions: Default::default(),
         is_move: true,

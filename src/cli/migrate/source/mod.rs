@@ -57,6 +57,11 @@ impl Source {
         Connection::clone(&self.calls)
     }
 
+    /// The same for streams.
+    pub(super) fn streams(&self) -> Connection {
+        Connection::clone(&self.streams)
+    }
+
     /// Reads the newest schema and a token of the newest state; `None` if there is no schema.
     pub(super) async fn head(&self) -> Result<Option<Head>, CallError> {
         let asked = Instant::now();
@@ -159,8 +164,9 @@ impl Source {
 /// The flags of the other side. Those of the cluster that is moved to are the ones of every command.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SourceArgs {
-    /// Server to migrate from: https://HOST:PORT with TLS, http://HOST:PORT for another machine without TLS
-    #[arg(long, env = "QUORATE_FROM", value_name = "HOST:PORT", value_parser = parse_endpoint, help_heading = "Source")]
+    /// Servers to migrate from, separated by commas: https://HOST:PORT with TLS, http://HOST:PORT for another machine
+    /// without TLS
+    #[arg(long, env = "QUORATE_FROM", value_name = "HOST:PORT", value_parser = parse_endpoints, help_heading = "Source")]
     pub(crate) from: String,
     /// Preshared key of the source
     #[arg(long, env = "QUORATE_FROM_KEY", hide_env_values = true, value_name = "KEY", help_heading = "Source")]
@@ -189,6 +195,11 @@ pub(crate) struct SourceArgs {
     from_certificate_key: Option<PathBuf>,
 }
 
+/// Checks each address of a list.
+fn parse_endpoints(text: &str) -> Result<String, String> {
+    Ok(text.split(',').map(parse_endpoint).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
 /// The store of a source that is a Quorate.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SourceStoreArgs {
@@ -210,7 +221,8 @@ impl SourceArgs {
 
     /// Creates a connection to the source, for another protocol.
     pub(crate) fn connect(&self, timeout: Duration) -> Result<Connection, Failure> {
-        Connection::new(std::slice::from_ref(&self.from), &self.trust(), self.from_key.as_deref(), timeout)
+        let endpoints: Vec<String> = self.from.split(',').map(str::to_owned).collect();
+        Connection::new(&endpoints, &self.trust(), self.from_key.as_deref(), timeout)
     }
 
     fn trust(&self) -> TlsArgs {

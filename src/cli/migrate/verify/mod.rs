@@ -142,7 +142,7 @@ async fn read(
     Ok(fingerprint)
 }
 
-/// Whether two stores of Quorate have the same relationships, each at exactly its token.
+/// Whether two stores of Quorate have the same relationships, each at exactly its token, unless a floor demands a later state.
 pub(super) async fn are_equal(
     sides: [(&Source, &str); 2],
     schema: &str,
@@ -153,7 +153,8 @@ pub(super) async fn are_equal(
     let soon = jiff::Timestamp::now().as_second() + 3600;
     let bar = &progress(sides[0].0.size.map(|size| 2 * size)).with_message("comparing");
     let [there, here] = sides.map(|(side, token)| async move {
-        let (mut pages, mut fingerprint) = (prefetch(side.export(token, &[], None), retry_timeout), Fingerprint::new());
+        let (mut pages, mut fingerprint) =
+            (prefetch(side.export(token, &[], None).or_later(), retry_timeout), Fingerprint::new());
         while let Some(page) = pages.recv().await.transpose()? {
             let lasting =
                 page.relationships.iter().filter(|it| it.optional_expires_at.is_none_or(|at| at.seconds > soon));
