@@ -188,6 +188,10 @@ sim-stability: packages-test
 sim-membership: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((2999999999999 + $(FIRST))) cargo test --locked --test sim
 
+## sim-keys: SEEDS simulations in which cluster keys are created and removed under faults
+sim-keys: packages-test
+	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((3999999999999 + $(FIRST))) cargo test --locked --test sim
+
 ## sim-mutants: the same with deliberate bugs, each of which must be caught; ONLY=lease,rows filters them by name
 sim-mutants: packages-test
 	QUORATE_SIM_MUTANTS="$(ONLY)" cargo test --locked --test sim

@@ -41,7 +41,7 @@ jobs:
       - run: make test-seeds TEST_PROFILE=dev
         if: matrix.runner == 'ubuntu-24.04'
       # `make test-seeds` keeps the seeds of these modes fixed.
-      - run: make sim-liveness sim-stability sim-membership SEEDS=40
+      - run: make sim-liveness sim-stability sim-membership sim-keys SEEDS=40
         if: matrix.runner == 'ubuntu-24.04'
 
   advisories:

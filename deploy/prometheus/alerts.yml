@@ -349,6 +349,21 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) is about to expire."
           runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+      - alert: QuorateKeyFilesDiffer
+        expr: max by (cluster, namespace) (quorate_problems{warning="KEYS_DIFFER"}) > 0
+        # A new file may take minutes to reach all nodes.
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: The key files of the nodes differ, so a removed key may still work.
+          runbook_url: docs/runbook.md#the-key-files-differ
+      - alert: QuorateKeyExpires
+        expr: min by (cluster, namespace, kind) (quorate_key_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "An API key ({{ $labels.kind }}) expires within a week."
+          runbook_url: docs/runbook.md#an-api-key-expires
       - alert: QuorateSecretRefused
         expr: >-
           quorate_secret_files_refused > 0 or quorate_edge_secret_files_refused > 0

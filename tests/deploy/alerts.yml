@@ -433,6 +433,27 @@ tests:
             exp_annotations:
               summary: A move has stopped with the writes of a store paused, so revocations in that store fail.
               runbook_url: docs/runbook.md#a-store-is-paused
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_problems{cluster="production",instance="a",code="NODE_WARNS",warning="KEYS_DIFFER"}', values: "1x20" }
+      - { series: 'quorate_key_expiry_timestamp_seconds{cluster="production",instance="a",kind="cluster"}', values: "86400x20" }
+      - { series: 'quorate_key_expiry_timestamp_seconds{cluster="production",instance="a",kind="file"}', values: "864000x20" }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: QuorateKeyFilesDiffer, exp_alerts: [] }
+      - eval_time: 12m
+        alertname: QuorateKeyFilesDiffer
+        exp_alerts:
+          - exp_labels: { severity: ticket, cluster: production }
+            exp_annotations:
+              summary: The key files of the nodes differ, so a removed key may still work.
+              runbook_url: docs/runbook.md#the-key-files-differ
+      - eval_time: 12m
+        alertname: QuorateKeyExpires
+        exp_alerts:
+          - exp_labels: { severity: ticket, cluster: production, kind: cluster }
+            exp_annotations:
+              summary: An API key (cluster) expires within a week.
+              runbook_url: docs/runbook.md#an-api-key-expires
   # New certificates of an hour and of three days; one of a year with 20 days left; one with ten days left on a node of 1.0.
   - interval: 1m
     input_series:
