@@ -91,6 +91,10 @@ class Generator:
             "barred_from": choose([None, None, None, *DOCUMENTS, "no id"]),
         }
 
+    def silence(self, person: str, number: int) -> Step:
+        steps: list[Step] = [["put_row_in_silence", person, self.row()], ["silence_provider"], ["silence_file"]]
+        return steps[number % len(steps)]
+
     def repetition(self) -> list[Step]:
         """A write, a part of it again, which changes nothing, and the undo of the first. The repetition may be an undo."""
         relationships = self.relationships(4)
@@ -194,7 +198,7 @@ class Generator:
             (8, lambda: [["resume", number]]),
             (8, lambda: [["put_row", person, self.row()]]),
             (1, lambda: [["delete_row", person]]),
-            (2, lambda: [[["put_row_in_silence", person, self.row()], ["silence_provider"], ["silence_file"]][number % 3]]),
+            (2, lambda: [self.silence(person, number)]),
             (6, lambda: [["provision", person, choose(PEOPLE), self.random.sample(ROLES, choose([0, 1, 2]))]]),
             (22, lambda: [["change_account", number, choose(list(CHANGES)), self.random.randrange(60)]]),
             (3, lambda: [["write_schema", choose(list(VIEWS))]]),
