@@ -114,6 +114,11 @@ test-model: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/model/run $(PROGRAM) --sequences 1
 
+## test-jobs: random jobs of each kind, whose every state is checked at a node, an edge and an output; ARGS="--rounds 20 --jobs 3" runs more
+test-jobs: packages-test-slow
+	$(BINARIES)
+	$(LIMITED) tests/jobs/run $(PROGRAM) --mutants $(ARGS)
+
 ## test-filters: list filters in PostgreSQL, MariaDB and SQLite, with random column types, through drivers and ORMs
 test-filters: packages-test-slow
 	$(BINARIES)
