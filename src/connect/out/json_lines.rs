@@ -69,7 +69,7 @@ impl JsonLinesFile {
             };
             journal.recover(mark, visit).map_err(unusable(path))?;
             let position = OutputPosition { zookie, history_hash, settings, age: current_at.map(since) };
-            reached = Some(position).filter(|_| !is_void && !is_partial);
+            reached = (!is_void && !is_partial).then_some(position);
         } else {
             // The first snapshot may have ended within a line.
             journal.recover(JournalPosition::default(), |_| {}).map_err(unusable(path))?;

@@ -266,3 +266,51 @@ async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
     assert_eq!(services.schemas.read_schema(call).await.expect("there").text.trim_end(), strict.trim_end());
     assert!(views(Some(latest.id)).await);
 }
+
+#[tokio::test]
+async fn lists_during_a_rollout_have_nothing_that_a_check_denies() {
+    let world = World::new().await;
+    let (services, call) = (&world.services, world.call);
+    let (first, _) = world.write(MODEL, "k").await;
+    let pair =
+        |relation: &str, doc: usize, user: usize| crate::testing::key(&format!("doc:{doc}#{relation}@user:{user}"));
+    let pairs = || (0..10).flat_map(|doc| (0..10).map(move |user| (doc, user)));
+    // Both models allow the pairs with equal ids; only the first allows the others.
+    let writes = pairs().map(|(doc, user)| pair(if doc == user { "viewer" } else { "owner" }, doc, user));
+    let write = Write { writes: writes.map(Tuple::unqualified).collect(), ..Write::default() };
+    world.fga().write(call, write).await.expect("valid");
+    let strict = services.releases.keep_schema(call, MODEL.replace(" or owner", "")).await.expect("valid").version;
+    let listed = async |model: Option<ModelUlid>, id: usize| {
+        let options = || QueryOptions { model, ..QueryOptions::default() };
+        let TupleKey { resource, relation, subject } = pair("viewer", id, id);
+        let (resource_type, subject_type) = (resource.object_type.clone(), subject.object.object_type.clone());
+        let objects = crate::ResourceQuery { resource_type, permission: relation.clone(), subject };
+        let mut objects = world.fga().list_objects(call, options(), objects).await.expect("answers").value;
+        let mut all = Vec::new();
+        while let Some(batch) = objects.recv().await {
+            all.extend(batch.expect("answers").iter().map(|doc| format!("{doc}#viewer@user:{id}")));
+        }
+        let users =
+            quorate_core::engine::SubjectQuery { resource, permission: relation, subject_type, subject_relation: None };
+        let users = world.fga().list_users(call, options(), users).await.expect("answers").value;
+        all.extend(users.iter().map(|user| format!("doc:{id}#viewer@{user}")));
+        all
+    };
+    for by in [RolloutBy::Subject, RolloutBy::Resource] {
+        let share = RolloutShare::new(5_000).expect("a share");
+        services.releases.start_rollout(call, strict, by, share).await.expect("nothing is in its way");
+        let mut count = 0;
+        for id in 0..10 {
+            let found = listed(None, id).await;
+            assert_eq!(found.iter().filter(|it| **it == format!("doc:{id}#viewer@user:{id}")).count(), 2);
+            for text in &found {
+                let checked = world.fga().check(call, QueryOptions::default(), crate::testing::key(text)).await;
+                assert!(checked.expect("answers").value, "by {by:?}: {text}");
+            }
+            count += found.len();
+            assert_eq!(listed(Some(first), id).await.len(), 20, "a named model decides alone");
+        }
+        assert!((21..200).contains(&count), "each model has a share: {count}");
+        services.releases.stop_rollout(call).await.expect("it runs");
+    }
+}

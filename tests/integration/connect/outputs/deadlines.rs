@@ -146,3 +146,56 @@ async fn a_stopped_output_ends_grants_and_keeps_bans() {
     lists(&tables, "pages.doc_view", "eve", "1").await;
     lists(&tables, "pages.doc_read", "eve", "1").await;
 }
+
+const TEAMS: &str = "definition user {}
+definition team { relation member: user | team#member }
+definition doc {
+    relation viewer: team#member
+    relation banned: team#member
+    permission view = viewer - banned
+}";
+
+/// Records what Eve's list is in each state that the output commits.
+const RECORDER: &str = "CREATE TABLE seen (outcome text); GRANT INSERT ON seen TO PUBLIC;
+CREATE FUNCTION record_list() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    INSERT INTO public.seen SELECT 'listed' FROM quorate_pages.doc_view('user:eve'); RETURN NULL;
+EXCEPTION WHEN SQLSTATE '55000' THEN INSERT INTO public.seen VALUES ('refused'); RETURN NULL; END $$;
+CREATE TRIGGER record_list AFTER UPDATE ON quorate_pages.position FOR EACH ROW EXECUTE FUNCTION record_list()";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_functions_fail_in_each_state_of_a_job_that_has_no_safe_order() {
+    const SMALL_ENTRIES: &str = "QUORATE_JOB_ENTRY_CHANGES";
+    let mut cluster =
+        Cluster::form_each(1, Settings::default(), |_, node| node.variables.push((SMALL_ENTRIES, "3".into()))).await;
+    let Some(postgres) = Postgres::start(cluster.spare_addresses().0).await else { return };
+    cluster.client(0).write_schema(TEAMS).await.expect("a valid schema");
+    let tables = Tables { bench: Bench { cluster, home: TempDir::new().expect("there is room") }, postgres };
+    tables.bench.write("pages", "name = \"pages\"\npermissions = [\"doc#view\"]");
+    let _output = tables.bench.spawn(tables.command("run", "pages", &[]));
+    lists(&tables, "pages.doc_view", "eve", "").await;
+    tables.postgres.sql(RECORDER);
+
+    // A slow output may skip all states of one job.
+    for job in 0..10 {
+        let (viewers, banned) = (format!("team:a{job}#member"), format!("team:z{job}#member"));
+        let before = [format!("doc:1#viewer@{viewers}"), format!("doc:1#banned@{banned}")];
+        must(&tables, &["relationship", "touch", &before[0], &before[1], &format!("team:e{job}#member@user:eve")])
+            .await;
+        // Eve's team gets the document long before its ban. Tom's list shows the end of the job.
+        let between = (0..300).map(|team| format!("team:m{job}-{team}#member@team:e{job}#member"));
+        let ends = [viewers, banned].map(|team| format!("{team}@team:e{job}#member"));
+        let last = [format!("doc:2#viewer@team:t{job}#member"), format!("team:t{job}#member@user:tom{job}")];
+        tables.bench.write("job.txt", &between.chain(ends).chain(last).collect::<Vec<_>>().join("\n"));
+        let mut import = binary();
+        import.args(["relationship", "import"]).arg(tables.bench.path("job.txt")).env(SMALL_ENTRIES, "3");
+        import.args(["--endpoint", &tables.bench.cluster.nodes[0].client_address, "--key", KEY]);
+        let ran = run_command(import, 2 * SETTLE_LIMIT).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        lists(&tables, "pages.doc_view", &format!("tom{job}"), "2").await;
+        match tables.postgres.sql("SELECT DISTINCT outcome FROM seen").as_str() {
+            "" => {}
+            outcomes => return assert_eq!(outcomes, "refused"),
+        }
+    }
+    panic!("the output has committed no state within a job");
+}
