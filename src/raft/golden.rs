@@ -286,6 +286,19 @@ fn sourced() -> [(&'static str, CommandBody); 3] {
     ]
 }
 
+fn jobs(golden: &mut Golden) {
+    use quorate_state_machine::{ChangeJob, EarlyRevocations, JobChange, JobPart, JobStage, PublishStep, StageUpdates};
+    let early = EarlyRevocations { schema_revision: None, grants: [].into(), bans: [].into(), is_beside: true };
+    let (schema_revision, times) = (Some(Revision::new(5)), vec![Some(TimestampMs(77))]);
+    let part = JobPart { continues: true, early: Some(early) };
+    let stage = StageUpdates { job: 9, sequence: 2, schema_revision, updates: Vec::new(), times, part };
+    let next = Some(JobStage::GatedRestrictions.into());
+    let step = PublishStep { job: 9, source: None, version: 3, keys: Vec::new(), next, gated: Vec::new() };
+    for (name, change) in [("stage_job", JobChange::Stage(stage)), ("publish_job", JobChange::Publish(step))] {
+        golden.record(name, &CommandBody::from(ChangeJob { store: StoreId::new(7), change }));
+    }
+}
+
 fn suspended(golden: &mut Golden) {
     let subject = ObjectRef::new("user", "tom").unwrap();
     let scope = SuspensionScope::Store(StoreId::DEFAULT);
@@ -569,6 +582,7 @@ fn records_and_messages_keep_their_bytes() {
     history(&mut golden);
     trail(&mut golden);
     suspended(&mut golden);
+    jobs(&mut golden);
     clocks_and_votes(&mut golden);
     read_leases(&mut golden);
     backups_and_sizes(&mut golden);

@@ -71,7 +71,7 @@ pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, Loss, ReadLog, TrailPage, TupleLog, Undo,
     UndoAnswer, UndoResult, Undone,
 };
-pub use jobs::{JobPhase, JobService, JobStatus, StageChanges};
+pub use jobs::{JobList, JobPhase, JobService, JobStatus, StageChanges};
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,

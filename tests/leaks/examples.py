@@ -47,6 +47,7 @@ FIELDS_BY_METHOD: dict[str, dict[str, object]] = {
     "DeleteObject": {"object": NOBODY},
     "SetRelation": {"resource": NOBODY, "clear": True},
     "MoveRelation": {"dry_run": True},
+    "BeginJob": {"metadata_json": "!"},
     "DeleteStore": {"store_id": ABSENT_STORE_ID},
     "CreateStore": {"name": "!"},
     "UpdateStore": {"name": "fga"},

@@ -3,7 +3,7 @@
 use quorate_convert::from_timestamp;
 use quorate_core::model::{JobGate, Revision, TimestampMs};
 use quorate_runtime::request_attributes::note_request;
-use quorate_service::{JobPhase, JobStatus, StageChanges, WriteTuples};
+use quorate_service::{JobList, JobPhase, JobStatus, StageChanges, WriteTuples};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::job_service_server::JobService;
 use tonic::{Request, Response, Status};
@@ -100,8 +100,8 @@ impl JobService for Handlers {
         request: Request<wire::ListJobsRequest>,
     ) -> Result<Response<wire::ListJobsResponse>, Status> {
         let call = call(&self.services, &request).await?;
-        let (jobs, gates) = self.services.jobs.list(call).await.map_err(to_status)?;
-        let (jobs, gates) = (jobs.into_iter().map(from_job).collect(), gates.into_iter().map(from_gate).collect());
+        let JobList { open, gates } = self.services.jobs.list(call).await.map_err(to_status)?;
+        let (jobs, gates) = (open.into_iter().map(from_job).collect(), gates.into_iter().map(from_gate).collect());
         Ok(Response::new(wire::ListJobsResponse { jobs, gates }))
     }
 }

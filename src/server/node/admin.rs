@@ -412,7 +412,9 @@ pub(super) fn own_status(node: &Node, keyring: &Keyring) -> wire::StatusResponse
             let mut replica = member.replica.status();
             replica.warnings.extend(observe_point_slots(&member.replica, keyring));
             let incoming_snapshot = member.replica.snapshots().arrival().map(from_arrival);
-            let status = wire::StatusResponse { incoming_snapshot, ..member_status(&replica, member.state_age()) };
+            let jobs = open_jobs(&member.replica);
+            let status =
+                wire::StatusResponse { incoming_snapshot, jobs, ..member_status(&replica, member.state_age()) };
             (status, replica.warnings, continuous_backups(&member.replica))
         }
         MembershipState::Waiting => (waiting_status(), Vec::new(), Vec::new()),
@@ -454,6 +456,22 @@ pub(super) fn own_status(node: &Node, keyring: &Keyring) -> wire::StatusResponse
 fn from_client_use((client, ClientUse { cpu, refusals }): (Client, ClientUse)) -> wire::ClientLoad {
     let cpu_us = u64::try_from(cpu.as_micros()).unwrap_or(u64::MAX);
     wire::ClientLoad { store: client.store.to_string(), key: client.key.to_string(), cpu_us, refusals }
+}
+
+fn open_jobs(replica: &Replica) -> Vec<wire::OpenJob> {
+    const MAX_LISTED: usize = 100;
+    let table = Arc::clone(&replica.tables().jobs.borrow());
+    let open = table.iter().flat_map(|(store, jobs)| jobs.open().map(move |job| (*store, jobs, job)));
+    let listed = open.take(MAX_LISTED).map(|(store, jobs, job)| wire::OpenJob {
+        store: replica.store().store(store).ok().flatten().unwrap_or_else(StoreRecord::of_default).name.to_string(),
+        id: job.id,
+        source: job.source.as_ref().map(ToString::to_string).unwrap_or_default(),
+        publishing: job.is_publishing(),
+        staged_changes: job.changes,
+        published_changes: job.published,
+        fails_queries: jobs.is_gated(job.id),
+    });
+    listed.collect()
 }
 
 fn continuous_backups(replica: &Replica) -> Vec<ContinuousBackup> {

@@ -64,6 +64,13 @@ pub struct JobStatus {
     pub began_at: TimestampMs,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobList {
+    pub open: Vec<JobStatus>,
+    /// The gates that history still has.
+    pub gates: Vec<JobGate>,
+}
+
 /// One call of a client's job.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StageChanges {
@@ -158,12 +165,12 @@ impl JobService {
     }
 
     /// The open jobs of the store, and the gates in its history.
-    pub fn list(&self, call: Call) -> BoxFuture<'_, Result<(Vec<JobStatus>, Vec<JobGate>), Error>> {
+    pub fn list(&self, call: Call) -> BoxFuture<'_, Result<JobList, Error>> {
         Box::pin(async move {
             self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let jobs = self.jobs(call.store)?;
             let open = jobs.open().map(|job| self.status_of(call.store, &jobs, job)).collect::<Result<_, Error>>()?;
-            Ok((open, jobs.gates.clone()))
+            Ok(JobList { open, gates: jobs.gates.clone() })
         })
     }
 

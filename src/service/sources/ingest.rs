@@ -155,6 +155,7 @@ impl SourceService {
             let validated = Ingest { changes, schema_revision, ..ingest.clone() };
             let part = self.part_of_job(call, &ingest.source, mark).await?;
             let applied = self.backend.propose(call, rows_command(validated, part)).await?;
+            EntryRows::note_outcome(&mut rows, &applied.outcome);
             let has_job = matches!(applied.outcome, Outcome::SourceStaged(_));
             let done = proposal_result::<Ingest>(applied)?;
             match &done.outcome {

@@ -143,8 +143,9 @@ impl SourceService {
         let mut rows = EntryRows::from_change(&change);
         self.read_rows_before(call, source, rows.as_mut()).await;
         let change = ChangeSource { store: call.store, source: source.clone(), change };
-        let done =
-            proposal_result::<ChangeSource>(self.backend.propose(call, jobs::source_command(change, part)).await?)?;
+        let applied = self.backend.propose(call, jobs::source_command(change, part)).await?;
+        EntryRows::note_outcome(&mut rows, &applied.outcome);
+        let done = proposal_result::<ChangeSource>(applied)?;
         self.note_rows(call, source, rows.filter(|_| done.outcome.is_ok()), done.revision).await;
         let outcome = match done.outcome.clone() {
             Ok(report) => Ok(report),

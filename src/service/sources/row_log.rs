@@ -2,20 +2,23 @@
 //! relationships.
 //!
 //! The changelog has the relationships that a log entry changed. Each is attributed to a row by the relationships that
-//! the rows give now, and those that they gave before, which are read before the entry is proposed. Nothing here fails
-//! a call.
+//! the rows give now, and those that they gave before, which are read before the entry is proposed. What the entry has staged
+//! for a job counts as changed. Nothing here fails a call.
 
 use std::sync::Arc;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use quorate_audit::{ChangedRow, ChangedRows, LIST_BYTES, LIST_ITEMS, NameSet, RequestSummary, relationship_text};
-use quorate_consistency::Requirement;
-use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleUpdate, UpdateKind};
+use quorate_consistency::{ChangeSource, Requirement, ViewSource};
+use quorate_core::model::{Error, Revision, RowName, SourceName, StoreId, TupleKey, TupleUpdate, UpdateKind};
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
-use quorate_state_machine::SourceChange;
+use quorate_state_machine::{JobRecords, Outcome, SourceChange};
 
 use super::{Ingest, RowChange, RowRemainder, RowRemainders, RowState, SourceService};
 use crate::Call;
+
+/// More entries than a publication gets in the moment after its end.
+const RECORDS_OF_PUBLICATION: usize = 1_024;
 
 /// The rows of an entry, and the relationships that each may change.
 #[derive(Debug, Default)]
@@ -25,6 +28,10 @@ pub(super) struct EntryRows {
     gives: HashMap<TupleKey, usize>,
     /// The place of a row that gave it, or waited to give it, before.
     gave: HashMap<TupleKey, usize>,
+    /// The relationships that no row gives, and that a sweep removes.
+    strays: Vec<TupleKey>,
+    /// Whether a job is open after the entry.
+    is_staged: bool,
 }
 
 impl EntryRows {
@@ -67,7 +74,41 @@ impl EntryRows {
             | SourceChange::CurrentInReconcile { .. }
             | SourceChange::Remove { .. } => return None,
         };
-        Some(Self { names: names.clone(), ..Self::default() })
+        let strays = if let SourceChange::Sweep(step) = change { step.strays.clone() } else { Vec::new() };
+        Some(Self { names: names.clone(), strays, ..Self::default() })
+    }
+
+    /// Notes whether the entry has left its changes to a job.
+    pub(super) fn note_outcome(rows: &mut Option<Self>, outcome: &Outcome) {
+        if let Some(rows) = rows {
+            rows.is_staged = matches!(outcome, Outcome::SourceStaged(_));
+        }
+    }
+
+    /// The changes that the entry at `revision` has staged for a job, which may be published meanwhile. Reads a disk.
+    fn staged(
+        &self,
+        (views, changes): (&dyn ViewSource, &dyn ChangeSource),
+        (store, source): (StoreId, &SourceName),
+        revision: Revision,
+    ) -> Result<Vec<TupleUpdate>, Error> {
+        let mut keys: HashSet<&TupleKey> = self.gives.keys().chain(self.gave.keys()).chain(&self.strays).collect();
+        let mut updates = Vec::new();
+        if let Some(job) = views.jobs(store)?.unwrap_or_default().of_source(source) {
+            let records = JobRecords { key_values: views.key_values(), store, job: job.id };
+            for key in keys.clone() {
+                let Some(change) = records.change(key)? else { continue };
+                keys.remove(key);
+                let kind = if change.is_deletion { UpdateKind::Delete } else { UpdateKind::Touch };
+                updates.extend((change.staged_at == revision).then_some(TupleUpdate { kind, tuple: change.tuple }));
+            }
+        }
+        // Only the source changes its relationships, and its next call comes after this one.
+        for (_, record) in &changes.changes(store, revision, RECORDS_OF_PUBLICATION)?.records {
+            updates.extend(record.updates.iter().filter(|update| keys.contains(&update.tuple.key)).cloned());
+        }
+        updates.sort_unstable_by(|a, b| a.tuple.key.cmp(&b.tuple.key));
+        Ok(updates)
     }
 
     /// The row that caused an update; `None` for a relationship that no row gave.
@@ -143,11 +184,15 @@ impl SourceService {
         let parts = async {
             // The answer of the leader may come before this node has applied the entry.
             self.backend.views()?.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline).await?;
-            let changes = self.backend.changes()?;
+            let (views, changes, source) = (Arc::clone(self.backend.views()?), self.backend.changes()?, source.clone());
             let read = move || {
                 let found = changes.changes(call.store, Revision::new(revision.index().saturating_sub(1)), 1)?;
                 let record = found.records.iter().find(|(at, _)| *at == revision);
-                Ok(record.map(|(_, record)| rows.parts(&record.updates, &policy.caveat_values)).unwrap_or_default())
+                let mut updates = record.map(|(_, record)| record.updates.clone()).unwrap_or_default();
+                if rows.is_staged {
+                    updates.extend(rows.staged((&*views, &*changes), (call.store, &source), revision)?);
+                }
+                Ok(rows.parts(&updates, &policy.caveat_values))
             };
             self.backend.pool.run(call.deadline, read).await
         };
@@ -179,6 +224,7 @@ mod tests {
             names: ["1", "2"].map(|key| RowName::new("shares", key).expect("valid")).to_vec(),
             gives: updates[..150].iter().map(|update| (update.tuple.key.clone(), 1)).collect(),
             gave: [(updates[150].tuple.key.clone(), 0)].into_iter().collect(),
+            ..EntryRows::default()
         };
         let parts = rows.parts(&updates, &NameSet::default());
         let shape = |row: &ChangedRow| json!([row.key, row.relationships.len()]);

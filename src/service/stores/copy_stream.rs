@@ -170,7 +170,7 @@ impl CopyFeed {
     /// Whether this store has itself exceeded a maximum silence, so that a copy of it is not current either.
     fn is_silent(&self) -> bool {
         let (limits, now) = (self.views.silence_limits(self.call.store), self.views.time_bounds().latest);
-        limits.is_some_and(|limits| limits.iter().any(|limit| !limit.is_gate() && limit.is_exceeded(now)))
+        limits.is_some_and(|limits| limits.iter().any(|limit| limit.is_exceeded(now)))
     }
 
     async fn read(&self, events: &Events) -> Result<Changes, StreamError> {
@@ -319,16 +319,16 @@ impl CopyFeed {
         let history_hash =
             history_hashes::get(self.views.key_values(), at).map_err(|error| Some(Error::from(error)))?;
         let position = Some(wire::CopyPosition { zookie, history_hash });
-        let gate = self.gate(at);
+        let gate = self.gate(at).map_err(Some)?;
         events.reserve().await?.send(wire::WatchStoreResponse { position, has_more, gate, change: Some(change) });
         Ok(())
     }
 
     /// The relations on which no answer from the state `at` may depend.
-    fn gate(&self, at: Revision) -> Vec<String> {
-        let limits = self.views.silence_limits(self.call.store).unwrap_or_default();
-        let lasts = limits.iter().filter(|it| it.is_gate() && (it.max_silence_ms == 0 || at < it.resumed_at));
-        lasts.flat_map(|limit| &limit.relations).map(ToString::to_string).collect()
+    fn gate(&self, at: Revision) -> Result<Vec<String>, Error> {
+        let jobs = self.views.jobs(self.call.store)?.unwrap_or_default();
+        let gates = jobs.gates_since(at).iter().filter(|gate| gate.covers(at));
+        Ok(gates.flat_map(|gate| &gate.relations).map(ToString::to_string).collect())
     }
 }
 

@@ -192,6 +192,9 @@ pub struct StatusResponse {
     /// The few clients that used the most CPU time on this node in the last minute, heaviest first, and those refused most often.
     #[prost(message, repeated, tag = "70")]
     pub heaviest_clients: ::prost::alloc::vec::Vec<ClientLoad>,
+    /// The jobs of all stores that are being staged or published; at most 100.
+    #[prost(message, repeated, tag = "80")]
+    pub jobs: ::prost::alloc::vec::Vec<OpenJob>,
 }
 /// Nested message and enum types in `StatusResponse`.
 pub mod status_response {
@@ -257,6 +260,26 @@ pub mod status_response {
             }
         }
     }
+}
+/// A job that is not finished: see `Job`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenJob {
+    #[prost(string, tag = "1")]
+    pub store: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// The source whose rows the job changes; empty for the job of a client.
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+    /// Whether the job has ended, and is being published.
+    #[prost(bool, tag = "4")]
+    pub publishing: bool,
+    #[prost(uint64, tag = "5")]
+    pub staged_changes: u64,
+    #[prost(uint64, tag = "6")]
+    pub published_changes: u64,
+    #[prost(bool, tag = "7")]
+    pub fails_queries: bool,
 }
 /// The progress of a snapshot transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,6 +1,6 @@
 //! Formats the status of the cluster and its problems as JSON, for `quorate cluster status` and `report`.
 
-use quorate_wire::quorate::v1::{LeaderHandover, LocalReads, Problem, StatusResponse};
+use quorate_wire::quorate::v1::{LeaderHandover, LocalReads, OpenJob, Problem, StatusResponse};
 use serde_json::{Value, json};
 
 use super::overview::{ClusterOverview, state_name};
@@ -64,6 +64,7 @@ fn status_json(status: &StatusResponse) -> Value {
         "backups": Vec::from_iter(status.backups.iter().map(|backup| {
             json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped, "full_backup_age_ms": backup.full_backup_age_ms })
         })),
+        "jobs": Vec::from_iter(status.jobs.iter().map(job_json)),
         "incoming_snapshot": status.incoming_snapshot.map(|snapshot| {
             json!({ "from_node_id": snapshot.from_node_id, "bytes": snapshot.bytes, "total_bytes": snapshot.total_bytes })
         }),
@@ -105,5 +106,17 @@ fn problem_json(problem: &Problem) -> Value {
         "warning": Some(&problem.warning).filter(|warning| !warning.is_empty()),
         "critical": problem.critical,
         "runbook": problem.runbook,
+    })
+}
+
+fn job_json(job: &OpenJob) -> Value {
+    json!({
+        "store": job.store,
+        "id": job.id,
+        "source": Some(&job.source).filter(|source| !source.is_empty()),
+        "phase": if job.publishing { "publishing" } else { "staging" },
+        "staged_changes": job.staged_changes,
+        "published_changes": job.published_changes,
+        "fails_queries": job.fails_queries,
     })
 }

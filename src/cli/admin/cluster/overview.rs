@@ -250,6 +250,15 @@ impl ClusterOverview {
                 }
             }
         }
+        for job in &asked.jobs {
+            let of = if job.source.is_empty() { String::new() } else { format!(" of source {}", job.source) };
+            let phase = if job.publishing { "publishing" } else { "staging" };
+            let failing = if job.fails_queries { "; queries that depend on it fail" } else { "" };
+            output.line(format_args!(
+                "job {}{of} in store {}: {phase}, {} changes staged, {} written{failing}",
+                job.id, job.store, job.staged_changes, job.published_changes
+            ))?;
+        }
         for (kind, name, version) in self.older_processes() {
             let version = if version.is_empty() { "1.1.0 or earlier" } else { version };
             output.line(format_args!("older than the cluster: {kind} {name}, version {version}"))?;

@@ -19,7 +19,7 @@ pub use record::{CopyPhase, CopyRecord, Following, FrozenPosition};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
-use super::{StoreState, StoreStatus, read_only_stores, store_states, stores};
+use super::{StoreState, StoreStatus, jobs, read_only_stores, store_states, stores};
 use crate::{
     AlterStore, ChangeCopy, CopyChange, CopyContent, CopyRefusal, CopyStep, FeatureLevel, Outcome, Refusal,
     StoreAlteration,
@@ -189,7 +189,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
         gate.sort();
         gate.dedup();
         if gate != following.gate {
-            bounds::set_gate(self.batch, &mut self.cached.sources, self.context.at, self.store, &gate)?;
+            jobs::mirror_gate(self.batch, &mut self.cached.jobs, self.context, self.store, &gate)?;
         }
         if let Some(time) = step.current_at.filter(|_| !following.is_being_filled()) {
             self.record_current(time)?;
@@ -260,7 +260,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
 
     fn drop_position(&mut self) -> Result<(), StoreError> {
         if self.record.following.take().is_some_and(|following| !following.gate.is_empty()) {
-            bounds::set_gate(self.batch, &mut self.cached.sources, self.context.at, self.store, &[])?;
+            jobs::mirror_gate(self.batch, &mut self.cached.jobs, self.context, self.store, &[])?;
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ pub(super) use publication::{author_of, clear, publish};
 pub use records::{JobRecords, StagedChange};
 pub(super) use stager::Stager;
 pub use table::{Job, JobState, JobTable, StoreJobs};
-pub(super) use table::{forget, read, save};
+pub(super) use table::{forget, mirror_gate, read, save};
 
 use crate::{JobRefusal, Outcome, Refusal};
 

@@ -22,6 +22,9 @@ const GATES: usize = 256;
 /// Beyond so many finished jobs of a store, the oldest are forgotten early.
 const OUTCOMES: usize = 256;
 
+/// Stands for the jobs of a copy's primary: no job begins with the first entry.
+const MIRRORED: u64 = 0;
+
 /// Has only the stores with a job or a gate.
 pub type JobTable = BTreeMap<StoreId, Arc<StoreJobs>>;
 
@@ -279,6 +282,28 @@ pub(in crate::apply) fn save<B: StateBatch>(
     })
 }
 
+/// Gives a copy of another store the gate that its primary has after this entry; without `relations`, none.
+pub(in crate::apply) fn mirror_gate<B: StateBatch>(
+    batch: &mut B,
+    table: &mut Arc<JobTable>,
+    context: CommandContext<'_>,
+    store: StoreId,
+    relations: &[TypeRelation],
+) -> Result<(), StoreError> {
+    let lasting =
+        table.get(&store).and_then(|jobs| jobs.gates.iter().find(|it| it.job == MIRRORED && it.until.is_none()));
+    if lasting.map_or(&[][..], |gate| &gate.relations) == relations {
+        return Ok(());
+    }
+    update(batch, table, context, store, |_, jobs| {
+        jobs.end_gate(MIRRORED, context.at);
+        if !relations.is_empty() {
+            jobs.gates.push(JobGate { job: MIRRORED, relations: relations.to_vec(), from: context.at, until: None });
+        }
+        Ok(())
+    })
+}
+
 /// Removes the jobs of a store that is being deleted. Its gates stay with its history, from which it can be restored.
 pub(in crate::apply) fn forget<B: StateBatch>(
     batch: &mut B,
@@ -290,6 +315,7 @@ pub(in crate::apply) fn forget<B: StateBatch>(
         for job in std::mem::take(&mut jobs.jobs) {
             jobs.end_gate(job.id, context.at);
         }
+        jobs.end_gate(MIRRORED, context.at);
         Ok(())
     })
 }
