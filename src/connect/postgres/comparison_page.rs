@@ -172,8 +172,9 @@ impl<'t> PageReader<'t> {
 
     async fn read(&self, connection: &mut Connection, sql: &str) -> Result<Page, PostgresError> {
         // Each statement has a snapshot of its own. The third statement sees all that the second statement sees.
+        // With the usual cost of the index, the planner scans up to millions of rows for the keys of each page.
         let sql = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL row_security = off; \
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SET LOCAL row_security = off; SET LOCAL random_page_cost = 0; \
              SELECT {} FROM {} LIMIT 0; SELECT pg_current_snapshot(); {sql}; {LOG_END}; COMMIT",
             identifier(&self.key[0].name),
             self.from

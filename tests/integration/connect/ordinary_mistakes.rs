@@ -51,7 +51,10 @@ impl Site {
         let keys = home.path().join("keys.toml").display().to_string();
         let created = run(&["key", "create", "hr", "--scope", "connect", "--append-to", &keys], SETTLE_LIMIT).await;
         assert_eq!(created.code, Some(0), "{created:?}");
-        let settings = Settings { flags: vec!["--key-file".to_owned(), keys], ..Settings::default() };
+        let settings = Settings {
+            flags: vec!["--key-file".to_owned(), keys, "--metrics-listen=127.0.0.1:0".to_owned()],
+            ..Settings::default()
+        };
         let site =
             Self { cluster: Cluster::form_with(1, settings).await, home, narrow_key: created.out.trim().to_owned() };
         site.cluster.client(0).write_schema(SCHEMA).await.expect("valid");

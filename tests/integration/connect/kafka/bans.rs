@@ -164,7 +164,7 @@ async fn quiet_topics_and_missing_bans_are_current_and_missing_grants_are_silenc
     bench.bans_at(&["1 rows that were not seen"]).await;
     is_current_again("only a ban is missing").await;
 
-    assert!(bench.broker.delete_topic("grants"));
+    assert!(bench.broker.delete_topic("grants") && bench.broker.create_topic("grants", 1));
     assert_eq!(bench.bans_at(&["A revocation is pending", "exceeded its maximum silence"]).await, ["bob"]);
     let refused = bench.cluster.client(0).check("doc:plan#view@user:u1", fully()).await.unwrap_err();
     assert!(refused.message().contains("the source crm"), "{refused}");
