@@ -118,6 +118,7 @@ test-model: packages-test-slow
 test-jobs: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/jobs/run $(PROGRAM) --mutants $(ARGS)
+	$(LIMITED) tests/jobs/run-transfers $(PROGRAM)
 
 ## test-filters: list filters in PostgreSQL, MariaDB and SQLite, with random column types, through drivers and ORMs
 test-filters: packages-test-slow

@@ -45,6 +45,11 @@ test-seeds: packages-test-slow
 	$(BINARIES)
 	$(LIMITED) tests/model/run $(PROGRAM) --seed $(FIRST)
 
+## test-transfers: many random imports, migrations and copies in OpenFGA's protocol, with deliberate bugs. Not in CI
+test-transfers: packages-test-slow
+	$(BINARIES)
+	$(LIMITED) tests/jobs/run-transfers $(PROGRAM) --jobs 25 --slow --mutants
+
 ## test-move-all: `make test-move`, and stores that PostgreSQL and SCIM feed, and a pause of a minute. Not in CI
 test-move-all: packages-test-slow
 	$(BINARIES)
