@@ -11,8 +11,6 @@ mod move_relation;
 mod pages;
 pub(super) mod prescan;
 mod read;
-#[cfg(test)]
-mod relation_tests;
 mod set_relation;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! Tests writes, deletions, reads, imports and exports of tuples, on an in-memory node.
 
+mod relations;
+
 use std::sync::Arc;
 
 use quorate_consistency::Zookie;
