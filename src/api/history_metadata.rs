@@ -15,6 +15,7 @@ use tonic::body::Body;
 use crate::auth::RequireKey;
 use crate::call_info::{CallInfo, not_admitted};
 use crate::headers::{author, past, with_past};
+use crate::methods::Property;
 use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::to_status;
 
@@ -36,7 +37,9 @@ impl HistoryMetadata<'_> {
         for scope in method.further_scopes() {
             self.0.require(headers, called, *scope)?;
         }
-        let author = method.changes().then(|| author(headers, called.key.as_deref()));
+        // The report of a copy is no change for auditors, but only the store's migration may send it.
+        let has_author = method.changes() || method.has(Property::AlsoWrites);
+        let author = has_author.then(|| author(headers, called.key.as_deref()));
         let author = author.transpose().map_err(to_status)?;
         Ok((past, author.map(|author| Author { cluster_key: called.cluster_key, ..author })))
     }

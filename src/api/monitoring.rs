@@ -12,7 +12,7 @@ use http::{HeaderValue, Response, StatusCode};
 use quorate_io::gauge_value;
 use quorate_runtime::clock::wall_clock;
 use quorate_runtime::telemetry::{
-    METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, WarningKind, seconds,
+    CopyLabels, METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, WarningKind, seconds,
 };
 use quorate_service::{ClusterAdmin, NodeGauges, SourceHealth, SourceSummary};
 use quorate_wire::quorate::v1::{OverviewResponse, Problem, StatusResponse};
@@ -159,6 +159,18 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     let compared = Some(findings.compared_at).filter(|at| *at > 0);
     let age = compared.map(|at| Duration::from_millis(wall_clock().0.saturating_sub(at)));
     METRICS.sources.comparison_age.set(age.map_or(f64::NAN, seconds));
+    METRICS.copy_position.clear();
+    METRICS.copy_age.clear();
+    for copy in node.copies() {
+        // This port needs no key, so it shows no tenant's name.
+        let labels = CopyLabels { store: copy.store.ulid.to_string() };
+        if let Some(position) = copy.position {
+            METRICS.copy_position.get_or_create(&labels).set(gauge_value(position.index()));
+        }
+        if let Some(age_ms) = copy.age_ms {
+            METRICS.copy_age.get_or_create(&labels).set(gauge_value(age_ms / 1000));
+        }
+    }
 }
 
 async fn observe_problems(node: Arc<dyn ClusterAdmin>, _turn: OwnedSemaphorePermit) {

@@ -70,6 +70,8 @@ pub enum ProblemKind {
     ClusterClosed,
     /// A move has paused the writes of a store for longer than a move takes.
     StorePaused,
+    /// A read-only store does not get the changes of its source.
+    CopyStalled,
     /// The cluster or an API key has as many enforcement points as it may, so new edges are refused.
     PointSlotsUsedUp,
     /// The connector of a source has ended in order. This and the following are only notices.
@@ -78,6 +80,8 @@ pub enum ProblemKind {
     RowsFailed,
     /// No process writes to a backup location, or it has no full backup.
     BackupIdle,
+    /// A read-only store gets the changes of its source.
+    CopyFollows,
 }
 
 impl ProblemKind {
@@ -111,6 +115,8 @@ impl ProblemKind {
             Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
             Self::ClusterClosed => ("CLUSTER_CLOSED", "the-cluster-is-closed", true),
             Self::StorePaused => ("STORE_PAUSED", "a-store-is-paused", true),
+            Self::CopyStalled => ("COPY_STALLED", "a-copy-has-stalled", true),
+            Self::CopyFollows => ("COPY_FOLLOWS", "a-copy-has-stalled", false),
             Self::PointSlotsUsedUp => {
                 (WarningKind::PointSlotsUsedUp.code(), WarningKind::PointSlotsUsedUp.runbook(), false)
             }
@@ -622,7 +628,9 @@ mod tests {
             SourceIncomplete => SourceUnavailable,
             SourceUnavailable => ClusterClosed,
             ClusterClosed => StorePaused,
-            StorePaused => PointSlotsUsedUp,
+            StorePaused => CopyStalled,
+            CopyStalled => CopyFollows,
+            CopyFollows => PointSlotsUsedUp,
             PointSlotsUsedUp => SourceStopped,
             SourceStopped => RowsFailed,
             RowsFailed => BackupIdle,

@@ -14,7 +14,7 @@ use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_state_machine::apply::ClusterSettings;
-use quorate_state_machine::{FeatureLevel, NodeAddress, SourceSummary, long_paused_stores};
+use quorate_state_machine::{CopyRecord, CopySummary, FeatureLevel, NodeAddress, SourceSummary, long_paused_stores};
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{
@@ -505,6 +505,12 @@ impl Replica {
     pub fn long_paused_stores(&self) -> Vec<StoreName> {
         let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
         long_paused_stores(&*self.store, now).unwrap_or_default()
+    }
+
+    /// The read-only stores, as far as this node has applied.
+    pub fn copies(&self) -> Vec<CopySummary> {
+        let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
+        CopyRecord::list(&*self.store, now).unwrap_or_default()
     }
 
     /// Waits until the replica fails, and returns the reason. A replica that was shut down has not failed.

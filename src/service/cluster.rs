@@ -76,6 +76,11 @@ pub trait ClusterAdmin: Send + Sync {
         Vec::new()
     }
 
+    /// The read-only stores, as far as this node knows.
+    fn copies(&self) -> Vec<quorate_state_machine::CopySummary> {
+        Vec::new()
+    }
+
     /// This node's settings in TOML, without secrets.
     fn settings(&self) -> String {
         String::new()

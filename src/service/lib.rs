@@ -90,8 +90,8 @@ pub use quorate_raft::{
     LogRead, MemberChange, MemberChangeResult, MemberReport, TimeRepairPlan,
 };
 pub use quorate_state_machine::{
-    BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize, StoreState,
-    StoreStatus,
+    BackupProgress, BackupRecord, BackupTable, ChangeBackups, CopySummary, FeatureLevel, FullBackup, StoreSize,
+    StoreState, StoreStatus,
 };
 pub use quorate_storage::store::Footprint;
 pub use schema::{ComputableQuery, ReflectionAnswer, SchemaAnswer, SchemaService, WriteSchema};

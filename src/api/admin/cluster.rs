@@ -274,7 +274,9 @@ pub(crate) async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewR
         let message = format!("a move has paused the writes of the store {name}: finish or abandon the move");
         ProblemKind::StorePaused.about_cluster(message)
     }));
-    let notices = notices(&asked, &sources);
+    let (stalled, following) = super::copies::findings(&admin.copies());
+    problems.extend(stalled);
+    let notices = [notices(&asked, &sources), following].concat();
     Ok(wire::OverviewResponse { asked: Some(asked), members, problems, notices })
 }
 

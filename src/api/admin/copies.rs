@@ -7,7 +7,7 @@ use quorate_convert::to_stored_tuple;
 use quorate_core::model::{Error, ErrorCode, TupleUpdate, UpdateKind};
 use quorate_io::detach_stream;
 use quorate_runtime::request_attributes::note_request;
-use quorate_service::{Services, Watch, WatchKinds, WatchStart, WriteTuples};
+use quorate_service::{CopySummary, Services, Watch, WatchKinds, WatchStart, WriteTuples};
 use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::RelationshipUpdate;
 use quorate_wire::authzed::v1::relationship_update::Operation;
@@ -19,7 +19,11 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::authzed::call;
 use crate::call_info::CallInfo;
+use crate::problems::ProblemKind;
 use crate::to_status;
+
+/// The most copies that the status names as problems, and the most that it names in notices.
+const NAMED_COPIES: usize = 20;
 
 pub(super) type StoreChanges = BoxStream<'static, Result<wire::WatchStoreResponse, Status>>;
 
@@ -89,4 +93,25 @@ fn as_write(relationships: &wire::CopiedRelationships) -> RequestSummary {
     };
     let updates = relationships.updates.iter().filter_map(to_update).collect();
     summary::write(&WriteTuples { updates, ..WriteTuples::default() })
+}
+
+/// The problems of the copies that do not follow their sources, and a notice for each of the others.
+pub(super) fn findings(copies: &[CopySummary]) -> (Vec<wire::Problem>, Vec<wire::Problem>) {
+    let finding = |CopySummary { store, position, age_ms, is_being_filled, is_stalled }: &CopySummary| {
+        let position = position.map(|index| format!(" is at index {index} of its primary, and")).unwrap_or_default();
+        let age = match age_ms {
+            _ if *is_being_filled => "answers no query until it is filled".to_owned(),
+            Some(age) => format!("was current {} s ago", age / 1000),
+            None => "is not known to be current".to_owned(),
+        };
+        let message = format!("the read-only store {}{position} {age}", store.name);
+        if *is_stalled {
+            ProblemKind::CopyStalled.about_cluster(message + ": is its migration running, and is its source up?")
+        } else {
+            ProblemKind::CopyFollows.about_cluster(message)
+        }
+    };
+    let named =
+        |is_stalled| copies.iter().filter(|it| it.is_stalled == is_stalled).take(NAMED_COPIES).map(finding).collect();
+    (named(true), named(false))
 }

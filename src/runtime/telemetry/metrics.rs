@@ -65,6 +65,8 @@ labels! {
     pub struct IssuerLabels { issuer: String }
     /// file or cluster.
     pub struct KeyKindLabels { kind: &'static str }
+    /// The id of a read-only store.
+    pub struct CopyLabels { store: String }
     /// The id of another member.
     pub struct MemberLabels { member: u64 }
     /// enforced or missing.
@@ -161,6 +163,10 @@ metrics! {
         pub members_differing: Gauge, "members_differing";
         /// Problems of the cluster, as this node last saw them.
         pub problems: Family<ProblemLabels, Gauge>, "problems";
+        /// The index of the primary's state that a read-only store has.
+        pub copy_position: Family<CopyLabels, Gauge>, "copy_position";
+        /// How long ago a read-only store was last known to be current.
+        pub copy_age: Family<CopyLabels, Gauge>, "copy_age" in Seconds;
         /// Voters in the membership that this node knows.
         pub voters: Gauge, "voters";
         /// Voters that were down at the last poll of the members.
@@ -535,6 +541,8 @@ mod tests {
         drop(METRICS.role.get_or_create(&RoleLabels { role: "leader" }));
         let problem = ProblemLabels { code: "NO_LEADER".to_owned(), warning: String::new(), runbook: String::new() };
         drop(METRICS.problems.get_or_create(&problem));
+        drop(METRICS.copy_position.get_or_create(&CopyLabels { store: String::new() }));
+        drop(METRICS.copy_age.get_or_create(&CopyLabels { store: String::new() }));
         let region = "north".to_owned();
         let zone = String::new();
         drop(METRICS.locality.get_or_create(&LocalityLabels { region, zone }));

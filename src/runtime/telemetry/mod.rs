@@ -21,9 +21,9 @@ pub use last_hour::{DiskSpace, LastHour, Latency, LatencyGroup, Sample, count_la
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use method_metrics::MethodMetrics;
 pub use metrics::{
-    BudgetLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
-    IngestLabels, IssuerLabels, KeyKindLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels,
-    PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
+    BudgetLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, CopyLabels, EnforcementLabels,
+    HandoverLabels, IngestLabels, IssuerLabels, KeyKindLabels, LocalityLabels, METRICS, MemberLabels, Metrics,
+    PartLabels, PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
 pub use older_processes::{OlderProcess, note_process, older_processes};
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};

@@ -18,7 +18,7 @@ use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
     MemberReport, NodeGauges, NodePosition, TimeRepairPlan,
 };
-use quorate_state_machine::{SourceSummary, StoreSize, read_backups, read_full_backups};
+use quorate_state_machine::{CopySummary, SourceSummary, StoreSize, read_backups, read_full_backups};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;
@@ -114,6 +114,10 @@ impl ClusterAdmin for Admin {
 
     fn long_paused_stores(&self) -> Vec<StoreName> {
         self.replica().map(|replica| replica.long_paused_stores()).unwrap_or_default()
+    }
+
+    fn copies(&self) -> Vec<CopySummary> {
+        self.replica().map(|replica| replica.copies()).unwrap_or_default()
     }
 
     fn settings(&self) -> String {

@@ -15,7 +15,7 @@ mod record;
 use quorate_core::model::{StoreId, StoreRecord, SuspensionTerms, TimestampMs};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError};
-pub use record::{CopyPhase, CopyRecord, Following, FrozenPosition};
+pub use record::{CopyPhase, CopyRecord, CopySummary, Following, FrozenPosition};
 
 use super::cached_state::CachedState;
 use super::command_context::CommandContext;
@@ -131,6 +131,7 @@ impl<S: StateStore> CopyEdit<'_, '_, '_, S> {
                 };
                 if phase == CopyPhase::Clearing && !is_move {
                     self.set_state(StoreState::Receiving)?;
+                    super::jobs::discard_before_fill(self.batch, &mut self.cached.jobs, self.context, self.store)?;
                 }
                 self.drop_position()?;
                 let (history, is_of_primary) = (&mut self.cached.suspensions, SuspensionTerms::is_of_primary);

@@ -73,6 +73,19 @@ pub struct CopyRecord {
     pub promoted_at: Revision,
 }
 
+/// A read-only store, for the status and the metrics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopySummary {
+    pub store: StoreRecord,
+    /// The index of the primary's state that the store has in full.
+    pub position: Option<Revision>,
+    /// How long ago the store was last known to be current.
+    pub age_ms: Option<u64>,
+    pub is_being_filled: bool,
+    /// Whether the store has not been current for longer than a running migration explains.
+    pub is_stalled: bool,
+}
+
 fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StoreError> {
     codec::decode(record).map_err(|error| StoreError::Corrupt { location: "copies", what: error.to_string() })
 }
@@ -119,15 +132,14 @@ impl CopyRecord {
         (self.current_at > TimestampMs(0)).then(|| now.0.abs_diff(self.current_at.0))
     }
 
-    /// Whether the store has not been current for longer than a running migration explains.
-    pub fn is_stalled(&self, now: TimestampMs) -> bool {
+    fn is_stalled(&self, now: TimestampMs) -> bool {
         let since = self.read_only_at.map(|since| since.max(self.current_at));
         let limit = self.max_silence_ms.filter(|limit| *limit > 0).map_or(STOPPED_MS, |limit| limit.min(STOPPED_MS));
         since.is_some_and(|since| now.0.abs_diff(since.0) >= limit)
     }
 
-    /// The read-only stores, with their records. Reads a disk.
-    pub fn list(state: &dyn StateStore) -> Result<Vec<(StoreRecord, Self)>, StoreError> {
+    /// The read-only stores. Reads a disk.
+    pub fn list(state: &dyn StateStore, now: TimestampMs) -> Result<Vec<CopySummary>, StoreError> {
         let mut ids = Vec::new();
         state.kept(StoreId::DEFAULT, &[LISTED], &[LISTED + 1], &mut |_, record| {
             ids.push(decode::<StoreId>(record));
@@ -138,7 +150,11 @@ impl CopyRecord {
             let id = id?;
             let store = if id == StoreId::DEFAULT { Some(StoreRecord::of_default()) } else { state.store(id)? };
             if let Some(store) = store {
-                copies.push((store, Self::read(state, id)?));
+                let record = Self::read(state, id)?;
+                let position = record.position().map(|(position, _)| position.index);
+                let is_being_filled = record.following.as_ref().is_some_and(Following::is_being_filled);
+                let (age_ms, is_stalled) = (record.age_ms(now), record.is_stalled(now));
+                copies.push(CopySummary { store, position, age_ms, is_being_filled, is_stalled });
             }
         }
         Ok(copies)

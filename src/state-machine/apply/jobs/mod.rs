@@ -19,6 +19,7 @@ pub(super) use other_commands::{follow, refuse};
 pub(super) use publication::{author_of, clear, publish};
 pub use records::{JobRecords, StagedChange};
 pub(super) use stager::Stager;
+pub(super) use table::discard_before_fill;
 pub use table::{Job, JobState, JobTable, StoreJobs};
 pub(super) use table::{forget, mirror_gate, read, save};
 

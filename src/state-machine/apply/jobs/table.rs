@@ -268,6 +268,23 @@ pub(super) fn update<B: StateBatch>(
     Ok(())
 }
 
+/// Discards the unfinished jobs of clients in a store that is about to be emptied and filled from a primary.
+pub(in crate::apply) fn discard_before_fill<B: StateBatch>(
+    batch: &mut B,
+    table: &mut Arc<JobTable>,
+    context: CommandContext<'_>,
+    store: StoreId,
+) -> Result<(), StoreError> {
+    update(batch, table, context, store, |_, jobs| {
+        for mut job in jobs.open().filter(|job| job.source.is_none()).cloned().collect::<Vec<_>>() {
+            jobs.end_gate(job.id, context.at);
+            job.finish(context, JobState::Discarded);
+            jobs.put(job);
+        }
+        Ok(())
+    })
+}
+
 /// Adds a job, or replaces its record.
 pub(in crate::apply) fn save<B: StateBatch>(
     batch: &mut B,

@@ -1,6 +1,8 @@
 //! Tests the creation and deletion of stores, and that nothing can be changed in a store that does not exist, once
 //! the cluster is at the feature level that introduces stores.
 
+mod copies;
+
 use quorate_core::model::{Author, Language, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::StoreCatalog;
 
